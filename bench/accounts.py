@@ -71,8 +71,8 @@ def store_accounts(directory: Path, spec: ChainSpec, keys: list[bytes]) -> None:
     store = LmdbStore(directory, spec.genesis_hash)
     for start in range(0, len(keys), ACCOUNTS_PER_COMMIT):
         store.commit(Batch(accounts=dict.fromkeys(keys[start : start + ACCOUNTS_PER_COMMIT], State(BALANCE, 0))))
-        store.advance()
-        while store.tend(quiet=True):
+        store.advance()  # makes the commit visible to reads
+        while store.tend(quiet=True):  # sweeps the journal, as an idle node does
             pass
     store.close()
 

@@ -55,7 +55,9 @@ OPEN_ARGUMENTS = {"poll": "lunch", "options": OPTIONS}
 def unsigned_call(sender: bytes, action: str, **arguments: object) -> Transfer:
     """Returns a call without a valid signature, which an application never sees."""
     memo = encode_call("ballot", action, arguments)
-    return new_transfer(transfer_body(sender, 0, sender, 0, 0, memo), bytes(SIGNATURE_BYTES))
+    return new_transfer(
+        transfer_body(sender, sequence=0, recipient=sender, amount=0, fee=0, memo=memo), bytes(SIGNATURE_BYTES)
+    )
 
 
 def split_into_blocks(calls: list[Transfer]) -> list[list[Transfer]]:

@@ -73,11 +73,11 @@ def mine_child(parent: Block, height: int, miner: int) -> Block:
         parent.hash,
         SPEC.genesis_bits,
         max(parent.header.time, SPEC.start_time) + 1,
-        0,
-        0,
-        subsidy(SPEC, height),
-        0,
-        (),
+        min_time=0,
+        max_time=0,
+        coinbase_amount=subsidy(SPEC, height),
+        fees=0,
+        transfers=(),
     )
     coinbase = template.coinbase(dev_key(miner).public_key, bytes(32))
     nonce, _ = native.search(template.header_prefix(coinbase, template.time), template.target, 0, 2**32)

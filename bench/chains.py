@@ -113,7 +113,9 @@ class Chain:
         coinbase = new_coinbase(self.height, bytes(31) + b"\1", amount, bytes(32))
         raws = [coinbase.raw, *transfers]
         root = native.merkle_root(b"".join([native.sha256d(raw) for raw in raws]))
-        unsolved = new_header(1, self.tip.hash, root, self.tip.time + 60, BITS, 0)
+        unsolved = new_header(
+            version=1, prev_hash=self.tip.hash, merkle_root=root, time=self.tip.time + 60, bits=BITS, nonce=0
+        )
         nonce, _ = native.search(unsolved.raw, target_from_bits(BITS), 0, 2**32)
         assert nonce is not None
         self.tip = new_header(1, self.tip.hash, root, self.tip.time + 60, BITS, nonce)

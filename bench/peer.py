@@ -62,7 +62,19 @@ class TransferSender(asyncio.Protocol):
         plaintext = self._channel.receive(data)
         if not was_established and self._channel.established:
             self._transport.write(self._channel.output())
-            self.send(Hello(PROTOCOL_VERSION, "/bench/", self._genesis, int(time.time()), 0, bytes(32), 0, 0, 12345))
+            self.send(
+                Hello(
+                    PROTOCOL_VERSION,
+                    "/bench/",
+                    self._genesis,
+                    int(time.time()),
+                    tip_height=0,
+                    tip_work=bytes(32),
+                    listen_port=0,
+                    services=0,
+                    nonce=12345,
+                )
+            )
         for payload in self._reader.feed(plaintext):
             match decode(payload):
                 case Hello():

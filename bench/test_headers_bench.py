@@ -48,7 +48,12 @@ def chain_of(spec: ChainSpec, count: int) -> list[Header]:
         time += 1 + random.below(2 * spec.spacing_s)
         bits = tree.rulebook.next_bits(EntryBranch(entry))
         root = height.to_bytes(HASH_BYTES, "little")
-        nonce, _ = native.search(new_header(1, entry.hash, root, time, bits, 0).raw, target_from_bits(bits), 0, 1 << 24)
+        nonce, _ = native.search(
+            new_header(version=1, prev_hash=entry.hash, merkle_root=root, time=time, bits=bits, nonce=0).raw,
+            target_from_bits(bits),
+            0,
+            1 << 24,
+        )
         assert nonce is not None
         entry = tree.entry(tree.grow(new_header(1, entry.hash, root, time, bits, nonce), entry.row))
         headers.append(entry.header)

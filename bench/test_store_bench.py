@@ -46,7 +46,16 @@ def header_chain(count: int) -> list[Header]:
     headers: list[Header] = []
     prev_hash = GENESIS
     for number in range(count):
-        headers.append(new_header(1, prev_hash, sha256(b"root %d" % number).digest(), number, 0x207FFFFF, number))
+        headers.append(
+            new_header(
+                version=1,
+                prev_hash=prev_hash,
+                merkle_root=sha256(b"root %d" % number).digest(),
+                time=number,
+                bits=0x207FFFFF,
+                nonce=number,
+            )
+        )
         prev_hash = headers[-1].hash
     return headers
 
@@ -61,7 +70,7 @@ class Blocks:
 
     def next(self) -> Batch:
         height, self._height = self._height, self._height + 1
-        header = new_header(1, GENESIS, GENESIS, height, 0x207FFFFF, 0)
+        header = new_header(version=1, prev_hash=GENESIS, merkle_root=GENESIS, time=height, bits=0x207FFFFF, nonce=0)
         touched = [account_key(self._random.below(self._accounts)) for _ in range(2 * TRANSFERS)]
         transfers = [unsigned(*touched[2 * i : 2 * i + 2], height) for i in range(TRANSFERS)]
         return Batch(

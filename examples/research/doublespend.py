@@ -46,7 +46,10 @@ def study(lab: Lab) -> list[Check]:
     share = 0.3
     depths = [1, 2, 4, 6] if lab.long else [1]
     parameters = {"alpha": share, "blocks": 800 if lab.long else 100, "give_up": MAX_DEFICIT}
-    cases = [Case("doublespend", 4 if lab.long else 2, {**parameters, "confirmations": depth}) for depth in depths]
+    cases = [
+        Case("doublespend", seeds=4 if lab.long else 2, parameters={**parameters, "confirmations": depth})
+        for depth in depths
+    ]
     checks, measured = [], []
     for depth, runs in zip(depths, lab.play(cases), strict=True):
         published, deliveries = expected_success(share, depth, MAX_DEFICIT), sum([run.deliveries for run in runs])

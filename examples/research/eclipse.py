@@ -48,7 +48,11 @@ def study(lab: Lab) -> list[Check]:
         ),
         Check("share of the peers, defended", share, captured[1], 0, captured[0]),
         Check(
-            "restarts after which all are the attacker's, defended", 0, max([run.eclipsed for run in defended]), 0, 0
+            "restarts after which all are the attacker's, defended",
+            published=0,
+            measured=max([run.eclipsed for run in defended]),
+            lower=0,
+            upper=0,
         ),
     ]
     if lab.long:

@@ -25,7 +25,7 @@ def study(lab: Lab) -> list[Check]:
     if lab.long:
         size = {"nodes": 24, "miners": 6, "minutes": 12, "rate": 1}
     parameters = {**size, "interval": 20, "regions": "none"}
-    cases = [Case("internet", 1, {**parameters, "compact": compact}) for compact in (0, 1)]
+    cases = [Case("internet", seeds=1, parameters={**parameters, "compact": compact}) for compact in (0, 1)]
     (full,), (compact,) = lab.play(cases)
 
     def draw(axes: Axes) -> None:
@@ -39,5 +39,5 @@ def study(lab: Lab) -> list[Check]:
         check_within_factor_two(
             "propagation time, full over compact blocks", 3, full.spread_ms_median / compact.spread_ms_median
         ),
-        *([check_same_sign("kilobytes saved per node", 1, saved)] if lab.long else []),
+        *([check_same_sign("kilobytes saved per node", published=1, measured=saved)] if lab.long else []),
     ]

@@ -68,7 +68,9 @@ def study(lab: Lab) -> list[Check]:
     """Checks how many blocks it takes until the difficulty is within 20% of the ideal difficulty."""
     blocks = BLOCKS_BEFORE_JUMP
     parameters = {"factor": FACTOR, "window": WINDOW, "blocks": blocks, "nodes": 1}
-    cases = [Case("hashrate", 8 if lab.long else 4, {**parameters, "retarget": rule}) for rule in RULES]
+    cases = [
+        Case("hashrate", seeds=8 if lab.long else 4, parameters={**parameters, "retarget": rule}) for rule in RULES
+    ]
     curves = {rule: step_response(rule, blocks) for rule in RULES}
     expected = {rule: [abs(1 - ratio) > 0.2 for ratio in curve].index(False) for rule, curve in curves.items()}
     closed_form = WINDOW * log2(4 * (FACTOR - 1))
@@ -87,9 +89,15 @@ def study(lab: Lab) -> list[Check]:
 
 def check_on_off_mining(lab: Lab) -> list[Check]:
     """Checks that a miner that mines only at low difficulty gains least under ASERT, which retargets at every block."""
-    cases = [Case("hopping", 6, {"retarget": rule, "blocks": 300}) for rule in RULES]
-    asert, *others = [sum([run.advantage for run in runs]) / len(runs) for runs in lab.play(cases)]
+    cases = [Case("hopping", seeds=6, parameters={"retarget": rule, "blocks": 300}) for rule in RULES]
+    gains = {
+        rule: sum([run.advantage for run in runs]) / len(runs)
+        for rule, runs in zip(RULES, lab.play(cases), strict=True)
+    }
+    asert = gains.pop("asert")
     return [
-        check_same_sign(f"on-off mining: gain per hash under {rule} minus gain under asert", 1, gain - asert)
-        for rule, gain in zip(RULES[1:], others, strict=True)
+        check_same_sign(
+            f"on-off mining: gain per hash under {rule} minus gain under asert", published=1, measured=gain - asert
+        )
+        for rule, gain in gains.items()
     ]

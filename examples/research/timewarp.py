@@ -35,7 +35,7 @@ def study(lab: Lab) -> list[Check]:
     ]
     if lab.long:
         alphas = [0.46, 0.54]
-        results = lab.play([Case("timewarp", 4, {"alpha": alpha, "window": 160}) for alpha in alphas])
+        results = lab.play([Case("timewarp", seeds=4, parameters={"alpha": alpha, "window": 160}) for alpha in alphas])
         for alpha, runs in zip(alphas, results, strict=True):
             excess_share = estimate([run.attacker_share for run in runs]).mean - 0.5
             checks.append(

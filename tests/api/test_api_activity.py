@@ -27,7 +27,7 @@ def short_reads(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def mine_transfers(host: Host, count: int) -> list[str]:
     """Mine one block with `count` transfers, and return their txids in block order."""
-    txids = [pay(host, 0, 1_000) for _ in range(count)]
+    txids = [pay(host, payer=0, fee=1_000) for _ in range(count)]
     mine(host, 1)
     return txids
 
@@ -92,7 +92,7 @@ def test_latest_transfers_are_found_behind_many_empty_blocks(host: Host) -> None
     assert page["complete"]
     assert [each["txid"] for each in page["transfers"]] == [*older, *newer][::-1]
     assert page["transfers"][0] == read(host, f"/tx/{newer[-1]}")
-    pending = pay(host, 2, 1_000)
+    pending = pay(host, payer=2, fee=1_000)
     assert latest_txids(host, 3) == [pending, newer[2], newer[1]]
 
 

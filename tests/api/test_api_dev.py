@@ -187,7 +187,7 @@ def test_droptransaction_removes_a_transfer_and_its_descendants(node: ApiNode) -
     assert node.call("getrawmempool") == [kept]
     with pytest.raises(ApiError, match="not in mempool"):
         node.call("dev_droptransaction", first)
-    again = send_transfer(node, 0, 2)
+    again = send_transfer(node, sender=0, amount=2)
     node.generate(1)
     assert node.call("getrawtransaction", again, True)["confirmations"] == 1
 

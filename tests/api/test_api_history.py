@@ -111,7 +111,7 @@ def test_history_with_only_pending_payments_has_one_page(host: Host) -> None:
         return entries
 
     fresh = PrivateKey(b"fresh" + bytes(27))
-    first, second = pay(host, 0, 1, fresh), pay(host, 1, 1, fresh)
+    first, second = pay(host, payer=0, fee=1, to=fresh), pay(host, payer=1, fee=1, to=fresh)
     assert txids(page()) == [second, first]
     assert page(first) == []
     mine(host)
@@ -121,8 +121,8 @@ def test_history_with_only_pending_payments_has_one_page(host: Host) -> None:
 
 def test_cursor_that_left_the_chain_is_an_error(host: Host) -> None:
     """The cursor was replaced or disconnected, so its position is unknown. An empty page would look like the end."""
-    replaced = pay(host, 0, 1)
-    pay(host, 0, 5_000, sequence=host.api.call("getaccount", address(dev_key(0)))["next_sequence"])
+    replaced = pay(host, payer=0, fee=1)
+    pay(host, payer=0, fee=5_000, sequence=host.api.call("getaccount", address(dev_key(0)))["next_sequence"])
     last = mined_txids(host)[0]
     host.api.call("invalidateblock", host.api.call("getbestblockhash"))
     assert host.api.call("getrawtransaction", last, True)["confirmations"] == 0
@@ -134,7 +134,7 @@ def test_cursor_that_left_the_chain_is_an_error(host: Host) -> None:
 
 def test_wallet_of_version_0_2_still_gets_pending_payments(host: Host) -> None:
     """Version 0.2 makes the same call as 0.1, which must not get pending payments. A header distinguishes them."""
-    pending = pay(host, 0, 1)
+    pending = pay(host, payer=0, fee=1)
 
     def history_txids(**headers: str) -> list[str]:
         call = {"id": 0, "method": "getaccounthistory", "params": [address(dev_key(0)), 20, None], "jsonrpc": "2.0"}
@@ -158,9 +158,15 @@ def test_default_history_never_credits_a_replaced_payment(host: Host) -> None:
 
     poll()
     credited_before = sum(credited.values())
-    pay(host, 0, 1)
+    pay(host, payer=0, fee=1)
     poll()
-    pay(host, 0, 9_000, dev_key(0), host.api.call("getaccount", address(dev_key(0)))["next_sequence"])
+    pay(
+        host,
+        payer=0,
+        fee=9_000,
+        to=dev_key(0),
+        sequence=host.api.call("getaccount", address(dev_key(0)))["next_sequence"],
+    )
     mine(host)
     poll()
     assert sum(credited.values()) == credited_before == host.api.call("getaccount", address(SHOP))["balance"]

@@ -56,14 +56,23 @@ def pending(payer: int, sequence: int, fee: int) -> Pending:
 def test_projection_orders_by_fee_and_keeps_account_sequences() -> None:
     # Room for the header, the transaction count, the coinbase and two transfers.
     max_block_bytes = 80 + 5 + 146 + 2 * TRANSFER_BYTES + 20
-    entries = [pending(0, 0, 100), pending(1, 0, 900), pending(0, 1, 5_000), pending(2, 0, 10), pending(3, 0, 700)]
+    entries = [
+        pending(payer=0, sequence=0, fee=100),
+        pending(payer=1, sequence=0, fee=900),
+        pending(payer=0, sequence=1, fee=5_000),
+        pending(payer=2, sequence=0, fee=10),
+        pending(payer=3, sequence=0, fee=700),
+    ]
     blocks, block_numbers = project(entries, max_block_bytes)
     # The fee of 5,000 pulls the same sender's earlier transfer, with a fee of 100, into the first block.
     assert [(block.transfers, block.fees) for block in blocks] == [(2, 5_100), (2, 1_600), (1, 10)]
     assert blocks[1].least_rate < blocks[1].best_rate
     assert sum(block.size for block in blocks) == 5 * TRANSFER_BYTES
     assert [block_numbers[entry.transfer.txid] for entry in entries] == [1, 2, 1, 3, 2]
-    assert len(project([pending(4, sequence, 1) for sequence in range(40)], max_block_bytes)[0]) == MAX_BLOCKS
+    assert (
+        len(project([pending(payer=4, sequence=sequence, fee=1) for sequence in range(40)], max_block_bytes)[0])
+        == MAX_BLOCKS
+    )
     assert project([], max_block_bytes) == ([], {})
 
 

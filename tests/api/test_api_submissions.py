@@ -65,28 +65,33 @@ def test_consecutive_submissions_share_one_signature_job(monkeypatch: pytest.Mon
 def test_batch_gets_the_same_answers_as_single_calls() -> None:
     # Valid transfers, mixed with duplicates, sequence gaps, replacements, bad signatures and malformed input.
     raws = [
-        signed_transfer(0, 0),
-        signed_transfer(0, 0),
-        signed_transfer(0, 2),
-        signed_transfer(0, 1),
-        signed_transfer(0, 1, fee=9),
-        signed_transfer(0, 1, fee=5),
+        signed_transfer(payer=0, sequence=0),
+        signed_transfer(payer=0, sequence=0),
+        signed_transfer(payer=0, sequence=2),
+        signed_transfer(payer=0, sequence=1),
+        signed_transfer(payer=0, sequence=1, fee=9),
+        signed_transfer(payer=0, sequence=1, fee=5),
     ]
     raws += [
-        badly_signed_transfer(1, 0),
-        signed_transfer(1, 0),
-        signed_transfer(1, 1),
-        badly_signed_transfer(2, 0),
-        signed_transfer(2, 1),
+        badly_signed_transfer(payer=1, sequence=0),
+        signed_transfer(payer=1, sequence=0),
+        signed_transfer(payer=1, sequence=1),
+        badly_signed_transfer(payer=2, sequence=0),
+        signed_transfer(payer=2, sequence=1),
         "00",
         "zz",
-        signed_transfer(3, 0, 10**9),
+        signed_transfer(payer=3, sequence=0, fee=10**9),
         7,
     ]
     calls: list[Call] = [("sendrawtransaction", [raw]) for raw in raws]
     calls += [
         ("sendnewtransaction", [raw])
-        for raw in (signed_transfer(0, 0), signed_transfer(0, 2), signed_transfer(0, 2), signed_transfer(0, 2, 50))
+        for raw in (
+            signed_transfer(payer=0, sequence=0),
+            signed_transfer(payer=0, sequence=2),
+            signed_transfer(payer=0, sequence=2),
+            signed_transfer(payer=0, sequence=2, fee=50),
+        )
     ]
     body = [*rpc_requests([*calls, ("sendrawtransaction", [])])]
     single = simulated()
@@ -100,10 +105,16 @@ def test_batch_gets_the_same_answers_as_single_calls() -> None:
 )
 def test_sendnewtransactions_stops_at_the_first_refusal(refused: str) -> None:
     host = simulated()
-    earlier = host.api.call("sendrawtransaction", signed_transfer(2, 0))
+    earlier = host.api.call("sendrawtransaction", signed_transfer(payer=2, sequence=0))
     result = host.api.call(
         "sendnewtransactions",
-        [signed_transfer(0, 0), refused, signed_transfer(0, 1), signed_transfer(2, 1), signed_transfer(3, 0)],
+        [
+            signed_transfer(payer=0, sequence=0),
+            refused,
+            signed_transfer(payer=0, sequence=1),
+            signed_transfer(payer=2, sequence=1),
+            signed_transfer(payer=3, sequence=0),
+        ],
     )
     assert len(result["txids"]) == 1
     assert result["error"] == post(host, rpc_requests([("sendnewtransaction", [refused])])[0])["error"]

@@ -85,7 +85,7 @@ def test_one_account_may_have_several_pending_transfers(node: ApiNode) -> None:
 
 def test_decoderawtransaction_returns_every_field(node: ApiNode) -> None:
     memo = b"payment reference"
-    payment = Payment(dev_key(4).public_key, 12, 34, memo)
+    payment = Payment(dev_key(4).public_key, amount=12, fee=34, memo=memo)
     transfer = sign_transfer(dev_key(3), SPEC.genesis_hash, 56, payment)
     assert node.call("decoderawtransaction", transfer.raw.hex()) == {
         "txid": hash_hex(transfer.txid),
@@ -125,7 +125,7 @@ def test_stale_transaction_is_found_only_with_its_block_hash(node: ApiNode) -> N
 
 def unsigned_transfer(node: ApiNode) -> str:
     sequence = node.call("getaccount", address(dev_key(5)))["next_sequence"]
-    body = transfer_body(dev_key(5).public_key, sequence, dev_key(6).public_key, 1, 0, b"")
+    body = transfer_body(dev_key(5).public_key, sequence, dev_key(6).public_key, amount=1, fee=0, memo=b"")
     return new_transfer(body, bytes(64)).raw.hex()
 
 
@@ -136,7 +136,7 @@ def transfer_for_another_chain(node: ApiNode) -> str:
 
 def transfer_to_a_small_order_key(node: ApiNode) -> str:
     sequence = node.call("getaccount", address(dev_key(5)))["next_sequence"]
-    body = transfer_body(dev_key(5).public_key, sequence, bytes([1, *[0] * 31]), 1, 0, b"")
+    body = transfer_body(dev_key(5).public_key, sequence, bytes([1, *[0] * 31]), amount=1, fee=0, memo=b"")
     message = b"pychain/transfer/v1" + SPEC.genesis_hash + body
     return new_transfer(body, dev_key(5).sign(message)).raw.hex()
 
@@ -265,7 +265,9 @@ def test_recipient_sees_incoming_pending_payments(node: ApiNode) -> None:
     first = node.call("sendrawtransaction", node.transfer(payer, payee, 70, 9))
     replaced = node.call("sendrawtransaction", node.transfer(payer, payee, 5, 9))
     sequence = node.call("getaccount", address(payer))["pending_sequence"] - 1
-    replacement = sign_transfer(payer, SPEC.genesis_hash, sequence, Payment(payee.public_key, 6, 5_000, b"more"))
+    replacement = sign_transfer(
+        payer, SPEC.genesis_hash, sequence, Payment(payee.public_key, amount=6, fee=5_000, memo=b"more")
+    )
     last = node.call("sendrawtransaction", replacement.raw.hex())
     account = node.call("getaccount", address(payee))
     assert (account["incoming"], account["balance"], account["pending"]) == (76, 0, 0)

@@ -37,7 +37,7 @@ class StoredChain:
     def __init__(self) -> None:
         self.driver = LoneNode(Rulebook(SPEC), SPEC.genesis_time + 1000)
         for sequence in range(BLOCKS):
-            transfer = sign_transfer(PAYER, SPEC.genesis_hash, sequence, Payment(PAYEE.public_key, 5, 1000))
+            transfer = sign_transfer(PAYER, SPEC.genesis_hash, sequence, Payment(PAYEE.public_key, amount=5, fee=1000))
             assert self.driver.request(SubmitTransfer(transfer.raw)) == transfer.txid
             self.mine()
 

@@ -41,8 +41,10 @@ def test_call_meter_counts_each_method_separately() -> None:
 
 def test_event_meter_totals_blocks_reorganisations_and_transfers() -> None:
     meter = EventMeter()
-    header = new_header(1, bytes(32), bytes(32), 0, 0, 0)
-    transfer = new_transfer(transfer_body(bytes(32), 0, bytes(32), 1, 1, b""), bytes(64))
+    header = new_header(version=1, prev_hash=bytes(32), merkle_root=bytes(32), time=0, bits=0, nonce=0)
+    transfer = new_transfer(
+        transfer_body(bytes(32), sequence=0, recipient=bytes(32), amount=1, fee=1, memo=b""), bytes(64)
+    )
     # The arguments after the header are the height, the disconnected blocks and the connected blocks.
     meter.on_event(NewTip(header, 1, (), (b"a",)))
     meter.on_event(NewTip(header, 3, (b"a",), (b"b", b"c", b"d")))

@@ -74,7 +74,9 @@ class Chain:
     def mine(self, *transfers: Transfer) -> list[Receipt]:
         """Connects a block with these transfers, and returns its receipts."""
         head = self.executor.head
-        header = new_header(1, head.blockhash, bytes(32), TIME + head.height, 0, 0)
+        header = new_header(
+            version=1, prev_hash=head.blockhash, merkle_root=bytes(32), time=TIME + head.height, bits=0, nonce=0
+        )
         return self.executor.connect(block_under(header, head.height + 1, SHOP, transfers)).receipts
 
     def run(self, action: str, sender: bytes = ALICE, /, **arguments: Any) -> Receipt:

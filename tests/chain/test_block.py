@@ -11,7 +11,7 @@ from pychain.chain.block import decode_block, new_block
 from pychain.chain.header import decode_header
 from pychain.chain.transaction import decode_transaction
 from pychain.testing.chainspec import wire
-from tests.support.memory import peak_of
+from tests.support.memory import peak_allocated_bytes
 from tests.support.strategies import headers, mutants, transactions
 
 raw_headers = headers.map(lambda fields: fields.raw)
@@ -62,10 +62,10 @@ def test_inflated_transaction_count_allocates_nothing(count: int, rest: bytes) -
             with pytest.raises(DecodeError, match="cannot fit"):
                 decode_block(raw)
 
-    assert peak_of(decode) < 65_536
+    assert peak_allocated_bytes(decode) < 65_536
 
 
 def test_decoding_memory_is_proportional_to_block_size() -> None:
     """The worst case is a block of the smallest transactions, because each object has an overhead."""
     raw = wire.block(bytes(80), [wire.coinbase(number, bytes(32), 0) for number in range(13_000)])
-    assert peak_of(lambda: decode_block(raw)) < 12 * len(raw)
+    assert peak_allocated_bytes(lambda: decode_block(raw)) < 12 * len(raw)

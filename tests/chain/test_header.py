@@ -55,4 +55,4 @@ def test_header_of_the_wrong_length_is_refused(data: bytes) -> None:
 @pytest.mark.parametrize(("prev", "root"), [(31, 32), (33, 32), (32, 0), (32, 64)])
 def test_hash_of_the_wrong_length_fails_an_assertion(prev: int, root: int) -> None:
     with pytest.raises(AssertionError):
-        new_header(1, bytes(prev), bytes(root), 0, 0, 0)
+        new_header(version=1, prev_hash=bytes(prev), merkle_root=bytes(root), time=0, bits=0, nonce=0)

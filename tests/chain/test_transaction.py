@@ -25,7 +25,7 @@ from pychain.chain.transaction import (
     transfer_body,
 )
 from pychain.testing.chainspec import wire
-from tests.support.memory import peak_of
+from tests.support.memory import peak_allocated_bytes
 from tests.support.strategies import (
     CoinbaseFields,
     TransferFields,
@@ -131,7 +131,7 @@ def test_inflated_memo_length_allocates_nothing() -> None:
         with pytest.raises(DecodeError):
             decode_transaction(inflated)
 
-    assert peak_of(decode) < 65_536
+    assert peak_allocated_bytes(decode) < 65_536
 
 
 def test_transaction_is_always_larger_than_an_inner_merkle_node() -> None:
@@ -144,8 +144,8 @@ def test_transaction_is_always_larger_than_an_inner_merkle_node() -> None:
 @pytest.mark.parametrize("size", [0, 31, 33])
 def test_key_of_the_wrong_length_fails_an_assertion(size: int) -> None:
     with pytest.raises(AssertionError):
-        transfer_body(bytes(size), 0, bytes(32), 0, 0, b"")
+        transfer_body(bytes(size), sequence=0, recipient=bytes(32), amount=0, fee=0, memo=b"")
     with pytest.raises(AssertionError):
-        transfer_body(bytes(32), 0, bytes(size), 0, 0, b"")
+        transfer_body(bytes(32), sequence=0, recipient=bytes(size), amount=0, fee=0, memo=b"")
     with pytest.raises(AssertionError):
-        new_coinbase(1, bytes(size), 0, bytes(32))
+        new_coinbase(height=1, recipient=bytes(size), amount=0, extra=bytes(32))

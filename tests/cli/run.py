@@ -9,6 +9,9 @@ import pytest
 
 from pychain.cli.main import run
 
+EXIT_FAILURE, EXIT_USAGE, EXIT_UNREACHABLE = 1, 2, 3
+"""The exit codes that docs/commands.md promises."""
+
 
 class Result(NamedTuple):
     """The exit code, standard output and standard error of a command."""

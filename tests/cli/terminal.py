@@ -31,7 +31,7 @@ class Terminal:
         """The output that has been read so far, including the terminal's echo of the input."""
         self._consumed = 0
         self._terminal, child_end = os.openpty()
-        self.resize(80, 24)
+        self.resize(columns=80, rows=24)
         self._process = subprocess.Popen(
             [*program, *args],
             stdin=child_end,

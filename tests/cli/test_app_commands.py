@@ -20,7 +20,7 @@ from pychain.testing.dev_copy import dev_copy_text
 from pychain.wallet import dev_key
 from tests.apps.chain import FILES
 from tests.cli.payer import PASSWORD
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 from tests.daemon.process import Daemon
 from tests.support.waiting import wait_until
 
@@ -84,7 +84,7 @@ def test_show_lists_the_declarations(shell: Shell, client: BlockingClient) -> No
     assert "parcels: Table[tuple[str, int], Parcel]" in text
     assert "register(district: str, number: int, parcel: Parcel, replaces: bool = false)\n      Adds a parcel." in text
     assert text.count("Parcel(name: str, area: int, owner: Address | None, corners: tuple[int, ...])") == 1
-    assert "lands" in shell.fails(2, "app", "show", "lands")
+    assert "lands" in shell.fails(EXIT_USAGE, "app", "show", "lands")
 
 
 def test_receipts_are_filtered_and_newest_first(shell: Shell, client: BlockingClient) -> None:
@@ -103,8 +103,8 @@ def test_receipts_are_filtered_and_newest_first(shell: Shell, client: BlockingCl
         ["traceback", "land.py:36", "in", "visit"],
         ["land.py:14", "in", "share"],
     ]
-    assert "00" * 32 in shell.fails(1, "app", "receipts", "land", "00" * 32)
-    assert "lands" in shell.fails(2, "app", "receipts", "lands", failed)
+    assert "00" * 32 in shell.fails(EXIT_FAILURE, "app", "receipts", "land", "00" * 32)
+    assert "lands" in shell.fails(EXIT_USAGE, "app", "receipts", "lands", failed)
 
 
 def test_table_is_written_as_csv(shell: Shell, client: BlockingClient) -> None:
@@ -112,7 +112,7 @@ def test_table_is_written_as_csv(shell: Shell, client: BlockingClient) -> None:
     mine(client)
     assert shell.ok("app", "table", "land", "notes", "--csv", "a.csv", "--json").json == {"file": "a.csv", "rows": 1}
     assert Path("a.csv").read_bytes() == "\ufeffkey,value\r\né,'=1+1\r\n".encode()
-    assert "nowhere" in shell.fails(2, "app", "table", "land", "notes", "--csv", "nowhere/a.csv")
+    assert "nowhere" in shell.fails(EXIT_USAGE, "app", "table", "land", "notes", "--csv", "nowhere/a.csv")
 
 
 def test_call_prints_the_traceback(shell: Shell) -> None:
@@ -168,7 +168,9 @@ def test_import_prompts_once_with_the_total_fee(
     Path("visits.csv").write_text("name\na\nb\nc")
     code, _, error = shell("app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--fee=0.01")
     assert (code, len(prompts), "0.03" in error, client.call("getrawmempool")) == (1, 1, True, [])
-    assert "--max-fee" in shell.fails(1, "app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--fee=1")
+    assert "--max-fee" in shell.fails(
+        EXIT_FAILURE, "app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--fee=1"
+    )
 
 
 @pytest.mark.wide

@@ -11,7 +11,7 @@ import pytest
 
 from pychain.client import BlockingClient
 from pychain.wallet import PrivateKey
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_USAGE, Shell
 from tests.daemon.process import Daemon
 from tests.support.applications import FIRST, SECOND, write_office_spec
 
@@ -112,7 +112,7 @@ def test_diff_stops_before_the_block_that_stalls_the_new_version(
 )
 def test_diff_refuses_a_file_that_cannot_run(shell: Shell, text: str, options: tuple[str, ...], reason: str) -> None:
     Path("new.py").write_text(text)
-    assert reason in shell.fails(2, "app", "diff", "new.py", *options)
+    assert reason in shell.fails(EXIT_USAGE, "app", "diff", "new.py", *options)
 
 
 @pytest.mark.wide

@@ -21,7 +21,7 @@ from pychain.daemon.closed.files import read_manifest, read_membership, read_own
 from pychain.p2p.membership.manifest import sign_manifest
 from pychain.p2p.membership.signing import Change
 from pychain.wallet import PrivateKey
-from tests.cli.run import Result, Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Result, Shell
 from tests.daemon.apps.test_children import app_processes
 from tests.daemon.process import Daemon, RpcFailedError
 from tests.support.applications import FIRST, SECOND, write_office_spec
@@ -167,9 +167,9 @@ def test_node_without_the_setting_never_executes_a_published_file(office: Office
     shell.ok("app", "export", "registry", "history")
     assert "registry. With --published-apps" in shell.ok("app", "list").out
     assert (anna.rpc("listapps"), marker.exists()) == ([], False)
-    assert "exists already" in shell.fails(2, "app", "export", "registry", "history")
-    assert "no published application" in shell.fails(2, "app", "export", "other", "new")
-    assert "only the administrator" in shell.fails(1, "app", "publish", "registry.py")
+    assert "exists already" in shell.fails(EXIT_USAGE, "app", "export", "registry", "history")
+    assert "no published application" in shell.fails(EXIT_USAGE, "app", "export", "other", "new")
+    assert "only the administrator" in shell.fails(EXIT_FAILURE, "app", "publish", "registry.py")
 
 
 @pytest.mark.wide
@@ -205,7 +205,7 @@ def test_publish_refuses_unsafe_versions_and_needs_a_flag_to_rewrite_history(off
     Path("registry.py").write_text(
         "import time\n" + SECOND.replace("Item(tx.sender)", "Item(tx.sender, str(time.time()))")
     )
-    assert "clock" in office.shell().fails(1, "app", "publish", "registry.py")
+    assert "clock" in office.shell().fails(EXIT_FAILURE, "app", "publish", "registry.py")
     assert office.publish(SECOND, "--height", "50").json["dropped"] == []
     assert office.publish(SECOND + "# corrected\n").json["dropped"] == [50]
 
@@ -289,7 +289,7 @@ def test_first_version_that_no_longer_loads_stalls_at_block_0(office: Office) ->
     office.admin.kill()
     data.unlink()
     node = office.start("admin", connect=[])
-    assert "is stalled" in office.shell().fails(1, "app", "table", "registry", "items")
+    assert "is stalled" in office.shell().fails(EXIT_FAILURE, "app", "table", "registry", "items")
     node.wait_until(lambda: app_status(node)["height"] == 0)
     assert "--height 1 --rewrite" in app_status(node)["error"]
 
@@ -301,7 +301,7 @@ def test_published_apps_flag_needs_a_closed_network_without_pruning(
     shell = Shell(capsys, "--datadir", str(tmp_path / "node"), "--network", str(write_office_spec(tmp_path)))
     if closed:
         shell.ok("network", "close")
-    assert ("prune_mb" if closed else "closed") in shell.fails(2, "node", "--published-apps", *flags)
+    assert ("prune_mb" if closed else "closed") in shell.fails(EXIT_USAGE, "node", "--published-apps", *flags)
 
 
 @pytest.mark.long

@@ -10,7 +10,7 @@ import pytest
 from pychain.cli import node
 from pychain.daemon.closed_start import check_start
 from pychain.daemon.settings import load_settings
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, Shell
 from tests.daemon.process import Daemon
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -23,7 +23,7 @@ def test_recommended_browser_options_pass_the_start_check(capsys: pytest.Capture
     admin = Shell(capsys, "--datadir", str(datadir))
     admin.ok("network", "create", "office")
     with Daemon(datadir).wait_ready():
-        refusal = admin.fails(1, "network", "link", "carla")
+        refusal = admin.fails(EXIT_FAILURE, "network", "link", "carla")
         assert admin("network", "link", "carla", "--url", "https://office.example").code == 0
     restored = Shell(capsys, "--datadir", str(tmp_path / "new"))(
         "network", "restore", str(datadir / "network.key"), "--manifest", str(datadir / "manifest.json")

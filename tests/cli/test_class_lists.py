@@ -10,7 +10,7 @@ import pytest
 from pychain.base.errors import ConfigError
 from pychain.chain.spec import packaged_text
 from pychain.cli.network.class_list import MAX_NAMES, read_class_list
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, Shell
 
 INVITE = ("network", "invite", "--host", "192.0.2.1:7")
 FILES = {
@@ -102,5 +102,5 @@ def test_each_person_gets_a_private_file_and_no_other_file_is_replaced(shell: Sh
     assert Path("out/ben.txt").read_text() == shell.ok(*INVITE, "ben").out
     assert stat.S_IMODE(Path("out/ben.txt").stat().st_mode) == 0o600
     Path("out/carl.txt").write_text("marks")
-    assert "carl.txt" in shell.fails(1, *INVITE, "carl", "--output-dir", "out")
+    assert "carl.txt" in shell.fails(EXIT_FAILURE, *INVITE, "carl", "--output-dir", "out")
     assert Path("out/carl.txt").read_text() == "marks"

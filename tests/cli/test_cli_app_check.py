@@ -16,7 +16,7 @@ from pychain.apps.loader import load_application, read_application
 from pychain.chain.address import encode_address
 from pychain.cli.app.checking.machine import find_machine_uses
 from tests.apps.chain import FILES, HRP, marked_line, sample
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 
 MODULE_GLOBALS = "CALLS = []\nCACHE = {}\n"
 HELPERS = """
@@ -172,8 +172,8 @@ def test_check_reports_an_environment_read_at_load_time(offline: Shell) -> None:
 def test_check_names_the_line_of_a_load_error(offline: Shell, line: str) -> None:
     file = sample(f"{line}  # here")
     Path("sample.py").write_bytes(file.content)
-    assert f" sample.py:{marked_line(file)}: " in offline.fails(2, "app", "check", "sample.py")
-    assert "missing.py" in offline.fails(2, "app", "check", "missing.py")
+    assert f" sample.py:{marked_line(file)}: " in offline.fails(EXIT_USAGE, "app", "check", "sample.py")
+    assert "missing.py" in offline.fails(EXIT_USAGE, "app", "check", "missing.py")
 
 
 def test_new_writes_three_files_and_overwrites_nothing(offline: Shell) -> None:
@@ -182,7 +182,7 @@ def test_new_writes_three_files_and_overwrites_nothing(offline: Shell) -> None:
     definition = load_application(read_application(files[0]), HRP)
     assert (definition.name, *map(len, definition.schemas().values())) == ("table", 1, 1, 1)
     Path(files[0]).write_text("mine")
-    assert "table exists" in offline.fails(1, "app", "new", "table")
+    assert "table exists" in offline.fails(EXIT_FAILURE, "app", "new", "table")
     assert Path(files[0]).read_text() == "mine"
 
 
@@ -210,7 +210,7 @@ def test_new_prints_the_steps_that_work_in_this_installation(
 
 @pytest.mark.parametrize("name", ["Shop", "my-app", "../up", "", "a" * 33, "json", "test", "pychain", "pytest"])
 def test_new_refuses_an_unusable_name(offline: Shell, name: str, tmp_path: Path) -> None:
-    assert f"'{name}'" in offline.fails(2, "app", "new", name)
+    assert f"'{name}'" in offline.fails(EXIT_USAGE, "app", "new", name)
     assert not list(tmp_path.iterdir())
 
 

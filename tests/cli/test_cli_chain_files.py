@@ -16,7 +16,7 @@ from pychain.chain.spec import packaged_spec
 from pychain.daemon.store import LmdbStore
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 from tests.daemon.process import Daemon
 
 SPEC = packaged_spec("dev")
@@ -28,7 +28,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
     """A node with thirty blocks of one transfer each."""
     with Daemon(tmp_path_factory.mktemp("files") / "node", network="dev").wait_ready() as daemon:
         for sequence in range(30):
-            payment = Payment(dev_key(1).public_key, 150_000_000, 1000, b"")
+            payment = Payment(dev_key(1).public_key, amount=150_000_000, fee=1000, memo=b"")
             daemon.rpc("sendrawtransaction", sign_transfer(dev_key(0), SPEC.genesis_hash, sequence, payment).raw.hex())
             daemon.rpc("generatetoaddress", 1, MINER)
         yield daemon
@@ -91,7 +91,7 @@ def test_import_keeps_the_good_blocks_of_a_damaged_file(
     copy, bad = tmp_path / "copy", tmp_path / "bad.dat"
     bad.write_bytes(damage(exported.read_bytes()))
     for _ in range(2):
-        error = shell.fails(1, "chain", "import", str(bad), "--datadir", str(copy))
+        error = shell.fails(EXIT_FAILURE, "chain", "import", str(bad), "--datadir", str(copy))
         assert re.search(f"{pattern}.*; the blocks before it are imported, up to height {height}$", error.strip())
     shell.ok("chain", "import", str(exported), "--datadir", str(copy))
 
@@ -120,7 +120,7 @@ def test_import_names_an_invalid_block_and_keeps_earlier_blocks(shell: Shell, ex
     changed = bytearray(exported.read_bytes())
     changed[-10] ^= 1  # This changes the last transfer's signature, and so the block's merkle root.
     bad.write_bytes(changed)
-    error = shell.fails(1, "chain", "import", str(bad), "--datadir", str(copy))
+    error = shell.fails(EXIT_FAILURE, "chain", "import", str(bad), "--datadir", str(copy))
     assert "the block after height 29 is refused" in error
     assert "bad-txnmrklroot" in error
     assert shell.ok("chain", "import", str(exported), "--datadir", str(copy), "--json").json == {
@@ -132,6 +132,8 @@ def test_import_names_an_invalid_block_and_keeps_earlier_blocks(shell: Shell, ex
 def test_locked_or_missing_data_directory_is_refused(
     shell: Shell, node: Daemon, exported: Path, tmp_path: Path
 ) -> None:
-    assert "another node" in shell.fails(1, "chain", "import", str(exported), "--datadir", str(node.datadir))
-    assert "holds no store" in shell.fails(2, "chain", "export", str(tmp_path / "x"), "--datadir", str(tmp_path / "no"))
+    assert "another node" in shell.fails(EXIT_FAILURE, "chain", "import", str(exported), "--datadir", str(node.datadir))
+    assert "holds no store" in shell.fails(
+        EXIT_USAGE, "chain", "export", str(tmp_path / "x"), "--datadir", str(tmp_path / "no")
+    )
     assert not (tmp_path / "x").exists()

@@ -25,7 +25,7 @@ from pychain.daemon.store import LmdbStore
 from pychain.testing.closed import Administrator
 from pychain.wallet.keys import dev_key
 from tests.cli.payer import PASSWORD
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_UNREACHABLE, EXIT_USAGE, Shell
 from tests.cli.terminal import Terminal
 from tests.daemon.process import TIMEOUT_S, Daemon, DaemonProcess
 
@@ -96,10 +96,10 @@ def test_create_writes_the_keys_and_show_reports_the_network(shell: Shell, home:
     assert created["address"] is None or created["address"].endswith(":23456")
     for name in ("network.key", "faucet.key", "member.key"):
         assert stat.S_IMODE((datadir / name).stat().st_mode) == 0o600
-    fails_without_changes(shell, 1, "create", "lab")
-    fails_without_changes(shell, 1, "close", "--network", "lab")
-    fails_without_changes(shell, 2, "show", "--network", "nowhere")
-    error = shell.fails(2, "node", "--network", "lab", "--datadir", "other", *LOOPBACK_OPTIONS)
+    fails_without_changes(shell, EXIT_FAILURE, "create", "lab")
+    fails_without_changes(shell, EXIT_FAILURE, "close", "--network", "lab")
+    fails_without_changes(shell, EXIT_USAGE, "show", "--network", "nowhere")
+    error = shell.fails(EXIT_USAGE, "node", "--network", "lab", "--datadir", "other", *LOOPBACK_OPTIONS)
     assert "join" in error
     assert not Path("other").exists()
 
@@ -109,7 +109,7 @@ def test_open_network_has_no_members(shell: Shell) -> None:
     assert [created[name] for name in ("closed", "member", "network_key", "serial")] == [False, None, None, None]
     assert shell.ok("network", "show", "--network", "test", "--json").json["spec"] is None
     for args in (("invite", "anna"), ("revoke", "anna"), ("publish", "office.toml")):
-        assert "no network key" in fails_without_changes(shell, 1, *args, "--datadir", "lab")
+        assert "no network key" in fails_without_changes(shell, EXIT_FAILURE, *args, "--datadir", "lab")
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ def test_open_network_has_no_members(shell: Shell) -> None:
     ],
 )
 def test_invalid_arguments_exit_with_2_and_change_no_file(shell: Shell, args: str) -> None:
-    fails_without_changes(shell, 2, *args.split())
+    fails_without_changes(shell, EXIT_USAGE, *args.split())
 
 
 def test_invite_repeats_its_codes_and_revoke_needs_a_node(shell: Shell) -> None:
@@ -147,13 +147,13 @@ def test_invite_repeats_its_codes_and_revoke_needs_a_node(shell: Shell) -> None:
         "invitations": [{"member": "zoe", "invitation": lines[0]}, {"member": "anna", "invitation": lines[1]}]
     }
     assert shell.ok("network", "show", "--datadir", "a", "--json").json["invited"] == ["anna", "zoe"]
-    assert "ben" in fails_without_changes(shell, 1, "revoke", "anna", "ben", "--datadir", "a")
-    fails_without_changes(shell, 3, "revoke", "anna", "--datadir", "a")
-    fails_without_changes(shell, 3, "publish", "office.toml", "--datadir", "a")
+    assert "ben" in fails_without_changes(shell, EXIT_FAILURE, "revoke", "anna", "ben", "--datadir", "a")
+    fails_without_changes(shell, EXIT_UNREACHABLE, "revoke", "anna", "--datadir", "a")
+    fails_without_changes(shell, EXIT_UNREACHABLE, "publish", "office.toml", "--datadir", "a")
 
 
 def test_join_error_shows_the_format_of_an_invitation(shell: Shell) -> None:
-    assert "pychain:NAME@HOST:PORT/CODE" in fails_without_changes(shell, 2, "join", "nonsense")
+    assert "pychain:NAME@HOST:PORT/CODE" in fails_without_changes(shell, EXIT_USAGE, "join", "nonsense")
 
 
 @pytest.mark.parametrize("line_break", [" ", "\r\n", "\n> "])
@@ -161,7 +161,7 @@ def test_errors_hide_every_line_of_a_wrapped_invitation(shell: Shell, line_break
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
     lines = textwrap.wrap(invite(shell, "a", "anna", "127.0.0.1:9"), 72)
     for args in (["network"], ["network", "publish"], ["network", "join", "--host"], ["node", "--network"]):
-        error = shell.fails(2, *args, line_break.join(lines))
+        error = shell.fails(EXIT_USAGE, *args, line_break.join(lines))
         assert not [line for line in lines[1:] if line[:16] in error]
 
 
@@ -207,7 +207,7 @@ def test_errors_never_show_an_invitation_code(shell: Shell) -> None:
 def test_closed_node_refuses_settings_that_would_open_it(shell: Shell, flags: str) -> None:
     Path("office.toml").write_text(SPEC_TEXT.replace("[node]", "[node]\nplain = true"))
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
-    assert "closed network" in shell.fails(2, "node", "--datadir", "a", *LOOPBACK_OPTIONS, *flags.split())
+    assert "closed network" in shell.fails(EXIT_USAGE, "node", "--datadir", "a", *LOOPBACK_OPTIONS, *flags.split())
 
 
 @pytest.mark.parametrize("name", ["member.key", "manifest.json", "network.key"])
@@ -229,10 +229,10 @@ def test_damaged_membership_file_is_reported_and_new_key_repairs_it(shell: Shell
         # This changes the fifth character of the value.
         changed = json.dumps(document | {field: value[:4] + "AB"[value[4] == "A"] + value[5:]})
         path.write_text("" if damage == "empty" else changed)
-    error = fails_without_changes(shell, 1, "invite", "anna", "--datadir", "a", "--host", "127.0.0.1:9")
+    error = fails_without_changes(shell, EXIT_FAILURE, "invite", "anna", "--datadir", "a", "--host", "127.0.0.1:9")
     assert value[6:16] not in error
     if name != "network.key":
-        error = shell.fails(1, "node", "--datadir", "a", *LOOPBACK_OPTIONS)
+        error = shell.fails(EXIT_FAILURE, "node", "--datadir", "a", *LOOPBACK_OPTIONS)
         assert "network join" in error
         assert "close --new-key" in error
     shell.ok("network", "close", "--new-key", "--datadir", "a")
@@ -245,7 +245,7 @@ def test_file_of_a_newer_version_is_refused_and_kept(shell: Shell, name: str) ->
     path = Path("a", name)
     path.write_text(json.dumps(json.loads(path.read_text()) | {"version": 2}))
     assert "newer pychain" in fails_without_changes(
-        shell, 1, "invite", "anna", "--datadir", "a", "--host", "127.0.0.1:9"
+        shell, EXIT_FAILURE, "invite", "anna", "--datadir", "a", "--host", "127.0.0.1:9"
     )
 
 
@@ -253,8 +253,10 @@ def test_close_refuses_a_directory_with_another_network(shell: Shell) -> None:
     shell.ok("network", "create", "lab", "--open", "--datadir", "spec")
     LmdbStore(Path("chain"), bytes(32)).close()
     for datadir in ("spec", "chain"):
-        assert "genesis" in fails_without_changes(shell, 1, "close", "--network", "./office.toml", "--datadir", datadir)
-        fails_without_changes(shell, 1, "create", "office", "--datadir", datadir)
+        assert "genesis" in fails_without_changes(
+            shell, EXIT_FAILURE, "close", "--network", "./office.toml", "--datadir", datadir
+        )
+        fails_without_changes(shell, EXIT_FAILURE, "create", "office", "--datadir", datadir)
 
 
 def test_closed_node_may_expose_api_and_stratum_explicitly(shell: Shell) -> None:
@@ -279,7 +281,9 @@ def test_join_gives_up_when_no_node_answers(shell: Shell, monkeypatch: pytest.Mo
     monkeypatch.setattr(fetch, "JOIN_TIMEOUT_S", 0.05)
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        fails_without_changes(shell, 3, "join", invite(shell, "a", "anna", f"127.0.0.1:{silent.getsockname()[1]}"))
+        fails_without_changes(
+            shell, EXIT_UNREACHABLE, "join", invite(shell, "a", "anna", f"127.0.0.1:{silent.getsockname()[1]}")
+        )
 
 
 # --- with the administrator's node
@@ -293,11 +297,11 @@ def test_member_joins_and_is_locked_out_after_revocation(shell: Shell, admin: Da
     assert (joined["member"], joined["invited"]) == ("anna", [])
     assert Path(joined["datadir"]).is_relative_to(home)
     assert Path(joined["spec"]).read_text() == SPEC_TEXT
-    fails_without_changes(shell, 1, "invite", "ben", "--network", "office")
+    fails_without_changes(shell, EXIT_FAILURE, "invite", "ben", "--network", "office")
     with Daemon(Path(joined["datadir"]), network="office").wait_ready() as anna:
         admin.wait_until(lambda: "anna" in shell.ok("peers", "list", *on_admin).out)
-        assert "a node runs" in shell.fails(1, "network", "join", invitation)
-        assert "a node runs" in shell.fails(1, "network", "close", "--new-key", "--network", "office")
+        assert "a node runs" in shell.fails(EXIT_FAILURE, "network", "join", invitation)
+        assert "a node runs" in shell.fails(EXIT_FAILURE, "network", "close", "--new-key", "--network", "office")
         shell.ok("network", "join", invite(shell, admin.datadir, "ben"), "--host", anna.p2p, "--datadir", "ben")
         revoked = shell("network", "revoke", "anna", *on_admin, "--json")
         assert ("anna" in revoked.json["revoked"], revoked.json["reached"]) == (True, 0)
@@ -311,26 +315,28 @@ def test_member_joins_and_is_locked_out_after_revocation(shell: Shell, admin: Da
         assert (
             shell.ok("network", "join", ben, "--host", anna.p2p, "--datadir", "ben", "--json").json["serial"] == serial
         )
-    assert "revoked" in fails_without_changes(shell, 1, "join", invitation, "--datadir", "again")
-    assert "revoked" in fails_without_changes(shell, 1, "invite", "carl", "anna", *on_admin)
+    assert "revoked" in fails_without_changes(shell, EXIT_FAILURE, "join", invitation, "--datadir", "again")
+    assert "revoked" in fails_without_changes(shell, EXIT_FAILURE, "invite", "carl", "anna", *on_admin)
     assert invitation[-100:] not in admin.log + anna.log
 
 
 def test_join_refuses_a_conflicting_data_directory(shell: Shell, admin: Daemon) -> None:
     invitation = invite(shell, admin.datadir, "dora")
     shell.ok("network", "create", "lab", "--open", "--datadir", "lab")
-    assert "genesis" in fails_without_changes(shell, 1, "join", invitation, "--datadir", "lab", "--replace")
-    assert "lab" in fails_without_changes(shell, 1, "join", invitation, "--network", "lab")
+    assert "genesis" in fails_without_changes(shell, EXIT_FAILURE, "join", invitation, "--datadir", "lab", "--replace")
+    assert "lab" in fails_without_changes(shell, EXIT_FAILURE, "join", invitation, "--network", "lab")
     Path("copy").mkdir()
     for name in ("network.key", "member.key", "manifest.json"):
         shutil.copy(admin.datadir / name, "copy")
-    assert "secret key" in fails_without_changes(shell, 1, "join", invitation, "--datadir", "copy", "--replace")
+    assert "secret key" in fails_without_changes(
+        shell, EXIT_FAILURE, "join", invitation, "--datadir", "copy", "--replace"
+    )
 
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "old")
     assert "not_member" in fails_without_changes(
-        shell, 1, "join", invite(shell, "old", "dora", admin.p2p), "--datadir", "new"
+        shell, EXIT_FAILURE, "join", invite(shell, "old", "dora", admin.p2p), "--datadir", "new"
     )
-    assert "--replace" in fails_without_changes(shell, 1, "join", invitation, "--datadir", "old")
+    assert "--replace" in fails_without_changes(shell, EXIT_FAILURE, "join", invitation, "--datadir", "old")
     assert shell.ok("network", "join", invitation, "--datadir", "old", "--replace", "--json").json["member"] == "dora"
     assert not Path("old/network.key").exists()
 
@@ -355,8 +361,10 @@ def test_join_refuses_a_packaged_name_and_an_open_node(shell: Shell, tmp_path: P
     Administrator(SPEC, packaged_text("dev"), seed=1).write_directory(tmp_path / "a", 0)
     with Daemon(tmp_path / "a").wait_ready() as closed, Daemon(tmp_path / "o", network="dev").wait_ready() as other:
         invitation = invite(shell, "a", "anna", closed.p2p)
-        assert "packaged" in shell.fails(1, "network", "join", invitation, "--datadir", "b")
-        assert "not a member" in shell.fails(1, "network", "join", invitation, "--datadir", "b", "--host", other.p2p)
+        assert "packaged" in shell.fails(EXIT_FAILURE, "network", "join", invitation, "--datadir", "b")
+        assert "not a member" in shell.fails(
+            EXIT_FAILURE, "network", "join", invitation, "--datadir", "b", "--host", other.p2p
+        )
     assert not Path("b").exists()
 
 
@@ -371,10 +379,12 @@ def test_published_spec_applies_from_the_next_start(shell: Shell, tmp_path: Path
     with Daemon(tmp_path / "a").wait_ready() as node:
         node.rpc("generatetoaddress", 3, ADDRESS)
         # These specs have another name, another genesis block, an upgrade at a mined height, and an unknown rule.
-        shell.fails(1, *publish_args(SPEC_TEXT.replace('"office"', '"other"')))
-        shell.fails(1, *publish_args(packaged_text("test").replace('name = "test"', 'name = "office"')))
-        shell.fails(1, *publish_args(SPEC_TEXT + UPGRADE.format(3)))
-        shell.fails(2, *publish_args(SPEC_TEXT + '\n[upgrades]\nretarget = { height = 9, rule = "unknown" }\n'))
+        shell.fails(EXIT_FAILURE, *publish_args(SPEC_TEXT.replace('"office"', '"other"')))
+        shell.fails(EXIT_FAILURE, *publish_args(packaged_text("test").replace('name = "test"', 'name = "office"')))
+        shell.fails(EXIT_FAILURE, *publish_args(SPEC_TEXT + UPGRADE.format(3)))
+        shell.fails(
+            EXIT_USAGE, *publish_args(SPEC_TEXT + '\n[upgrades]\nretarget = { height = 9, rule = "unknown" }\n')
+        )
         assert shell(*publish_args(SPEC_TEXT + UPGRADE.format(4))).code == 0
         assert "restart" in node.rpc("getblockchaininfo")["warnings"]
         assert Path("a/spec.toml").read_text() == SPEC_TEXT
@@ -388,7 +398,7 @@ def test_published_spec_applies_from_the_next_start(shell: Shell, tmp_path: Path
         assert "office.toml differs" in warning
         node.rpc("generatetoaddress", 2, ADDRESS)
         # The upgrade is active now, so it cannot be postponed.
-        shell.fails(1, *publish_args(SPEC_TEXT + UPGRADE.format(100)))
+        shell.fails(EXIT_FAILURE, *publish_args(SPEC_TEXT + UPGRADE.format(100)))
         assert node.stop() == 0
 
     # The store remembers that it is closed, also after a block under upgraded rules.
@@ -419,7 +429,9 @@ def test_close_keeps_the_chain_of_an_earlier_release(
         run_old_release("mine", "20")
         queries = [("rpc", "getblockhash", "0"), ("rpc", "getbestblockhash"), ("wallet", "balance", "--json")]
         before = [run_old_release(*args) for args in queries]
-        assert "a node runs" in shell.fails(1, "network", "close", "--network", "./office.toml", "--datadir", "a")
+        assert "a node runs" in shell.fails(
+            EXIT_FAILURE, "network", "close", "--network", "./office.toml", "--datadir", "a"
+        )
         assert node.stop() == 0
     shutil.copytree("a", "b")
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_UNREACHABLE, EXIT_USAGE, Shell
 
 
 @pytest.fixture
@@ -45,7 +45,7 @@ USAGE_ERRORS: list[tuple[list[str], str]] = [
 
 @pytest.mark.parametrize(("args", "message"), USAGE_ERRORS)
 def test_usage_error_exits_with_2(shell: Shell, args: list[str], message: str) -> None:
-    assert message in shell.fails(2, *args)
+    assert message in shell.fails(EXIT_USAGE, *args)
 
 
 @pytest.mark.parametrize(("args", "message"), USAGE_ERRORS)
@@ -83,16 +83,16 @@ def test_missing_command_prints_the_help(shell: Shell, args: list[str]) -> None:
     ],
 )
 def test_mistyped_names_get_a_suggestion(shell: Shell, args: list[str], suggestion: str) -> None:
-    error = shell.fails(2, *args)
+    error = shell.fails(EXIT_USAGE, *args)
     assert f"did you mean {suggestion}" in error
 
 
 @pytest.mark.parametrize("args", [["chain", "info"], ["peers", "list"], ["mempool"], ["rpc", "uptime"], ["status"]])
 def test_missing_node_exits_with_3(shell: Shell, args: list[str], tmp_path: Path) -> None:
-    assert "no node runs in" in shell.fails(3, *args)
+    assert "no node runs in" in shell.fails(EXIT_UNREACHABLE, *args)
     options = ["--network", "dev", "--datadir", str(tmp_path / "my node")]
     advice = f"`pychain node --network dev --datadir '{tmp_path / 'my node'}'` starts one"
-    assert advice in shell.fails(3, *args, *options), "the advice repeats the options"
+    assert advice in shell.fails(EXIT_UNREACHABLE, *args, *options), "the advice repeats the options"
     error = json.loads(shell(*args, *options, "--json").err)["error"]
     assert (error["code"], advice in error["message"]) == (3, True)
 
@@ -105,7 +105,7 @@ def test_silent_listener_on_a_stale_port_counts_as_no_node(
         ready = {"api": f"http://127.0.0.1:{silent.getsockname()[1]}", "network": "dev"}
         (tmp_path / "ready.json").write_text(json.dumps(ready))
         (tmp_path / ".cookie").write_text("__cookie__:0")
-        assert "no node runs in" in shell.fails(3, "status", "--datadir", str(tmp_path))
+        assert "no node runs in" in shell.fails(EXIT_UNREACHABLE, "status", "--datadir", str(tmp_path))
 
 
 @pytest.mark.parametrize(

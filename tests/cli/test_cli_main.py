@@ -19,7 +19,7 @@ from pychain.cli.main import cli, run
 from pychain.cli.reference import page
 from pychain.wallet.keys import dev_key
 from pychain.wallet.keystore import Keystore, OpenWallet
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_UNREACHABLE, EXIT_USAGE, Shell
 
 
 @pytest.fixture
@@ -100,8 +100,8 @@ def test_version_flag_prints_the_version(shell: Shell) -> None:
     ],
 )
 def test_invalid_setting_exits_with_2(shell: Shell, options: list[str], message: str) -> None:
-    assert message in shell.fails(2, "chain", "info", *options)
-    assert message in shell.fails(2, *options, "chain", "info")
+    assert message in shell.fails(EXIT_USAGE, "chain", "info", *options)
+    assert message in shell.fails(EXIT_USAGE, *options, "chain", "info")
 
 
 def test_tilde_is_expanded_after_an_equals_sign(shell: Shell, home: Path) -> None:
@@ -117,18 +117,21 @@ def test_tilde_is_expanded_after_an_equals_sign(shell: Shell, home: Path) -> Non
 
 
 def test_repeated_option_uses_its_last_value(shell: Shell, tmp_path: Path) -> None:
-    assert "unknown" not in shell.fails(3, "--network", "nowhere", "chain", "info", "--network", "dev")
-    error = shell.fails(3, "--datadir", str(tmp_path / "one"), "chain", "info", "--datadir", str(tmp_path / "two"))
+    assert "unknown" not in shell.fails(EXIT_UNREACHABLE, "--network", "nowhere", "chain", "info", "--network", "dev")
+    error = shell.fails(
+        EXIT_UNREACHABLE, "--datadir", str(tmp_path / "one"), "chain", "info", "--datadir", str(tmp_path / "two")
+    )
     assert str(tmp_path / "two") in error
 
 
 def test_settings_are_read_from_the_environment(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No node runs on the chosen data directory, so the error names that directory."""
     monkeypatch.setenv("PYCHAIN_DATADIR", str(tmp_path / "chosen"))
-    assert str(tmp_path / "chosen") in shell.fails(3, "chain", "info")
+    assert str(tmp_path / "chosen") in shell.fails(EXIT_UNREACHABLE, "chain", "info")
 
 
 def test_errors_escape_terminal_control_characters(shell: Shell) -> None:
-    error = shell.fails(2, "--network", "\x1b[31mred\nnext", "chain", "info")
+    error = shell.fails(EXIT_USAGE, "--network", "\x1b[31mred\nnext", "chain", "info")
     assert "\\x1b[31mred\\nnext" in error
 
 

@@ -20,7 +20,7 @@ from pychain.p2p.membership.manifest import sign_manifest
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.signing import Change, sign_change
 from pychain.wallet.keys import dev_key
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 from tests.daemon.process import Daemon
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -81,7 +81,9 @@ def test_restore_needs_only_the_backup_and_a_member(shell: Shell, original: Daem
     assert invite(shell, datadir, original.p2p) == invite(shell, original.datadir, original.p2p)
     with Daemon(datadir).wait_ready() as node:
         node.wait_until(lambda: [peer.get("member") for peer in node.rpc("getpeerinfo")] == ["admin"])
-        assert "never invited" in shell.fails(1, "network", "revoke", "zoe", "--datadir", str(original.datadir))
+        assert "never invited" in shell.fails(
+            EXIT_FAILURE, "network", "revoke", "zoe", "--datadir", str(original.datadir)
+        )
         revoked = shell("network", "revoke", "zoe", "--network", "office", "--json")
     assert (revoked.code, revoked.json["reached"], "'zoe'" in revoked.err) == (0, 1, True)
     assert "zoe" in read_manifest(original.datadir).revoked
@@ -89,13 +91,13 @@ def test_restore_needs_only_the_backup_and_a_member(shell: Shell, original: Daem
 
 def test_key_of_0_4_gets_the_genesis_hash_from_a_member(shell: Shell, original: Daemon) -> None:
     write_key_of_0_4(original.datadir, "old.key")
-    assert "port" in shell.fails(2, "network", "restore", "old.key", "--host", "127.0.0.1")
+    assert "port" in shell.fails(EXIT_USAGE, "network", "restore", "old.key", "--host", "127.0.0.1")
     shell.ok("network", "restore", "old.key", "--host", original.p2p, "--datadir", "new")
     assert Path("new/network.key").read_bytes() == (original.datadir / "network.key").read_bytes()
 
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "other")
     write_key_of_0_4(Path("other"), "other.key")
-    error = shell.fails(1, "network", "restore", "other.key", "--host", original.p2p, "--datadir", "no")
+    error = shell.fails(EXIT_FAILURE, "network", "restore", "other.key", "--host", original.p2p, "--datadir", "no")
     assert "another network key" in error
     assert not Path("no").exists()
 
@@ -109,7 +111,7 @@ def test_member_of_0_4_needs_a_copy_of_the_manifest(
     monkeypatch.setattr(fetch, "fetch_genesis", refuse)
     write_key_of_0_4(original.datadir, "old.key")
     args = ("network", "restore", "old.key", "--host", original.p2p, "--datadir", "new")
-    assert "0.4" in shell.fails(1, *args)
+    assert "0.4" in shell.fails(EXIT_FAILURE, *args)
     shell.ok(*args, "--manifest", str(original.datadir / "manifest.json"))
     shutil.copy(original.datadir / "manifest.json", ".")
     shell.ok(*args)
@@ -125,9 +127,9 @@ def test_restore_refuses_other_files_and_directories(shell: Shell, original: Dae
         "backup/network.key --manifest other/manifest.json",
         "backup/network.key --manifest office.toml",
     ):
-        shell.fails(2, "network", "restore", *args.split(), "--datadir", "new")
-    assert "not a network key" in shell.fails(2, "network", "restore", "backup/faucet.key")
-    shell.fails(1, "network", "restore", "backup/network.key", "--host", original.p2p, "--datadir", "other")
+        shell.fails(EXIT_USAGE, "network", "restore", *args.split(), "--datadir", "new")
+    assert "not a network key" in shell.fails(EXIT_USAGE, "network", "restore", "backup/faucet.key")
+    shell.fails(EXIT_FAILURE, "network", "restore", "backup/network.key", "--host", original.p2p, "--datadir", "other")
     assert not Path("new").exists()
 
 
@@ -141,7 +143,7 @@ def test_join_restores_a_directory_with_only_the_keys(shell: Shell, original: Da
     copy_files(original.datadir, "new", *BACKUP_FILES)
     args = ("network", "join", invite(shell, original.datadir, original.p2p), "--datadir", "new")
     assert shell.ok(*args, "--json").json["member"] == "admin"
-    assert "secret key" in shell.fails(1, *args)
+    assert "secret key" in shell.fails(EXIT_FAILURE, *args)
 
 
 @pytest.mark.wide
@@ -210,7 +212,7 @@ def test_administrator_that_is_behind_cannot_withdraw_an_active_upgrade(shell: S
             anna.rpc("generatetoaddress", 4, ADDRESS)
             admin.rpc("addnode", anna.p2p, "onetry")
             admin.wait_until(lambda: "other_rules" in admin.log)
-        assert "anna" in shell.fails(1, "network", "publish", "office.toml", "--datadir", "a")
+        assert "anna" in shell.fails(EXIT_FAILURE, "network", "publish", "office.toml", "--datadir", "a")
         assert shell("network", "publish", "new.toml", "--datadir", "a").code == 0
 
 

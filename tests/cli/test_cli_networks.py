@@ -16,7 +16,7 @@ from pychain.daemon.settings import load_settings
 from pychain.system.networks import data_directory
 from pychain.wallet.keys import dev_key
 from tests.cli.payer import PASSWORD
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_UNREACHABLE, EXIT_USAGE, Shell
 from tests.daemon.process import Daemon
 
 
@@ -43,18 +43,18 @@ def test_network_is_found_by_name_and_by_data_directory(shell: Shell, office: Da
     assert shell.ok("status", "--network", "office", "--json").json["network"] == "office"
     assert json.loads(shell.ok("getmininginfo", "--network", "office").out)["load"] == 0.1
     for command in (["status"], ["mine"], ["getblockcount"]):
-        assert "add --network office" in shell.fails(3, *command)
-    assert "--mine-load" in shell.fails(2, "mine", "--network", "office")
-    assert "--mine-load" in shell.fails(2, "node", "--network", "office", "--mine-interval", "5")
+        assert "add --network office" in shell.fails(EXIT_UNREACHABLE, *command)
+    assert "--mine-load" in shell.fails(EXIT_USAGE, "mine", "--network", "office")
+    assert "--mine-load" in shell.fails(EXIT_USAGE, "node", "--network", "office", "--mine-interval", "5")
 
     office.stop()
     shell("wallet", "create", "--kdf", "interactive", "--datadir", str(office.datadir))
     assert shell.ok("wallet", "address", "--network", "office").out.startswith("officenet1")
-    assert "add --network office" in shell.fails(1, "wallet", "address")
+    assert "add --network office" in shell.fails(EXIT_FAILURE, "wallet", "address")
     address = shell.ok("wallet", "address", "--network", "office").out.strip()
     for command in (["node", "--mine"], ["faucet", address], ["wallet", "send", address, "1"]):
-        assert "add --network office" in shell.fails(2, *command)
-    assert "--network office" not in shell.fails(1, "wallet", "address", "--network", "main")
+        assert "add --network office" in shell.fails(EXIT_USAGE, *command)
+    assert "--network office" not in shell.fails(EXIT_FAILURE, "wallet", "address", "--network", "main")
 
     # A spec of another chain is refused, and must not replace the copy.
     (tmp_path / "other.toml").write_text(new_network("office", hash_rate=1000).spec_text)
@@ -68,7 +68,7 @@ def test_faucet_pays_many_recipients_without_waiting_for_a_block(shell: Shell, o
     paid = [shell.ok("faucet", each, "2.5", "--network", "office", "--json").json for each in recipients * 3]
     assert {(each["amount"], each["mined"]) for each in paid} == {(250_000_000, False)}
     assert sorted(office.rpc("getrawmempool")) == sorted(each["txid"] for each in paid)
-    refusal = shell.fails(1, "faucet", recipients[0], "1000000", "--network", "office")
+    refusal = shell.fails(EXIT_FAILURE, "faucet", recipients[0], "1000000", "--network", "office")
     # The faucet began with 1,000,000 coins, and has paid 75 coins and the fees.
     assert "999924" in refusal
     faucet = refusal.partition("pychain wallet send ")[2].split()[0]
@@ -76,7 +76,7 @@ def test_faucet_pays_many_recipients_without_waiting_for_a_block(shell: Shell, o
     assert faucet in shell.ok("network", "show", "--network", "office").out
 
     (office.datadir / "faucet.key").unlink()
-    assert "wallet send" in shell.fails(2, "faucet", recipients[0], "--network", "office")
+    assert "wallet send" in shell.fails(EXIT_USAGE, "faucet", recipients[0], "--network", "office")
 
 
 @pytest.mark.wide

@@ -20,7 +20,7 @@ from pychain.client import Client
 from pychain.client.results import MempoolPage, PagedEntry
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 from tests.daemon.process import RAISE_MINER_PRIORITY, TIMEOUT_S, Daemon, DaemonProcess
 
 SPEC = packaged_spec("dev")
@@ -32,7 +32,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
     """A node with ten blocks and a transfer in its mempool."""
     with Daemon(tmp_path_factory.mktemp("cli") / "node", network="dev").wait_ready() as daemon:
         daemon.rpc("generatetoaddress", 10, MINER)
-        payment = Payment(dev_key(1).public_key, 150_000_000, 1000, b"\x00\xff")
+        payment = Payment(dev_key(1).public_key, amount=150_000_000, fee=1000, memo=b"\x00\xff")
         daemon.rpc("sendrawtransaction", sign_transfer(dev_key(0), SPEC.genesis_hash, 0, payment).raw.hex())
         yield daemon
 
@@ -59,8 +59,8 @@ def test_chain_block_accepts_a_height_hash_or_alias(shell: Shell, node: Daemon) 
     assert shell.ok("chain", "block", "tip", "--json").json["hash"] == node.tip
     assert shell.ok("chain", "block", "genesis", "--json").json["height"] == 0
     assert shell.ok("chain", "block", f"0x{block_hash.upper()}").out == shown
-    assert "Block height out of range" in shell.fails(1, "chain", "block", "999")
-    assert "Block not found" in shell.fails(1, "chain", "block", "00" * 32)
+    assert "Block height out of range" in shell.fails(EXIT_FAILURE, "chain", "block", "999")
+    assert "Block not found" in shell.fails(EXIT_FAILURE, "chain", "block", "00" * 32)
 
 
 def test_chain_tx_shows_transfers_and_coinbases(shell: Shell, node: Daemon) -> None:
@@ -71,7 +71,7 @@ def test_chain_tx_shows_transfers_and_coinbases(shell: Shell, node: Daemon) -> N
     assert shell.ok("chain", "tx", txid, "--raw").out.strip() == node.rpc("getrawtransaction", txid)
     coinbase = node.rpc("getblock", node.rpc("getblockhash", 1))["tx"][0]
     assert MINER in shell.ok("chain", "tx", coinbase).out
-    assert "No such mempool or blockchain transaction" in shell.fails(1, "chain", "tx", "00" * 32)
+    assert "No such mempool or blockchain transaction" in shell.fails(EXIT_FAILURE, "chain", "tx", "00" * 32)
 
 
 def test_mempool_lists_pending_transfers(shell: Shell, node: Daemon) -> None:
@@ -106,12 +106,12 @@ def test_peers_can_be_added_and_listed(shell: Shell, node: Daemon, tmp_path: Pat
     assert "No connections" in shell.ok("peers", "list").out
     with Daemon(tmp_path / "other", network="dev").wait_ready() as other:
         assert "is being dialled" in shell.ok("peers", "add", other.p2p).out
-        assert "already" in shell.fails(1, "peers", "add", other.p2p)
+        assert "already" in shell.fails(EXIT_FAILURE, "peers", "add", other.p2p)
         node.wait_until(lambda: bool(node.rpc("getnetworkinfo")["connections"]))
         assert other.p2p in shell.ok("peers", "list").out
         assert shell.ok("peers", "list", "--json").json[0]["addr"] == other.p2p
     node.rpc("addnode", other.p2p, "remove")
-    assert "is not an address" in shell.fails(1, "peers", "add", "no where")
+    assert "is not an address" in shell.fails(EXIT_FAILURE, "peers", "add", "no where")
     assert shell.ok("peers", "add", "127.0.0.1:1", "--once", "--json").json == {"added": "127.0.0.1:1"}
 
 
@@ -123,8 +123,8 @@ def test_bans_can_be_added_listed_and_lifted(shell: Shell, node: Daemon) -> None
     assert "192.0.2.7/32" in shell.ok("peers", "ban").out
     assert shell.ok("peers", "ban", "192.0.2.7", "--lift", "--json").json == {"lifted": "192.0.2.7"}
     assert [ban["address"] for ban in shell.ok("peers", "ban", "--json").json] == ["203.0.113.0/24"]
-    assert "not banned" in shell.fails(1, "peers", "ban", "192.0.2.7", "--lift")
-    assert "nobody at all" in shell.fails(1, "peers", "ban", "nobody at all")
+    assert "not banned" in shell.fails(EXIT_FAILURE, "peers", "ban", "192.0.2.7", "--lift")
+    assert "nobody at all" in shell.fails(EXIT_FAILURE, "peers", "ban", "nobody at all")
     refused = shell("peers", "ban", "--lift")
     assert (refused.code, "needs the address" in refused.err) == (2, True)
     shell.ok("peers", "ban", "203.0.113.0/24", "--lift")
@@ -152,8 +152,8 @@ def test_rpc_formats_a_result_by_its_type(shell: Shell) -> None:
 
 
 def test_rpc_reports_why_a_call_failed(shell: Shell) -> None:
-    assert "'nothing' is unknown" in shell.fails(1, "rpc", "nothing")
-    assert "Expected `int`, got `str`" in shell.fails(1, "rpc", "getblockhash", "zero")
+    assert "'nothing' is unknown" in shell.fails(EXIT_FAILURE, "rpc", "nothing")
+    assert "Expected `int`, got `str`" in shell.fails(EXIT_FAILURE, "rpc", "getblockhash", "zero")
     assert shell("rpc", "--named", "getblockhash", "0").code == 2
 
 
@@ -213,8 +213,8 @@ def test_node_mines_to_the_default_wallet(
 
 def test_mining_needs_a_wallet_or_a_valid_address(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     shell = Shell(capsys, "--network", "race", "--datadir", str(tmp_path / "node"))
-    assert "`pychain wallet create --network race --datadir" in shell.fails(2, "node", "--mine")
-    assert "mine: " in shell.fails(2, "node", "--mine", MINER), "an address of another network must be refused"
+    assert "`pychain wallet create --network race --datadir" in shell.fails(EXIT_USAGE, "node", "--mine")
+    assert "mine: " in shell.fails(EXIT_USAGE, "node", "--mine", MINER), "an address of another network must be refused"
 
 
 def test_locked_directory_or_used_port_gives_one_error_line(

@@ -15,7 +15,7 @@ from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
 from pychain.cli import explorer
 from pychain.wallet.keys import dev_key
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_UNREACHABLE, EXIT_USAGE, Shell
 from tests.cli.terminal import Terminal
 from tests.daemon.process import Daemon
 
@@ -51,7 +51,7 @@ def test_mine_generates_the_requested_blocks(shell: Shell, node: Daemon) -> None
     assert report["height"] == height + 4
     assert node.rpc("getblockhash", height + 4) == report["blocks"][-1]
     assert node.rpc("getaccount", ALICE)["immature"] + node.rpc("getaccount", ALICE)["balance"] > 0
-    assert "address" in shell.fails(2, "mine", "--to", "nobody")
+    assert "address" in shell.fails(EXIT_USAGE, "mine", "--to", "nobody")
 
 
 def test_faucet_pays_the_requested_amount(shell: Shell, node: Daemon) -> None:
@@ -64,12 +64,12 @@ def test_faucet_pays_the_requested_amount(shell: Shell, node: Daemon) -> None:
     node.rpc("dev_automine", "transaction")
     assert "the next block" in shell.ok("faucet", bob, "1").out
     node.rpc("dev_automine", "off")
-    assert "ADDRESS" in shell.fails(2, "faucet", "tpyc1nobody")
+    assert "ADDRESS" in shell.fails(EXIT_USAGE, "faucet", "tpyc1nobody")
 
 
 def test_api_methods_work_as_commands(shell: Shell, node: Daemon) -> None:
     assert shell.ok("getblockhash", "0").out == shell.ok("rpc", "getblockhash", "0").out
-    assert "did you mean 'getblockhash'" in shell.fails(1, "rpc", "getblockhsh")
+    assert "did you mean 'getblockhash'" in shell.fails(EXIT_FAILURE, "rpc", "getblockhsh")
 
 
 def test_node_error_keeps_its_code(shell: Shell) -> None:
@@ -79,7 +79,7 @@ def test_node_error_keeps_its_code(shell: Shell) -> None:
 
 
 def test_network_flag_must_match_the_data_directory(shell: Shell) -> None:
-    assert "is on 'dev', not on 'race'" in shell.fails(2, "status", "--network", "race")
+    assert "is on 'dev', not on 'race'" in shell.fails(EXIT_USAGE, "status", "--network", "race")
 
 
 def test_logs_prints_and_follows_the_last_lines(shell: Shell, node: Daemon) -> None:
@@ -167,5 +167,5 @@ def test_stop_ends_the_node_and_keeps_its_log(capsys: pytest.CaptureFixture[str]
         shell = Shell(capsys, "--datadir", str(daemon.datadir))
         assert shell.ok("stop").out == "stopped\n"
         assert daemon.wait() == 0
-        assert "no node runs" in shell.fails(3, "stop")
+        assert "no node runs" in shell.fails(EXIT_UNREACHABLE, "stop")
         assert "stopping" in shell.ok("logs", "-n", "1").out, "the log must be readable after the stop"

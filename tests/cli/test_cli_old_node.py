@@ -14,7 +14,7 @@ import pytest
 from pychain.client import Client, endpoint_of
 from pychain.daemon.datadir import DataDirectory, Ready
 from pychain.devnet.observer import Observer
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, Shell
 
 ADDRESS = "dpyc14lnfnq3sfzn9h8kxulzsy37mcfjnmu2y0s5z7g4nhqz2j499mcjs84tjsq"
 GENESIS = "6c5749cddf3dc01ef62850d0c8259d7a6aa0f880d9faa741058098e22aeff13f"
@@ -85,7 +85,7 @@ def test_doctor_reports_the_version_mismatch(shell: Shell) -> None:
 def test_history_and_balance_fail_rather_than_omit_pending_payments(shell: Shell) -> None:
     """A user who does not see a pending payment would pay again."""
     for command in ("history", "balance"):
-        assert "restart the node" in shell.fails(1, "wallet", command)
+        assert "restart the node" in shell.fails(EXIT_FAILURE, "wallet", command)
 
 
 def test_devnet_observer_counts_the_peers_of_an_old_node(datadir: Path) -> None:

@@ -18,7 +18,7 @@ from pychain.wallet.keystore import Keystore, OpenWallet
 from pychain.wallet.keystore.kdf import KdfCost
 from pychain.wallet.keystore.unlocked import lock
 from pychain.wallet.mnemonic import seed_of
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_USAGE, Shell
 from tests.cli.test_cli_main import all_commands, find_command
 from tests.daemon.process import Daemon
 
@@ -135,7 +135,7 @@ def test_error_messages_never_repeat_a_secret(
     monkeypatch.setenv("PYCHAIN_PASSWORD", f"{SECRET}\udcfc")
     run_without_leak("wallet", "export")
     key = dev_key(3).seed.hex()
-    assert key not in shell.fails(2, "wallet", "import", key, "--dev-key", "3")
+    assert key not in shell.fails(EXIT_USAGE, "wallet", "import", key, "--dev-key", "3")
     for command in ("unlock", "lock", "password"):
         run_without_leak("wallet", command, SECRET)
     run_without_leak("miner", f"http://me:{SECRET}@127.0.0.1:1")

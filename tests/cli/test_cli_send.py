@@ -14,7 +14,7 @@ from pychain.wallet.document import Draft, encode_draft
 from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.payment import Payment
 from tests.cli.payer import MINER, PASSWORD, PAYEE, SPEC, create_funded_wallet, fund, mine
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_UNREACHABLE, Shell
 from tests.daemon.process import Daemon
 
 
@@ -66,9 +66,11 @@ def test_send_refuses_more_than_the_available_balance(
     create_funded_wallet(online, node, "poor", coins=1)
     payee = encode_address(SPEC.hrp, dev_key(7).public_key)
     monkeypatch.delenv("PYCHAIN_PASSWORD")  # the refusal comes before the password prompt
-    message = online.fails(1, "wallet", "send", payee, "1.5", "--wallet", "poor")
+    message = online.fails(EXIT_FAILURE, "wallet", "send", payee, "1.5", "--wallet", "poor")
     assert "1.50000155 coins are needed, account 'main' has 1 available" in message
-    assert "has 1 available" in online.fails(1, "wallet", "send", payee, "1", "--wallet", "poor"), "the fee counts too"
+    assert "has 1 available" in online.fails(EXIT_FAILURE, "wallet", "send", payee, "1", "--wallet", "poor"), (
+        "the fee counts too"
+    )
 
 
 @pytest.mark.parametrize(
@@ -111,7 +113,7 @@ def test_send_refuses_a_node_on_another_chain(
     shell.ok("wallet", "create", "elsewhere", "--kdf", "interactive")
     payee = encode_address(SPEC.hrp, dev_key(7).public_key)
     assert "the node is on the chain of genesis" in shell.fails(
-        1, "wallet", "send", payee, "0", "--wallet", "elsewhere"
+        EXIT_FAILURE, "wallet", "send", payee, "0", "--wallet", "elsewhere"
     )
 
 
@@ -175,20 +177,26 @@ def test_bump_replaces_a_pending_payment(online: Shell, node: Daemon) -> None:
     assert not {first["txid"], bumped["txid"]} & set(pool)
     assert node.rpc("getrawtransaction", bumped_again["txid"], True)["memo"] == b"urgent".hex()
     message = "a replacement must pay at least 0.01000161 coins"
-    assert message in online.fails(1, "wallet", "bump", bumped_again["txid"], "--wallet", "hasty", "--fee", "0.01")
+    assert message in online.fails(
+        EXIT_FAILURE, "wallet", "bump", bumped_again["txid"], "--wallet", "hasty", "--fee", "0.01"
+    )
     excessive_fee = ("wallet", "bump", bumped_again["txid"], "--wallet", "hasty", "--fee", "9")
-    assert "a fee of 9 coins is above the limit of 0.1; --max-fee 9 allows it" in online.fails(1, *excessive_fee)
-    assert "8.99 coins are needed" in online.fails(1, *excessive_fee, "--max-fee", "9")
+    assert "a fee of 9 coins is above the limit of 0.1; --max-fee 9 allows it" in online.fails(
+        EXIT_FAILURE, *excessive_fee
+    )
+    assert "8.99 coins are needed" in online.fails(EXIT_FAILURE, *excessive_fee, "--max-fee", "9")
     mine(node)
-    assert "is mined already" in online.fails(1, "wallet", "bump", bumped_again["txid"], "--wallet", "hasty")
+    assert "is mined already" in online.fails(EXIT_FAILURE, "wallet", "bump", bumped_again["txid"], "--wallet", "hasty")
 
 
 def test_bump_refuses_a_foreign_or_unknown_transfer(online: Shell, node: Daemon) -> None:
     create_funded_wallet(online, node, "mine")
     create_funded_wallet(online, node, "theirs")
     theirs = online.ok("wallet", "send", PAYEE, "1", "--wallet", "theirs").out.strip()
-    assert "not from an account of wallet 'mine'" in online.fails(1, "wallet", "bump", theirs, "--wallet", "mine")
-    assert "No such mempool" in online.fails(1, "wallet", "bump", "00" * 32, "--wallet", "mine")
+    assert "not from an account of wallet 'mine'" in online.fails(
+        EXIT_FAILURE, "wallet", "bump", theirs, "--wallet", "mine"
+    )
+    assert "No such mempool" in online.fails(EXIT_FAILURE, "wallet", "bump", "00" * 32, "--wallet", "mine")
     assert online("wallet", "bump", "nonsense", "--wallet", "mine").code == 2
 
 
@@ -201,7 +209,9 @@ def test_payment_signed_offline_is_broadcast_from_another_machine(
     cold = offline.ok("wallet", "create", "--kdf", "interactive", "--json").json["address"]
     fund(node, cold, 10)
     args = ["wallet", "send", PAYEE, "2.5", "--memo", "cold", "--offline"]
-    assert "no node runs" in offline.fails(3, *args), "without --sequence and --fee the command needs a node"
+    assert "no node runs" in offline.fails(EXIT_UNREACHABLE, *args), (
+        "without --sequence and --fee the command needs a node"
+    )
     shown = offline.ok(*args, "--sequence", "0", "--fee", "0.0001", "--json").json
     assert (shown["file"], shown["signed"], shown["amount"], shown["fee"]) == (
         "transfer-0.json",
@@ -228,11 +238,11 @@ def test_watch_only_account_pays_through_a_file_signed_offline(
     fund(node, cold, 10)
     online.ok("wallet", "watch", "cold", cold, "--wallet", "watching")
     send_args = ("wallet", "send", PAYEE, "1", "--wallet", "watching", "--account", "cold")
-    assert "sign it where the key is" in online.fails(1, *send_args)
+    assert "sign it where the key is" in online.fails(EXIT_FAILURE, *send_args)
     file = tmp_path / "payment.json"
     shown = online.ok(*send_args, "--offline", "--output", str(file), "--json").json
     assert (shown["signed"], shown["sequence"], "txid" in shown) == (False, 0, False)
-    assert "not signed yet" in online.fails(1, "wallet", "broadcast", str(file))
+    assert "not signed yet" in online.fails(EXIT_FAILURE, "wallet", "broadcast", str(file))
     assert "not in wallet 'default'" in sign_with_foreign_sender(offline, file)
     signed = tmp_path / "signed.json"
     offline.ok("wallet", "sign", str(file), "--output", str(signed), "--yes")
@@ -248,7 +258,7 @@ def sign_with_foreign_sender(shell: Shell, file: Path) -> str:
     document = json.loads(file.read_text())
     other = file.with_name("other.json")
     other.write_text(json.dumps({**document, "sender": PAYEE}))
-    return shell.fails(1, "wallet", "sign", str(other), "--yes")
+    return shell.fails(EXIT_FAILURE, "wallet", "sign", str(other), "--yes")
 
 
 def test_sign_needs_a_confirmation(offline: Shell, tmp_path: Path) -> None:
@@ -285,7 +295,7 @@ def test_broadcast_refuses_a_modified_transfer_file(
     draft = Draft(key.public_key, 0, Payment(dev_key(7).public_key, 10**8)).with_signature(key, SPEC.genesis_hash)
     changed = tmp_path / "changed.json"
     changed.write_text(json.dumps(json.loads(encode_draft(SPEC, draft)) | change))
-    assert message in online.fails(1, "wallet", "broadcast", str(changed))
+    assert message in online.fails(EXIT_FAILURE, "wallet", "broadcast", str(changed))
 
 
 def test_offline_options_need_the_offline_flag(offline: Shell) -> None:

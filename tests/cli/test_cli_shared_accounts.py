@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.payer import MINER, SPEC, fund, mine
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 from tests.daemon.process import Daemon
 
 FAST_KDF = ("--kdf", "interactive")
@@ -54,7 +54,7 @@ def test_two_of_three_account_pays_with_two_signatures(
     assert online.ok("wallet", "shared", "add", file, "--yes", *alice_wallet, "--json").json["waits_for"] == []
     online.ok("wallet", "send", label, "20", *alice_wallet)
     assert "are incoming, but not mined" in online.fails(
-        1, "wallet", "send", MINER, "5", "--account", label, *alice_wallet
+        EXIT_FAILURE, "wallet", "send", MINER, "5", "--account", label, *alice_wallet
     )
     mine(node)
 
@@ -62,12 +62,12 @@ def test_two_of_three_account_pays_with_two_signatures(
         "wallet", "send", MINER, "5", "--account", label, "--output", "pay.json", *alice_wallet, "--json"
     ).json
     assert paid["signed"] is False
-    assert "1 more of 3 must sign" in online.fails(1, "wallet", "broadcast", "pay.json")
+    assert "1 more of 3 must sign" in online.fails(EXIT_FAILURE, "wallet", "broadcast", "pay.json")
     changed = json.loads(Path("pay.json").read_text())
     Path("changed.json").write_text(json.dumps({**changed, "amount": changed["amount"] + 1}))
-    assert "the file was changed" in others["bob"].fails(1, "wallet", "sign", "changed.json", "--yes")
+    assert "the file was changed" in others["bob"].fails(EXIT_FAILURE, "wallet", "sign", "changed.json", "--yes")
     others["carol"].ok("wallet", "sign", "pay.json", "--yes")
-    assert "all required signatures" in others["bob"].fails(1, "wallet", "sign", "pay.json", "--yes")
+    assert "all required signatures" in others["bob"].fails(EXIT_FAILURE, "wallet", "sign", "pay.json", "--yes")
     txid = online.ok("wallet", "broadcast", "pay.json").out.strip()
     mine(node)
     shown = node.rpc("getrawtransaction", txid, True)
@@ -103,7 +103,7 @@ def test_send_explains_blocked_spending_paths_and_accepts_a_preimage(
     text = f"({alice} with {sha256(PREIMAGE).hexdigest()}) or ({alice} after block 5000) or {bob}"
     created = online.ok("wallet", "shared", "create", "vault", "--if", text, *alice_wallet, "--json").json
     fund(node, created["address"], 10)
-    refused = online.fails(1, "wallet", "send", MINER, "1", "--account", "vault", *alice_wallet)
+    refused = online.fails(EXIT_FAILURE, "wallet", "send", MINER, "1", "--account", "vault", *alice_wallet)
     assert all(why in refused for why in ("is timelocked", "needs the preimage", "needs keys"))
     Path("secret.txt").write_text(PREIMAGE.hex())
     sent = online.ok(
@@ -118,7 +118,7 @@ def test_shared_account_pays_without_a_node(offline: Shell, tmp_path: Path, monk
     own = offline.ok("wallet", "create", *FAST_KDF, "--json").json["address"]
     offline.ok("wallet", "shared", "create", "vault", own, "--json")
     args = ("wallet", "send", MINER, "5", "--account", "vault", "--sequence", "7", "--fee", "0.0001")
-    assert "for --offline" in offline.fails(2, *args)
+    assert "for --offline" in offline.fails(EXIT_USAGE, *args)
     payment = offline.ok(*args, "--offline", "--json").json
     assert (payment["signed"], payment["sequence"], payment["fee"]) == (True, 7, 10_000)
     assert json.loads(Path("vault-7.json").read_text())["sequence"] == 7

@@ -24,7 +24,7 @@ from pychain.sim.scenarios.race import play as play_race
 from pychain.sim.stage import Stage
 from pychain.sim.sweep import sweeps
 from pychain.sim.sweep.sweeps import MAX_RUNS, Cell
-from tests.cli.run import Result, Shell
+from tests.cli.run import EXIT_FAILURE, Result, Shell
 from tests.cli.terminal import Terminal
 from tests.support.waiting import wait_until
 
@@ -127,7 +127,7 @@ def test_diverging_replay_reports_the_virtual_time(shell: Shell, tmp_path: Path)
 def test_replay_refuses_a_file_that_is_not_a_trace(shell: Shell, tmp_path: Path) -> None:
     other = tmp_path / "other"
     other.write_text("hello\n")
-    assert "not a record of a run" in shell.fails(1, "sim", "replay", str(other))
+    assert "not a record of a run" in shell.fails(EXIT_FAILURE, "sim", "replay", str(other))
 
 
 @pytest.mark.usefixtures("fragile")
@@ -290,7 +290,9 @@ def kill_own_process(cell: Cell) -> Report:
 
 def test_sweep_reports_a_killed_worker(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sweeps, "run_cell", kill_own_process)
-    assert "a worker process was killed" in shell.fails(1, "sim", "sweep", "race", "--seeds", "1..2", "--jobs", "2")
+    assert "a worker process was killed" in shell.fails(
+        EXIT_FAILURE, "sim", "sweep", "race", "--seeds", "1..2", "--jobs", "2"
+    )
 
 
 def test_scenario_names_are_completed() -> None:

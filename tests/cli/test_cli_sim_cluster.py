@@ -13,7 +13,7 @@ import pytest
 
 import pychain
 from pychain.sim.sweep.sources import own_code
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 from tests.cli.terminal import Terminal
 from tests.support.dask_cluster import TIMEOUT_S, DaskCluster
 from tests.support.waiting import wait_until
@@ -91,7 +91,7 @@ def test_workers_of_another_version_are_refused(
     monkeypatch.setattr(pychain, "__version__", "99.0")
     own_code.cache_clear()
     try:
-        error = shell.fails(1, "sim", "sweep", "race", "--seeds", "1..2", "--scheduler", cluster.address)
+        error = shell.fails(EXIT_FAILURE, "sim", "sweep", "race", "--seeds", "1..2", "--scheduler", cluster.address)
     finally:
         own_code.cache_clear()
     monkeypatch.undo()
@@ -129,17 +129,19 @@ def test_unreachable_or_empty_cluster_is_reported(
         closed.bind(("127.0.0.1", 0))
         closed_address = f"tcp://127.0.0.1:{closed.getsockname()[1]}"
         patch.setattr(cluster_module, "CONNECT_S", 1)
-        error = shell.fails(1, "sim", "sweep", "race", "--seeds", "1..2", "--scheduler", closed_address)
+        error = shell.fails(EXIT_FAILURE, "sim", "sweep", "race", "--seeds", "1..2", "--scheduler", closed_address)
     assert f"no Dask scheduler answers at {closed_address}" in error
     empty = DaskCluster(tmp_path)
     try:
-        error = shell.fails(1, "sim", "sweep", "race", "--seeds", "1..2", "--scheduler", empty.address)
+        error = shell.fails(EXIT_FAILURE, "sim", "sweep", "race", "--seeds", "1..2", "--scheduler", empty.address)
     finally:
         empty.close()
     assert "has no workers" in error
-    assert "needs tcp://HOST:PORT" in shell.fails(2, "sim", "sweep", "race", "--seeds", "1", "--scheduler", "here")
+    assert "needs tcp://HOST:PORT" in shell.fails(
+        EXIT_USAGE, "sim", "sweep", "race", "--seeds", "1", "--scheduler", "here"
+    )
     both = ("sim", "sweep", "race", "--seeds", "1..2", "--scheduler", closed_address, "--jobs", "2")
-    assert "--jobs cannot be used" in shell.fails(2, *both)
+    assert "--jobs cannot be used" in shell.fails(EXIT_USAGE, *both)
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from pychain.sim.play import play
 from pychain.sim.registries import REGISTRIES
 from pychain.sim.scenarios import SCENARIOS
 from pychain.system.plugins import load_plugins
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_USAGE, Shell
 from tests.support.user_rules import NAME, write_rules
 
 SCENARIO = '''"""A race of two nodes under any rule."""
@@ -140,7 +140,9 @@ def test_participant_is_loaded_from_a_file(shell: Shell, folder: Path) -> None:
     rows = shell("sim", "sweep", *args, "--seeds", "0..1", "--jobs", "2", "--json").json["rows"]
     assert rows[0]["figures"]["revenue"]["most"] == 0
     (folder / "mute.py").write_text(PARTICIPANT.replace('    name = "mute-v1"\n', ""))
-    assert "participant 'honest' of ./mute.py:Mute has a built-in one's name" in shell.fails(2, "sim", "run", *args)
+    assert "participant 'honest' of ./mute.py:Mute has a built-in one's name" in shell.fails(
+        EXIT_USAGE, "sim", "run", *args
+    )
 
 
 def test_exception_in_a_participant_fails_the_run(shell: Shell, folder: Path) -> None:
@@ -166,12 +168,12 @@ def test_replay_refuses_a_changed_plugin_unless_it_is_named(shell: Shell, trace:
     rules = Path("rules.py")
     rules.write_text(rules.read_text() + "\n# the same rule\n")
     hint = f"give retarget rule '{NAME}' with --plugin FILE.py\n"
-    assert shell.fails(2, "sim", "replay", trace) == (
+    assert shell.fails(EXIT_USAGE, "sim", "replay", trace) == (
         f"pychain: rules.py has changed since rules.py:Steady was loaded from it; {hint}"
     )
     assert shell("sim", "replay", trace, "--plugin", "rules.py").out == "identical\n"
     rules.rename("moved.py")
-    assert shell.fails(2, "sim", "replay", trace) == f"pychain: there is no file rules.py; {hint}"
+    assert shell.fails(EXIT_USAGE, "sim", "replay", trace) == f"pychain: there is no file rules.py; {hint}"
     assert shell("sim", "replay", trace, "--plugin", "moved.py:Steady").out == "identical\n"
     moved = Path("moved.py")
     moved.write_text(moved.read_text().replace("branch.height < 3", "branch.height < 2"))
@@ -206,7 +208,7 @@ def test_invalid_plugin_file_gives_one_error_line(
     (folder / "asert.py").write_text(rules.replace(NAME, "asert"))
     (folder / "broken.py").write_text("x = 1\n\n1 / 0\n")
     (folder / "open.py").write_text(SCENARIO.replace(" = 5", ""))
-    assert message in shell.fails(2, "sim", *args)
+    assert message in shell.fails(EXIT_USAGE, "sim", *args)
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 from pychain.base.entropy import Random
 from pychain.sim.sweep.precision import FIRST_SEEDS, seeds_needed
 from pychain.sim.sweep.summary import apply_control_variate
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_USAGE, Shell
 
 ATTACK = ("sim", "sweep", "attack", "--set", "blocks=10", "--set", "alpha=0.4", "--jobs", "1")
 
@@ -62,9 +62,11 @@ def test_against_reports_differences_paired_by_seed(shell: Shell) -> None:
 def test_against_compares_with_the_default_value(shell: Shell) -> None:
     rows = shell(*ATTACK, "--seeds", "1..2", "--against", "participant=honest", "--json").json["rows"]
     assert [row["parameters"]["participant"] for row in rows] == ["honest", "selfish"]
-    assert "is the default value" in shell.fails(2, *ATTACK, "--seeds", "1..2", "--against", "participant=selfish")
-    assert "--against needs KEY=VALUE" in shell.fails(2, *ATTACK, "--seeds", "1..2", "--against", "selfish")
-    assert "no parameter 'colour'" in shell.fails(2, *ATTACK, "--seeds", "1..2", "--against", "colour=red")
+    assert "is the default value" in shell.fails(
+        EXIT_USAGE, *ATTACK, "--seeds", "1..2", "--against", "participant=selfish"
+    )
+    assert "--against needs KEY=VALUE" in shell.fails(EXIT_USAGE, *ATTACK, "--seeds", "1..2", "--against", "selfish")
+    assert "no parameter 'colour'" in shell.fails(EXIT_USAGE, *ATTACK, "--seeds", "1..2", "--against", "colour=red")
 
 
 def test_until_stops_the_sweep_at_the_target_precision(shell: Shell) -> None:

@@ -23,7 +23,7 @@ from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.series import SeriesRecorder
 from pychain.sim.sweep.summary import margin
 from pychain.sim.world import World
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_USAGE, Shell
 
 SMALL = ("--set", "blocks=6", "--set", "transfers=0", "--nodes", "3")
 
@@ -138,7 +138,7 @@ def test_invalid_output_or_data_option_exits_with_2(shell: Shell, args: tuple[st
     Path("words.csv").write_text("dials,dialled\n1,0\none,two\n")
     Path("rates.csv").write_text("second,factor\n1,2\n")
     for command in (("run", "race"), ("sweep", "race", "--seeds", "1")):
-        assert message in shell.fails(2, "sim", *command, *args)
+        assert message in shell.fails(EXIT_USAGE, "sim", *command, *args)
 
 
 @pytest.mark.wide
@@ -154,4 +154,4 @@ def test_csv_parameters_are_recorded_and_checked_on_replay(shell: Shell) -> None
     assert shell(*table).code == 0
     assert read_csv("runs.csv")[0]["digest"] == report["digest"]
     Path("net.csv").write_text("dials,dialled\n1,0\n2,1\n")
-    assert "net.csv has changed" in shell.fails(2, "sim", "replay", "net.trace")
+    assert "net.csv has changed" in shell.fails(EXIT_USAGE, "sim", "replay", "net.trace")

@@ -16,7 +16,7 @@ from pychain.chain.header import HEADER_BYTES
 from pychain.chain.spec import packaged_spec
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_UNREACHABLE, EXIT_USAGE, Shell
 from tests.daemon.process import Daemon
 
 SPEC = packaged_spec("dev")
@@ -93,7 +93,7 @@ def test_rewritten_proof_has_more_confirmations(shell: Shell, no_node: Shell, no
     txid = stamp_and_mine(shell, node, "file")
     assert (tmp_path / "file.proof").stat().st_mode == (tmp_path / "file").stat().st_mode, "a proof is not private"
     mine(node, 2)
-    assert "file.proof already exists" in shell.fails(1, "stamp", "file", "--txid", txid)
+    assert "file.proof already exists" in shell.fails(EXIT_FAILURE, "stamp", "file", "--txid", txid)
     shell.ok("stamp", "file", "--txid", txid, "--force")
     assert no_node.ok("verify", "file", "--offline", "--json").json["confirmations"] == 3
 
@@ -108,8 +108,10 @@ def test_many_files_share_one_transfer_with_a_proof_each(
     for name in names:
         assert shell.ok("verify", name, "--json").json["txid"] == txid
         assert no_node.ok("verify", name, "--offline", "--json").json["txid"] == txid
-    assert "proof is of another file" in no_node.fails(1, "verify", names[0], f"{names[1]}.proof", "--offline")
-    error = shell.fails(1, "stamp", *names[:4], "--txid", txid, "--force")
+    assert "proof is of another file" in no_node.fails(
+        EXIT_FAILURE, "verify", names[0], f"{names[1]}.proof", "--offline"
+    )
+    error = shell.fails(EXIT_FAILURE, "stamp", *names[:4], "--txid", txid, "--force")
     assert "does not match this file" in error, "a proof is checked before it is written"
 
 
@@ -129,9 +131,9 @@ def test_proofs_that_would_be_too_large_share_their_headers(
     headers = tmp_path / "dev.headers"
     assert headers.stat().st_size == node.height * HEADER_BYTES
     headers.write_bytes(headers.read_bytes()[HEADER_BYTES:])
-    assert "the block's header is not the one at height" in no_node.fails(1, "verify", "one", "--offline")
+    assert "the block's header is not the one at height" in no_node.fails(EXIT_FAILURE, "verify", "one", "--offline")
     headers.unlink()
-    assert "carries no headers" in no_node.fails(1, "verify", "one", "--offline")
+    assert "carries no headers" in no_node.fails(EXIT_FAILURE, "verify", "one", "--offline")
     monkeypatch.setattr("pychain.stamps.fetch.MAX_HEADERS", 1)
     assert "need a node to check" in shell("stamp", *names, "--txid", txid, "--force").err
     assert shell.ok("verify", "one", "--json").json["txid"] == txid
@@ -154,14 +156,14 @@ def test_flags_choose_where_the_headers_are(shell: Shell, node: Daemon, monkeypa
     Path("file").write_text("flags")
     rewrite_args = ("stamp", "file", "--force", "--txid", stamp_and_mine(shell, node, "file"))
     Path("dev.headers").write_bytes(bytes(HEADER_BYTES))
-    assert "of another chain" in shell.fails(1, *rewrite_args, "--shared-headers")
+    assert "of another chain" in shell.fails(EXIT_FAILURE, *rewrite_args, "--shared-headers")
     Path("dev.headers").unlink()
     assert shell(*rewrite_args, "--shared-headers").code == 0
     assert json.loads(Path("file.proof").read_text())["headers"] is None
     monkeypatch.setattr("pychain.cli.stamp.MAX_REPEATED_BYTES", 100)
     shell.ok(*rewrite_args, "--whole-proofs")
     assert json.loads(Path("file.proof").read_text())["headers"]
-    assert "cannot be used together" in shell.fails(2, *rewrite_args, "--whole-proofs", "--no-headers")
+    assert "cannot be used together" in shell.fails(EXIT_USAGE, *rewrite_args, "--whole-proofs", "--no-headers")
     Path("new").write_text("new")
     unsent = shell("stamp", "new", "--wallet", "nobody")
     assert (unsent.code, "will share the file dev.headers" in unsent.err) == (1, True), "the notice comes first"
@@ -237,7 +239,7 @@ def test_proof_without_headers_needs_a_node(shell: Shell, no_node: Shell, node: 
     shell.ok("stamp", "file", "--txid", txid, "--no-headers")
     assert (tmp_path / "file.proof").stat().st_size < 2000
     assert shell.ok("verify", "file", "--json").json["txid"] == txid
-    assert "carries no headers" in no_node.fails(1, "verify", "file", "--offline")
+    assert "carries no headers" in no_node.fails(EXIT_FAILURE, "verify", "file", "--offline")
 
 
 def test_verify_refuses_a_block_outside_the_best_chain(shell: Shell, node: Daemon, tmp_path: Path) -> None:
@@ -246,7 +248,7 @@ def test_verify_refuses_a_block_outside_the_best_chain(shell: Shell, node: Daemo
     block = node.tip
     node.rpc("invalidateblock", block)
     try:
-        assert f"block {block} is not in the node's chain" in shell.fails(1, "verify", "file")
+        assert f"block {block} is not in the node's chain" in shell.fails(EXIT_FAILURE, "verify", "file")
         shell.ok("verify", "file", "--offline")  # an offline check cannot know of a heavier chain
     finally:
         node.rpc("reconsiderblock", block)
@@ -260,11 +262,13 @@ def test_verify_names_the_network_of_a_foreign_proof(
     stamp_and_mine(shell, node, "file")
     for network in ("test", "main"):
         other = Shell(capsys, "--network", network, "--datadir", str(tmp_path / "nothing"))
-        error = other.fails(1, "verify", "file", "--offline")
+        error = other.fails(EXIT_FAILURE, "verify", "file", "--offline")
         assert f"the proof is for the network 'dev', not for '{network}'; select it with --network" in error
     unknown = json.loads((tmp_path / "file.proof").read_text()) | {"genesis": "ab" * 32}
     (tmp_path / "unknown").write_text(json.dumps(unknown))
-    assert f"is for the chain of genesis {'ab' * 32}, not for 'dev'" in shell.fails(1, "verify", "file", "unknown")
+    assert f"is for the chain of genesis {'ab' * 32}, not for 'dev'" in shell.fails(
+        EXIT_FAILURE, "verify", "file", "unknown"
+    )
 
 
 @pytest.mark.parametrize(
@@ -293,16 +297,16 @@ def test_stamp_and_verify_errors_name_their_cause(
 def test_missing_node_exits_with_3(shell: Shell, no_node: Shell, node: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"alone")
     stamp_and_mine(shell, node, "file")
-    assert "no node runs" in no_node.fails(3, "verify", "file")
-    assert "no node runs" in no_node.fails(3, "stamp", "file", "--txid", "00" * 32, "--force")
+    assert "no node runs" in no_node.fails(EXIT_UNREACHABLE, "verify", "file")
+    assert "no node runs" in no_node.fails(EXIT_UNREACHABLE, "stamp", "file", "--txid", "00" * 32, "--force")
 
 
 def test_ordinary_payment_is_not_accepted_as_a_stamp(shell: Shell, node: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"not stamped")
     account = node.rpc("getaccount", encode_address(SPEC.hrp, dev_key(3).public_key))
-    payment = Payment(decode_address(SPEC.hrp, MINER), 1, 0, b"invoice")
+    payment = Payment(decode_address(SPEC.hrp, MINER), amount=1, fee=0, memo=b"invoice")
     transfer = sign_transfer(dev_key(3), SPEC.genesis_hash, account["pending_sequence"], payment)
     txid = node.rpc("sendrawtransaction", transfer.raw.hex())
     mine(node)
-    assert "not a stamp" in shell.fails(1, "stamp", "file", "--txid", txid)
+    assert "not a stamp" in shell.fails(EXIT_FAILURE, "stamp", "file", "--txid", txid)
     assert not (tmp_path / "file.proof").exists()

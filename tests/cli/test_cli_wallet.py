@@ -15,7 +15,7 @@ from pychain.wallet.derivation import account_key
 from pychain.wallet.keys import dev_key
 from pychain.wallet.keystore.unlocked import lock
 from pychain.wallet.mnemonic import parse_mnemonic, seed_of
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 from tests.cli.terminal import Terminal
 from tests.wallet.vectors import BIP39
 
@@ -133,19 +133,21 @@ def test_keys_can_be_imported_and_exported(shell: Shell, tmp_path: Path) -> None
     out = tmp_path / "main.key"
     assert shell.ok("wallet", "export", "--account", "main", "--output", str(out)).out == ""
     assert out.stat().st_mode & 0o777 == 0o600
-    assert "File exists" in shell.fails(1, "wallet", "export", "--output", str(out)), "the file must be kept"
+    assert "File exists" in shell.fails(EXIT_FAILURE, "wallet", "export", "--output", str(out)), "the file must be kept"
     shell.ok("wallet", "create", "other", *FAST_KDF)
     restored = shell.ok("wallet", "import", "back", "--wallet", "other", "--key-file", str(out), "--json").json
     assert restored["address"] == shell.ok("wallet", "address").out.strip()
-    assert "already in the wallet, as 'faucet'" in shell.fails(1, "wallet", "import", "again", "--dev-key", "3")
-    assert "already has an account 'main'" in shell.fails(1, "wallet", "import", "main", "--dev-key", "4")
+    assert "already in the wallet, as 'faucet'" in shell.fails(
+        EXIT_FAILURE, "wallet", "import", "again", "--dev-key", "3"
+    )
+    assert "already has an account 'main'" in shell.fails(EXIT_FAILURE, "wallet", "import", "main", "--dev-key", "4")
 
 
 @pytest.mark.parametrize("text", ["zz" * 32, "00" * 31, "00 " * 33])
 def test_invalid_private_key_is_refused_without_being_echoed(shell: Shell, tmp_path: Path, text: str) -> None:
     shell.ok("wallet", "create", *FAST_KDF)
     (tmp_path / "key").write_text(text)
-    message = shell.fails(1, "wallet", "import", "key", "--key-file", str(tmp_path / "key"))
+    message = shell.fails(EXIT_FAILURE, "wallet", "import", "key", "--key-file", str(tmp_path / "key"))
     assert message == "pychain: a private key is 64 hex digits\n"
 
 
@@ -156,11 +158,13 @@ def test_account_can_be_watched_without_its_key(shell: Shell, monkeypatch: pytes
     assert (created["address"], created["kind"]) == (cold, "watched")
     shell.ok("wallet", "watch", "other", other, "--wallet", "watched")
     assert shell.ok("wallet", "address", "--wallet", "watched", "--account", "other").out.strip() == other
-    assert "already in the wallet, as 'cold'" in shell.fails(1, "wallet", "watch", "again", cold, "--wallet", "watched")
-    assert "has no recovery phrase" in shell.fails(1, "wallet", "export", "--wallet", "watched")
+    assert "already in the wallet, as 'cold'" in shell.fails(
+        EXIT_FAILURE, "wallet", "watch", "again", cold, "--wallet", "watched"
+    )
+    assert "has no recovery phrase" in shell.fails(EXIT_FAILURE, "wallet", "export", "--wallet", "watched")
     args = ("wallet", "export", "--wallet", "watched", "--account", "cold")
-    assert "is watch-only" in shell.fails(1, *args)
-    assert "is watch-only" in shell.fails(1, "wallet", "unlock", "watched")
+    assert "is watch-only" in shell.fails(EXIT_FAILURE, *args)
+    assert "is watch-only" in shell.fails(EXIT_FAILURE, "wallet", "unlock", "watched")
     assert shell("wallet", "watch", "x", "nowhere", "--wallet", "watched").code == 2
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
     shell.ok("wallet", "create", *FAST_KDF)
@@ -173,11 +177,13 @@ def test_account_can_be_watched_without_its_key(shell: Shell, monkeypatch: pytes
 def test_password_can_be_changed(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     shell.ok("wallet", "create", *FAST_KDF)
     new = tmp_path / "new.txt"
-    assert "a new password is needed" in shell.fails(2, "wallet", "password")
+    assert "a new password is needed" in shell.fails(EXIT_USAGE, "wallet", "password")
     new.write_text("battery staple\n")
     assert "is changed" in shell.ok("wallet", "password", "--new-password-file", str(new)).out
-    assert shell.fails(1, "wallet", "export") == "pychain: wrong password\n"
-    assert shell.fails(1, "wallet", "password", "--new-password-file", str(new)) == "pychain: wrong password\n"
+    assert shell.fails(EXIT_FAILURE, "wallet", "export") == "pychain: wrong password\n"
+    assert (
+        shell.fails(EXIT_FAILURE, "wallet", "password", "--new-password-file", str(new)) == "pychain: wrong password\n"
+    )
     monkeypatch.setenv("PYCHAIN_PASSWORD", "battery staple")
     shell.ok("wallet", "export")
 
@@ -197,10 +203,12 @@ def test_unlocked_wallet_signs_without_a_password(
         for account in ("main", "added"):
             assert shell.ok("wallet", *args, "--account", account, "--json").json["signed"] is True
             (tmp_path / "file").unlink()
-        assert "a password is needed" in shell.fails(2, "wallet", "export"), "only signing works without the password"
+        assert "a password is needed" in shell.fails(EXIT_USAGE, "wallet", "export"), (
+            "only signing works without the password"
+        )
     finally:
         assert lock(tmp_path / "node" / "wallets", "default")
-    assert "a password is needed" in shell.fails(2, "wallet", *args)
+    assert "a password is needed" in shell.fails(EXIT_USAGE, "wallet", *args)
 
 
 @pytest.mark.parametrize(
@@ -213,7 +221,7 @@ def test_unlocked_wallet_signs_without_a_password(
     ],
 )
 def test_missing_wallet_or_invalid_name_gives_one_error_line(shell: Shell, args: list[str], message: str) -> None:
-    assert message in shell.fails(1, *args)
+    assert message in shell.fails(EXIT_FAILURE, *args)
 
 
 def test_create_refuses_an_existing_wallet_before_asking_for_a_password(
@@ -221,13 +229,13 @@ def test_create_refuses_an_existing_wallet_before_asking_for_a_password(
 ) -> None:
     shell.ok("wallet", "create", "--kdf", "interactive")
     monkeypatch.delenv("PYCHAIN_PASSWORD")
-    assert "already exists" in shell.fails(1, "wallet", "create")
+    assert "already exists" in shell.fails(EXIT_FAILURE, "wallet", "create")
 
 
 def test_wrong_password_gives_one_line_and_exit_code_1(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     shell.ok("wallet", "create", "--kdf", "interactive")
     monkeypatch.setenv("PYCHAIN_PASSWORD", "battery staple")
-    assert shell.fails(1, "wallet", "address", "--new", "rent") == "pychain: wrong password\n"
+    assert shell.fails(EXIT_FAILURE, "wallet", "address", "--new", "rent") == "pychain: wrong password\n"
 
 
 def test_password_is_read_from_a_file(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -238,13 +246,15 @@ def test_password_is_read_from_a_file(shell: Shell, tmp_path: Path, monkeypatch:
     monkeypatch.setenv("PYCHAIN_PASSWORD", "from a file")
     shell.ok("wallet", "address", "--new", "rent")
     secret.write_text("\n")
-    assert "is empty" in shell.fails(2, "wallet", "address", "--new", "more", "--password-file", str(secret))
-    assert "No such file" in shell.fails(1, "wallet", "address", "--new", "more", "--password-file", "missing")
+    assert "is empty" in shell.fails(EXIT_USAGE, "wallet", "address", "--new", "more", "--password-file", str(secret))
+    assert "No such file" in shell.fails(
+        EXIT_FAILURE, "wallet", "address", "--new", "more", "--password-file", "missing"
+    )
 
 
 def test_password_must_be_supplied_when_there_is_no_terminal(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("PYCHAIN_PASSWORD")
-    assert "a password is needed" in shell.fails(2, "wallet", "create", "--kdf", "interactive")
+    assert "a password is needed" in shell.fails(EXIT_USAGE, "wallet", "create", "--kdf", "interactive")
 
 
 def test_password_is_read_from_standard_input(tmp_path: Path) -> None:
@@ -333,16 +343,16 @@ def test_backup_file_restores_the_wallet(shell: Shell, tmp_path: Path, monkeypat
     file = tmp_path / "pychain-dev-default.json"
     assert file.read_bytes() == (tmp_path / "node" / "wallets" / "default.json").read_bytes()
     assert file.stat().st_mode & 0o777 == 0o600
-    assert "File exists" in shell.fails(1, "wallet", "backup")
-    assert "already exists" in shell.fails(1, "wallet", "restore", file.name)
+    assert "File exists" in shell.fails(EXIT_FAILURE, "wallet", "backup")
+    assert "already exists" in shell.fails(EXIT_FAILURE, "wallet", "restore", file.name)
     restored = shell.ok("wallet", "restore", str(file), "again", "--json").json
     assert [row["address"] for row in restored] == [row["address"] for row in before]
     assert len(shell.ok("wallet", "export", "--wallet", "again", "--json").json["mnemonic"].split()) == 24
     file.write_bytes(file.read_bytes()[:-20])
-    assert f"{file}: not a wallet file" in shell.fails(1, "wallet", "restore", str(file), "cut")
-    assert "No such file" in shell.fails(1, "wallet", "restore", "missing.json")
+    assert f"{file}: not a wallet file" in shell.fails(EXIT_FAILURE, "wallet", "restore", str(file), "cut")
+    assert "No such file" in shell.fails(EXIT_FAILURE, "wallet", "restore", "missing.json")
     assert shell("wallet", "restore", "one", "two").code == 2
-    assert "there is no wallet 'nobody'" in shell.fails(1, "wallet", "backup", "--wallet", "nobody")
+    assert "there is no wallet 'nobody'" in shell.fails(EXIT_FAILURE, "wallet", "backup", "--wallet", "nobody")
 
 
 def test_colours_are_used_only_on_a_terminal(shell: Shell, tmp_path: Path) -> None:
@@ -376,7 +386,7 @@ def test_first_imported_key_creates_the_wallet(shell: Shell) -> None:
 def test_dev_key_cannot_be_imported_on_main(shell: Shell, tmp_path: Path) -> None:
     shell.ok("wallet", "create", *FAST_KDF)
     on_main = Shell(shell._capsys, "--network", "main", "--datadir", str(tmp_path / "node"))
-    assert "everybody knows" in on_main.fails(2, "wallet", "import", "faucet", "--dev-key", "5")
+    assert "everybody knows" in on_main.fails(EXIT_USAGE, "wallet", "import", "faucet", "--dev-key", "5")
 
 
 def test_import_creates_the_default_wallet_even_if_others_exist(shell: Shell) -> None:
@@ -391,8 +401,8 @@ def test_restore_is_idempotent_but_never_replaces_another_wallet(shell: Shell, t
     restore = ("wallet", "restore", *FAST_KDF, "--mnemonic-file")
     first = shell.ok(*restore, str(tmp_path / "same"), "--json").json
     assert shell.ok(*restore, str(tmp_path / "same"), "--json").json == first
-    assert "already exists" in shell.fails(1, *restore, str(tmp_path / "other"))
+    assert "already exists" in shell.fails(EXIT_FAILURE, *restore, str(tmp_path / "other"))
     (tmp_path / "password").write_text("another")
     assert "already exists" in shell.fails(
-        1, *restore, str(tmp_path / "same"), "--password-file", str(tmp_path / "password")
+        EXIT_FAILURE, *restore, str(tmp_path / "same"), "--password-file", str(tmp_path / "password")
     )

@@ -16,7 +16,7 @@ from pychain.chain.address import decode_address, encode_address
 from pychain.chain.spec import parse_spec
 from pychain.cli.stamp_files import collect_files
 from pychain.consensus.rulebook import Rulebook
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_USAGE, Shell
 
 KEY = bytes(range(32))
 ADDRESS = encode_address("dpyc", KEY)
@@ -88,12 +88,12 @@ def test_rpc_auth_prints_toml(name: str, shell: Shell) -> None:
 
 def test_two_hosts_in_one_string_are_refused(shell: Shell) -> None:
     Path("two.toml").write_text('api_allowed_hosts = ["a.example, b.example"]\n')
-    assert "is not one host" in shell.fails(2, "wallet", "list", "--config", "two.toml")
+    assert "is not one host" in shell.fails(EXIT_USAGE, "wallet", "list", "--config", "two.toml")
 
 
 @pytest.mark.parametrize("seeds", ["1.." + "9" * 31, f"0..{2**63 - 1}"])
 def test_too_many_seeds_are_refused(seeds: str, shell: Shell) -> None:
-    assert "2^63" in shell.fails(2, "sim", "sweep", "race", "--seeds", seeds)
+    assert "2^63" in shell.fails(EXIT_USAGE, "sim", "sweep", "race", "--seeds", seeds)
 
 
 @pytest.mark.parametrize(("second", "is_reached"), [(1, True), (90_000, False)])

@@ -7,7 +7,7 @@ import pytest
 from pychain.chain.address import encode_address
 from pychain.wallet.keys import PrivateKey, dev_key
 from tests.cli.payer import PASSWORD, PAYEE, SPEC, create_funded_wallet, mine
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, Shell
 from tests.cli.terminal import Terminal
 from tests.daemon.process import Daemon
 
@@ -44,13 +44,15 @@ def test_fee_above_the_limit_needs_max_fee(online: Shell, node: Daemon) -> None:
     create_funded_wallet(online, node, "thrifty")
     pay = ("wallet", "send", PAYEE, "--wallet", "thrifty")
     message = "a fee of 0.11 coins is above the limit of 0.1; --max-fee 0.11 allows it"
-    assert message in online.fails(1, *pay, "1", "--fee", "0.11")
+    assert message in online.fails(EXIT_FAILURE, *pay, "1", "--fee", "0.11")
     offline = ("--offline", "--sequence", "0", "--output", "-")
-    assert message in online.fails(1, *pay, "1", "--fee", "0.11", *offline)
+    assert message in online.fails(EXIT_FAILURE, *pay, "1", "--fee", "0.11", *offline)
     # The limit grows with the amount, so a larger payment may have a larger fee.
     online.ok(*pay, "2", "--fee", "0.2")
     online.ok(*pay, "1", "--fee", "0.11", "--max-fee", "0.11")
-    assert "above the limit of 0;" in online.fails(1, *pay, "1", "--max-fee", "0"), "an estimated fee has the limit too"
+    assert "above the limit of 0;" in online.fails(EXIT_FAILURE, *pay, "1", "--max-fee", "0"), (
+        "an estimated fee has the limit too"
+    )
     mine(node)
 
 
@@ -59,7 +61,7 @@ def test_send_all_pays_the_balance_minus_the_fee(online: Shell, node: Daemon) ->
     sent = online.ok("wallet", "send", PAYEE, "all", "--wallet", "leaving", "--json").json
     assert sent["amount"] + sent["fee"] == 10 * 10**8
     assert node.rpc("getaccount", own)["available"] == 0
-    assert "has 0 available" in online.fails(1, "wallet", "send", PAYEE, "all", "--wallet", "leaving")
+    assert "has 0 available" in online.fails(EXIT_FAILURE, "wallet", "send", PAYEE, "all", "--wallet", "leaving")
     mine(node)
 
 

@@ -71,7 +71,9 @@ def readers(
     (tmp_path / "links.csv").write_text("dials,dialled\n0,1\n1,2\n")
     (tmp_path / "hashes.csv").write_text("second,factor\n0,1\n9,0.5\n")
     Contacts(tmp_path).add("Zoé", encode_address(SPEC.hrp, KEY))
-    (tmp_path / "transfer.json").write_bytes(encode_draft(SPEC, Draft(KEY, 0, Payment(KEY, 1, 1, b"rent"))))
+    (tmp_path / "transfer.json").write_bytes(
+        encode_draft(SPEC, Draft(KEY, 0, Payment(KEY, amount=1, fee=1, memo=b"rent")))
+    )
     (tmp_path / "file").write_bytes(FILE)
     (tmp_path / "stamps.toml").write_text(chain.network.toml())
     (tmp_path / "file.proof").write_bytes(encode_proof(chain.file_proof))

@@ -215,5 +215,5 @@ def test_anchor_time_does_not_change_the_next_bits() -> None:
     """However late block 1 comes, block 2 carries the same bits."""
     rulebook = Rulebook(spec_of(Network(retarget="asert", genesis_bits=0x1D00FFFF, pow_limit=POW_LIMIT)))
     for time in (1, 1_000_000, 2**32 - 1):
-        branch = SparseBranch({0: bare_header(0, 0x1D00FFFF), 1: bare_header(time, 0x1D00FFFF)})
+        branch = SparseBranch({0: bare_header(time=0, bits=0x1D00FFFF), 1: bare_header(time, 0x1D00FFFF)})
         assert rulebook.next_bits(branch) == 0x1D00FFFF

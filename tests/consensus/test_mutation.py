@@ -14,7 +14,7 @@ from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
 from tests.support.builder import spec_of
-from tests.support.memory import peak_of
+from tests.support.memory import peak_allocated_bytes
 from tests.support.rule_errors import broken_rule
 from tests.support.strategies import HeaderFields, headers, mutants
 from tests.support.transfers import check_transfer
@@ -94,12 +94,12 @@ def test_proof_of_work_check_matches_the_definition(fields: HeaderFields) -> Non
 
 def test_oversized_block_is_rejected_before_parsing() -> None:
     raw = VALID_BLOCK.raw + bytes(8_000_000)
-    assert peak_of(lambda: broken_rule(lambda: parse_block(SPEC, raw))) < 65_536
+    assert peak_allocated_bytes(lambda: broken_rule(lambda: parse_block(SPEC, raw))) < 65_536
     assert broken_rule(lambda: parse_block(SPEC, raw)) is Rule.BLOCK_LENGTH
 
 
 @given(st.integers(1, 2**64 - 1))
 def test_inflated_transaction_count_allocates_nothing(count: int) -> None:
     raw = VALID_BLOCK.header + wire.compact_size(count) + bytes(77)
-    assert peak_of(lambda: broken_rule(lambda: parse_block(SPEC, raw))) < 65_536
+    assert peak_allocated_bytes(lambda: broken_rule(lambda: parse_block(SPEC, raw))) < 65_536
     assert broken_rule(lambda: parse_block(SPEC, raw)) is Rule.BLOCK_ENCODING

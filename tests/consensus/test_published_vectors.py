@@ -44,7 +44,7 @@ class SparseHeaders(Sequence[Header]):
 
 
 def bare_header(time: int, bits: int) -> Header:
-    return Header(b"", 1, b"", b"", time, bits, 0)
+    return Header(b"", version=1, prev_hash=b"", merkle_root=b"", time=time, bits=bits, nonce=0)
 
 
 # --- Bitcoin

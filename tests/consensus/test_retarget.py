@@ -103,7 +103,7 @@ def test_asert_doubles_exactly_each_half_life(bit: int, doublings: int, half_lif
 def test_asert_reaches_both_target_bounds_exactly() -> None:
     for doublings in range(300):
         up, down = (
-            asert_target(anchor, 60 + lag, 0, 60, 1, 2**256 - 1)
+            asert_target(anchor, 60 + lag, height_delta=0, spacing_s=60, half_life_s=1, pow_limit=2**256 - 1)
             for anchor, lag in ((1, doublings), (2**255, -doublings))
         )
         assert up == min(2**doublings, 2**256 - 1)
@@ -123,12 +123,18 @@ def test_asert_target_never_falls_as_time_passes(time_delta: int, later: int, sp
 )
 def test_asert_clamps_extreme_exponents(halvings: int, target: int) -> None:
     """Exponents that would shift by billions of bits are clamped to the bounds."""
-    assert asert_target(2**200, 60 - halvings * 100, 0, 60, 100, 2**240) == target
+    assert (
+        asert_target(2**200, 60 - halvings * 100, height_delta=0, spacing_s=60, half_life_s=100, pow_limit=2**240)
+        == target
+    )
 
 
 def test_asert_divides_towards_zero() -> None:
     """A 65536th of a half-life and less is rounded to zero, on either side (as in C's division)."""
-    late, early = (asert_target(2**200, 60 + delta, 0, 60, 65536 * 2, 2**240) for delta in (1, -1))
+    late, early = (
+        asert_target(2**200, 60 + delta, height_delta=0, spacing_s=60, half_life_s=65536 * 2, pow_limit=2**240)
+        for delta in (1, -1)
+    )
     assert late == early == 2**200
 
 

@@ -239,7 +239,9 @@ def test_signatures_are_verified_in_a_mix_of_both_transfer_types(backend: Any) -
 
 
 def test_account_does_not_depend_on_the_order_of_keys_or_paths() -> None:
-    one = payable_condition([Way(2, tuple(MEMBERS[:3])), Way(1, (MEMBERS[3],), 1, 9)])
-    other = payable_condition([Way(1, (MEMBERS[3],), 1, 9), Way(2, tuple(reversed(MEMBERS[:3])))])
+    one = payable_condition([Way(2, tuple(MEMBERS[:3])), Way(needed=1, keys=(MEMBERS[3],), lock=1, until=9)])
+    other = payable_condition(
+        [Way(needed=1, keys=(MEMBERS[3],), lock=1, until=9), Way(2, tuple(reversed(MEMBERS[:3])))]
+    )
     assert one == other
     assert native.is_canonical_large_order(one.account)

@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain.base.errors import ConfigError
+from pychain.base.units import COIN
 from pychain.chain.spec import PACKAGED_NETWORKS, packaged_spec
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.subsidy import subsidy, supply_at, total_supply
@@ -49,10 +50,10 @@ def test_zero_halving_interval_means_no_subsidy() -> None:
 
 @pytest.mark.parametrize("name", PACKAGED_NETWORKS)
 def test_packaged_supply_is_the_sum_of_all_eras(name: str) -> None:
-    """The supply is 21 million coins, minus the subsidy that genesis lacks, and minus what halving rounds away."""
+    """The supply is 210 million coins, minus the subsidy that genesis lacks, and minus what halving rounds away."""
     spec = packaged_spec(name)
-    eras = [5_000_000_000 // 2**era for era in range(64)]
-    assert total_supply(spec) - supply_at(spec, 0) == 2_100_000 * sum(eras) - 5_000_000_000
+    eras = [50 * COIN // 2**era for era in range(64)]
+    assert total_supply(spec) - supply_at(spec, 0) == 2_100_000 * sum(eras) - 50 * COIN
     assert Rulebook(spec).spec is spec
 
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from pychain.chain.spec import packaged_spec
 from pychain.daemon.chain_file import ChainFileError, read_chain, write_chain
-from tests.support.memory import peak_of
+from tests.support.memory import peak_allocated_bytes
 
 GENESIS = bytes(range(32))
 MAX_BLOCK_BYTES = 1_000
@@ -63,4 +63,4 @@ def test_oversized_record_is_refused_before_allocation() -> None:
         with pytest.raises(ChainFileError, match=r"record 1 \(at byte 0\) has 4294967295 bytes.* 1000"):
             decode(GENESIS[:4] + b"\xff" * 4 + bytes(50))
 
-    assert peak_of(read_oversized_record) < 100_000
+    assert peak_allocated_bytes(read_oversized_record) < 100_000

@@ -153,7 +153,11 @@ def test_side_branches_are_drawn_beside_the_chain() -> None:
 
 def test_ports_and_dev_accounts_are_shown_if_there_is_room() -> None:
     view = make_view(fake_context(spec=packaged_spec("dev"), stratum=SimpleNamespace(sessions=[1, 2])))
-    tall, usual, small = render(view, 120, 50), render(view, 80, 24), render(view, 40, 10)
+    tall, usual, small = (
+        render(view, columns=120, rows=50),
+        render(view, columns=80, rows=24),
+        render(view, columns=40, rows=10),
+    )
     assert (tall.count("dev key"), usual.count("dev key"), small.count("dev key")) == (10, 1, 0)
     assert "127.0.0.1:9, 2 connected" in usual
     assert "height     1,234, 90 s old" in small

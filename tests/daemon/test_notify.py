@@ -39,7 +39,7 @@ def test_commands_run_for_each_tip_and_each_watched_transaction(tmp_path: Path) 
     blocks, transactions = tmp_path / "blocks", tmp_path / "transactions"
     settings = {"blocknotify": f"echo %s >> '{blocks}'", "walletnotify": f"echo %s >> '{transactions}'"}
     with Daemon(tmp_path / "node", network="dev", watch=[PAYEE, MINER], **settings).wait_ready() as node:
-        paid = Payment(dev_key(1).public_key, 5, 0)
+        paid = Payment(dev_key(1).public_key, amount=5, fee=0)
         txid = node.rpc("sendrawtransaction", sign_transfer(dev_key(0), SPEC.genesis_hash, 0, paid).raw.hex())
         node.wait_until(lambda: read_words(transactions) == [txid])
         (mined,) = node.rpc("generatetoaddress", 1, MINER)
@@ -89,7 +89,9 @@ def commands_for_block(
 
     `behind` is True if the node is syncing. `age_s` is the age of its tip when it started.
     """
-    header = new_header(1, bytes(32), bytes(32), 1_700_000_000, 0x207FFFFF, 0)
+    header = new_header(
+        version=1, prev_hash=bytes(32), merkle_root=bytes(32), time=1_700_000_000, bits=0x207FFFFF, nonce=0
+    )
     started: list[str] = []
 
     async def start_command(command: str) -> Mock:
@@ -117,7 +119,8 @@ def commands_for_block(
 
 def make_payments(count: int) -> list[Transfer]:
     return [
-        new_transfer(transfer_body(bytes(32), number, WATCHED_KEY, 1, 0, b""), bytes(64)) for number in range(count)
+        new_transfer(transfer_body(bytes(32), number, WATCHED_KEY, amount=1, fee=0, memo=b""), bytes(64))
+        for number in range(count)
     ]
 
 

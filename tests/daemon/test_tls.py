@@ -26,7 +26,7 @@ from pychain.daemon.settings import load_settings
 from pychain.daemon.tls import load_certificate, own_certificate
 from tests.api.node import ApiNode
 from tests.api.visitor import BrowserClient, unverified_tls_context
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_USAGE, Shell
 from tests.daemon.process import TIMEOUT_S
 from tests.daemon.served import serving
 from tests.support.waiting import wait_until
@@ -94,8 +94,10 @@ def test_unusable_certificate_or_site_makes_the_node_exit_with_2(
         ((certificate, tmp_path / "locked"), "encrypted"),
         ((tmp_path / "wide", key), "UTF-16"),
     ):
-        assert reason in shell.fails(2, "node", "--api-tls-cert", str(files[0]), "--api-tls-key", str(files[1]))
-    assert "index.html" in shell.fails(2, "node", "--web-dir", str(tmp_path))
+        assert reason in shell.fails(
+            EXIT_USAGE, "node", "--api-tls-cert", str(files[0]), "--api-tls-key", str(files[1])
+        )
+    assert "index.html" in shell.fails(EXIT_USAGE, "node", "--web-dir", str(tmp_path))
     assert not (tmp_path / "node").exists()
 
 

@@ -9,7 +9,7 @@ import pytest
 from pychain.chain.address import encode_address
 from pychain.daemon.settings import load_settings
 from pychain.testing.chainspec.network import EASY_BITS
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_USAGE, Shell
 from tests.daemon.process import Daemon
 from tests.support.user_rules import LATER_BITS, NAME, NETWORK, write_network, write_rules
 
@@ -32,14 +32,14 @@ def test_node_mines_under_a_plugin_rule(tmp_path: Path, shell: Shell) -> None:
     plugin = ("--network", network, "--plugin", f"{rules}:Steady")
     shell.ok("chain", "export", chain, "--datadir", datadir, *plugin)
     shell.ok("chain", "import", chain, "--datadir", str(tmp_path / "copy"), *plugin)
-    refused = shell.fails(2, "chain", "export", chain, "--datadir", datadir, "--network", network)
+    refused = shell.fails(EXIT_USAGE, "chain", "export", chain, "--datadir", datadir, "--network", network)
     assert f"retarget rule '{NAME}' is unknown" in refused
 
 
 def test_missing_rule_error_explains_how_to_load_it(tmp_path: Path, shell: Shell) -> None:
     network = str(write_network(tmp_path))
     args = ("node", "--network", network, "--datadir", str(tmp_path / "node"))
-    error = shell.fails(2, *args)
+    error = shell.fails(EXIT_USAGE, *args)
     assert error.startswith(f"pychain: chain spec 'steady': retarget rule '{NAME}' is unknown; there are asert, ")
     assert error.endswith("--plugin FILE.py loads your own\n")
     assert not (tmp_path / "node").exists()
@@ -53,7 +53,7 @@ def test_broken_plugin_file_gives_a_one_line_error(tmp_path: Path, shell: Shell,
     rules = tmp_path / "rules.py"
     rules.write_text(source)
     args = ("--network", str(write_network(tmp_path)), "--datadir", str(tmp_path / "node"), "--plugin", str(rules))
-    assert shell.fails(2, "node", *args).startswith(f"pychain: {rules}:{message}")
+    assert shell.fails(EXIT_USAGE, "node", *args).startswith(f"pychain: {rules}:{message}")
 
 
 def test_plugins_can_be_set_by_config_file_or_environment(tmp_path: Path) -> None:

@@ -79,7 +79,7 @@ def test_partitioned_halves_fork_and_converge_after_healing(tmp_path: Path) -> N
         await wait_for_peers(devnet, 3, 3, 3, 3)
         assert await devnet.partition([[0, 1], [3, 2]]) == ((0, 1), (3, 2))
         await wait_for_peers(devnet, 1, 1, 1, 1)
-        shorter, longer = await generate(devnet, 0, 2), await generate(devnet, 2, 3)
+        shorter, longer = await generate(devnet, index=0, blocks=2), await generate(devnet, index=2, blocks=3)
         await wait_for_tip(devnet, (0, 1), shorter)
         await wait_for_tip(devnet, (2, 3), longer)
         assert [await peer_count(devnet, index) for index in range(4)] == [1, 1, 1, 1], (
@@ -152,7 +152,7 @@ def test_paused_node_catches_up_after_resuming(tmp_path: Path) -> None:
         await wait_for_peers(devnet, 1, 1)
         await devnet.pause(1)
         await devnet.pause(1)  # a second pause has no effect
-        tip = await generate(devnet, 0, 3)
+        tip = await generate(devnet, index=0, blocks=3)
         assert [row.state for row in await collect_status(devnet, [])] == ["running", "paused"]
         await devnet.resume(1)
         await wait_for_tip(devnet, (0, 1), tip)
@@ -184,7 +184,7 @@ def test_killed_relay_is_replaced_with_the_same_links(tmp_path: Path) -> None:
         after = {link.nodes: (link.port, link.cut) for link in await devnet.links()}
         assert after == {link.nodes: (link.port, link.cut) for link in before}, "the new relay must have the same links"
         await devnet.heal()
-        await wait_for_tip(devnet, (0, 1, 2), await generate(devnet, 1, 2))
+        await wait_for_tip(devnet, (0, 1, 2), await generate(devnet, index=1, blocks=2))
 
     on_devnet(tmp_path, 3, test)
     assert not relays[0].is_running, "the relay that another shell started must stop with the devnet"

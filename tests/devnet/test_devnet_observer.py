@@ -237,7 +237,7 @@ def render(columns: int, rows: int) -> str:
 
 def test_view_shows_nodes_branches_faults_and_hints() -> None:
     VIEW.remember_news(MOMENT)
-    shown = render(100, 30)
+    shown = render(columns=100, rows=30)
     for text in ("1:15", "node0", "node2  silent", "aaaaaaaaaaaa", "bbbbbbbbbbbb", "6.50 MH/s", "idle"):
         assert text in shown
     for text in ("2 branches: node0 against node1, 1 silent", "2, deepest 3", "0 node0: 7", "1 node1: 0", "Ctrl-C"):
@@ -251,8 +251,8 @@ def test_view_shows_nodes_branches_faults_and_hints() -> None:
 
 
 def test_small_terminal_keeps_branches_and_faults_and_drops_hints() -> None:
-    assert "http://127.0.0.1:102" in render(80, 24)
-    small = render(40, 10)
+    assert "http://127.0.0.1:102" in render(columns=80, rows=24)
+    small = render(columns=40, rows=10)
     for text in ("2 branches: node0 against node1", "! apart", "└─1"):
         assert text in small
     assert "reconnect" not in small

@@ -245,7 +245,7 @@ class ScriptedDevnet:
 
     async def poll(self) -> NetworkSnapshot:
         tip = next(self.tips)
-        return NetworkSnapshot((node_state(0, 1, tip),), "agree", ((tip, (0,)),), (), {})
+        return NetworkSnapshot((node_state(index=0, height=1, tip=tip),), "agree", ((tip, (0,)),), (), {})
 
 
 def test_agreement_must_hold_for_consecutive_polls(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,8 +20,12 @@ COLLIDING = b"".join(number.to_bytes(32, "little") for number in (4_143_942, 4_6
 
 
 def _transactions() -> list[Transaction]:
-    transfers = [new_transfer(transfer_body(A, i, B, 5, 1, bytes(20 * i)), bytes(64)) for i in range(3)]
-    return [new_coinbase(7, A, 50, bytes(32)), *transfers, new_transfer(transfer_body(B, 0, B, 1, 1, b""), bytes(64))]
+    transfers = [new_transfer(transfer_body(A, i, B, amount=5, fee=1, memo=bytes(20 * i)), bytes(64)) for i in range(3)]
+    return [
+        new_coinbase(height=7, recipient=A, amount=50, extra=bytes(32)),
+        *transfers,
+        new_transfer(transfer_body(B, sequence=0, recipient=B, amount=1, fee=1, memo=b""), bytes(64)),
+    ]
 
 
 def transactions() -> Iterator[bytes]:
@@ -38,7 +42,10 @@ def shared() -> Iterator[bytes]:
     secret = bytes(range(32))
     keys = tuple([bytes([number]) * 32 for number in range(3)])
     single_key, two_of_three = Way(1, keys[:1]), Way(2, keys)
-    timelocked, hash_locked = Way(1, keys[1:2], 1, 9), Way(1, keys[2:], 2, 7, sha256(secret).digest())
+    timelocked, hash_locked = (
+        Way(needed=1, keys=keys[1:2], lock=1, until=9),
+        Way(needed=1, keys=keys[2:], lock=2, until=7, digest=sha256(secret).digest()),
+    )
     for paths, number, preimage in (
         ((single_key,), 0, b""),
         ((two_of_three,), 0, b""),
@@ -46,7 +53,7 @@ def shared() -> Iterator[bytes]:
         ((two_of_three, hash_locked), 1, secret),
     ):
         condition = Condition(paths)
-        body = shared_transfer_body(condition, number, 0, A, 5, 1, b"memo")
+        body = shared_transfer_body(condition, number, sequence=0, recipient=A, amount=5, fee=1, memo=b"memo")
         signatures = dict.fromkeys(range(paths[number].needed), bytes(64))
         yield new_shared_transfer(body, signatures, preimage).raw
 

@@ -181,9 +181,11 @@ def message_examples() -> Iterator[bytes]:
 @cache
 def _block() -> Block:
     transfers = [unsigned(bytes([number]) * 32, bytes(32), number) for number in range(1, 7)]
-    transactions = (new_coinbase(1, bytes(32), 5, bytes(32)), *transfers)
+    transactions = (new_coinbase(height=1, recipient=bytes(32), amount=5, extra=bytes(32)), *transfers)
     root = native.merkle_root(b"".join(transaction.txid for transaction in transactions))
-    return new_block(new_header(1, bytes(32), root, 5, 0x207FFFFF, 0), transactions)
+    return new_block(
+        new_header(version=1, prev_hash=bytes(32), merkle_root=root, time=5, bits=0x207FFFFF, nonce=0), transactions
+    )
 
 
 def compact(data: bytes) -> None:

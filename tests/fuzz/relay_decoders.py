@@ -149,8 +149,8 @@ def relaying_examples() -> Iterator[bytes]:
         (5, autonat.encode_dial(peer, (ADDRESS,))),
         (6, autonat.encode_answer(autonat.Status.OK, ADDRESS)),
         (7, b"\x09" + _DIAL_BACK_NONCE),
-        (8, blob(2, number(1, 200) + number(3, 200))),
-        (8, blob(3, number(1, 0) + number(2, MAX_DIAL_DATA))),
+        (8, blob(2, number(field=1, value=200) + number(field=3, value=200))),
+        (8, blob(3, number(field=1, value=0) + number(2, MAX_DIAL_DATA))),
     )
     for kind, message in messages:
         yield bytes((kind, 0)) + add_length_prefix(message)

@@ -11,7 +11,7 @@ NOW = 1_700_000_000
 
 
 def header(time: int, nonce: int = 0) -> Header:
-    return new_header(1, bytes(32), bytes(32), time, 0x207FFFFF, nonce)
+    return new_header(version=1, prev_hash=bytes(32), merkle_root=bytes(32), time=time, bits=0x207FFFFF, nonce=nonce)
 
 
 def early_block(time: int, nonce: int = 0, raw: bytes | None = None) -> EarlyBlock:

@@ -20,12 +20,17 @@ RELAY_FEE = 1_000
 
 def transfer(fee: int, memo: int = 45) -> Transfer:
     """Returns a transfer, which has 200 bytes by default."""
-    return new_transfer(transfer_body(bytes(32), 0, bytes(32), 0, fee, bytes(memo)), bytes(64))
+    return new_transfer(
+        transfer_body(bytes(32), sequence=0, recipient=bytes(32), amount=0, fee=fee, memo=bytes(memo)), bytes(64)
+    )
 
 
 def block(fees: list[int]) -> Block:
-    coinbase = new_coinbase(1, bytes(32), 0, bytes(32))
-    return new_block(new_header(1, bytes(32), bytes(32), 0, 0x207FFFFF, 0), (coinbase, *map(transfer, fees)))
+    coinbase = new_coinbase(height=1, recipient=bytes(32), amount=0, extra=bytes(32))
+    return new_block(
+        new_header(version=1, prev_hash=bytes(32), merkle_root=bytes(32), time=0, bits=0x207FFFFF, nonce=0),
+        (coinbase, *map(transfer, fees)),
+    )
 
 
 def test_floor_of_a_block_with_room_is_the_relay_fee() -> None:
@@ -61,12 +66,20 @@ def test_recent_rate_is_the_lowest_that_always_met_the_target(floors: list[int],
 
 def test_overtaking_rate_is_the_relay_fee_when_everything_fits() -> None:
     assert overtaking_rate([], 1000, RELAY_FEE) == RELAY_FEE
-    assert overtaking_rate([RateAndSize(5000, 400), RateAndSize(3000, 600)], 1000, RELAY_FEE) == RELAY_FEE
+    assert (
+        overtaking_rate([RateAndSize(rate=5000, size=400), RateAndSize(rate=3000, size=600)], 1000, RELAY_FEE)
+        == RELAY_FEE
+    )
 
 
 def test_overtaking_rate_exceeds_the_first_transfer_that_does_not_fit() -> None:
-    assert overtaking_rate([RateAndSize(5000, 400), RateAndSize(3000, 601)], 1000, RELAY_FEE) == 3001
-    assert overtaking_rate([RateAndSize(500, 400), RateAndSize(300, 601)], 1000, RELAY_FEE) == RELAY_FEE
+    assert (
+        overtaking_rate([RateAndSize(rate=5000, size=400), RateAndSize(rate=3000, size=601)], 1000, RELAY_FEE) == 3001
+    )
+    assert (
+        overtaking_rate([RateAndSize(rate=500, size=400), RateAndSize(rate=300, size=601)], 1000, RELAY_FEE)
+        == RELAY_FEE
+    )
 
 
 @given(
@@ -79,4 +92,8 @@ def test_transfers_ahead_of_the_overtaking_rate_fit_the_room(pending_rates: list
 
 def test_rates_and_sizes_are_sorted_best_first() -> None:
     pending = [Pending(transfer(fee), 0) for fee in (10, 30, 20)]
-    assert rates_and_sizes(pending) == [RateAndSize(150, 200), RateAndSize(100, 200), RateAndSize(50, 200)]
+    assert rates_and_sizes(pending) == [
+        RateAndSize(rate=150, size=200),
+        RateAndSize(rate=100, size=200),
+        RateAndSize(rate=50, size=200),
+    ]

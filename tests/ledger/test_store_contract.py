@@ -26,7 +26,7 @@ from pychain.ledger.store import (
     TransactionPlace,
     WritableStore,
 )
-from tests.daemon.store.batches import BatchSeries, assert_same, assert_same_after
+from tests.daemon.store.batches import BatchSeries, assert_same, commit_and_assert_same
 from tests.ledger.store_kinds import HARNESSES, StoreHarness
 from tests.support.blocks import plain_block, unsigned
 from tests.support.header_index import indexed_headers, packed, unpacked
@@ -63,7 +63,7 @@ def digest(name: str) -> bytes:
 
 
 def header(name: str, parent: bytes = bytes(32)) -> Header:
-    return new_header(1, parent, digest(name), 7, 0x207FFFFF, 7)
+    return new_header(version=1, prev_hash=parent, merkle_root=digest(name), time=7, bits=0x207FFFFF, nonce=7)
 
 
 def test_new_store_is_empty(store: WritableStore) -> None:
@@ -462,7 +462,7 @@ def test_full_disk_refuses_this_and_all_later_batches(harness: StoreHarness) -> 
     assert harness.store.tip() == model.tip()
     harness.reopen()
     assert_same(harness.store, model, series)
-    assert_same_after(harness.store, model, series, 6)
+    commit_and_assert_same(harness.store, model, series, 6)
 
 
 # --- damage
@@ -602,7 +602,7 @@ def test_reads_still_work_after_maintenance_and_memory_release(harness: StoreHar
         pass
     harness.store.release_memory()
     assert_same(harness.store, model, series)
-    assert_same_after(harness.store, model, series, 21)
+    commit_and_assert_same(harness.store, model, series, 21)
 
 
 def test_closed_store_refuses_every_operation(harness: StoreHarness) -> None:

@@ -28,20 +28,26 @@ def test_frames_match_the_specification() -> None:
     assert stream == 1
     one.send(stream, b"abc")
     one.close(stream)
-    assert one.output() == frame(WINDOW, SYN, 1, 0) + frame(DATA, 0, 1, 3, b"abc") + frame(WINDOW, FIN, 1, 0)
+    assert one.output() == frame(WINDOW, SYN, stream=1, length=0) + frame(
+        DATA, flags=0, stream=1, length=3, data=b"abc"
+    ) + frame(WINDOW, FIN, stream=1, length=0)
     other = Yamux(dialled=False)
-    assert other.receive(frame(DATA, SYN | FIN, 1, 3, b"abc")) == [Opened(1), Received(1, b"abc"), Ended(1)]
-    assert other.output() == frame(WINDOW, ACK, 1, 0)
+    assert other.receive(frame(DATA, SYN | FIN, stream=1, length=3, data=b"abc")) == [
+        Opened(1),
+        Received(1, b"abc"),
+        Ended(1),
+    ]
+    assert other.output() == frame(WINDOW, ACK, stream=1, length=0)
     assert other.open() == 2
 
 
 def test_pings_are_answered() -> None:
     one = Yamux(dialled=True)
-    assert one.receive(frame(PING, SYN, 0, 77)) == []
-    assert one.output() == frame(PING, ACK, 0, 77)
+    assert one.receive(frame(PING, SYN, stream=0, length=77)) == []
+    assert one.output() == frame(PING, ACK, stream=0, length=77)
     one.ping(5)
-    assert one.output() == frame(PING, SYN, 0, 5)
-    assert one.receive(frame(PING, ACK, 0, 5)) == [Pong(5)]
+    assert one.output() == frame(PING, SYN, stream=0, length=5)
+    assert one.receive(frame(PING, ACK, stream=0, length=5)) == [Pong(5)]
 
 
 def test_larger_window_is_announced_on_both_sides() -> None:
@@ -90,7 +96,7 @@ def test_streams_beyond_the_limit_are_reset() -> None:
     extra_stream = 2 * limits.MAX_STREAMS + 1
     assert other.receive(frame(DATA, SYN, extra_stream, 3, b"abc")) == []
     assert other.output() == frame(WINDOW, RST, extra_stream, 0)
-    other.receive(frame(WINDOW, RST, 1, 0))
+    other.receive(frame(WINDOW, RST, stream=1, length=0))
     assert other.receive(frame(WINDOW, SYN, extra_stream + 2, 0)) == [Opened(extra_stream + 2)]
 
 

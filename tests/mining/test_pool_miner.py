@@ -32,7 +32,7 @@ from pychain.system.proxy import Proxy, ProxyClient
 from pychain.system.terminal.layout import fit_sections
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode, address
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_UNREACHABLE, EXIT_USAGE, Shell
 from tests.daemon.process import TIMEOUT_S
 from tests.support.socks import SocksServer
 from tests.support.stratum_pool import Pool
@@ -324,17 +324,19 @@ def test_miner_command_mines_at_a_node_and_exits_cleanly(tmp_path: Path) -> None
 def test_miner_command_reports_each_failure_in_one_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The first argument of `fails` is the expected exit code."""
     shell = Shell(capsys)
-    error = shell.fails(3, "miner", "127.0.0.1:1", "--user", "x")
+    error = shell.fails(EXIT_UNREACHABLE, "miner", "127.0.0.1:1", "--user", "x")
     assert error == "pychain: cannot reach 127.0.0.1:1: connection refused\n"
-    assert "--user" in shell.fails(2, "miner", "127.0.0.1:1")
+    assert "--user" in shell.fails(EXIT_USAGE, "miner", "127.0.0.1:1")
     assert shell("miner", "http://127.0.0.1:1", "--user", "x").code == 2
-    assert "no node runs" in shell.fails(3, "miner", "--user", "x", "--datadir", str(tmp_path / "nowhere"))
+    assert "no node runs" in shell.fails(
+        EXIT_UNREACHABLE, "miner", "--user", "x", "--datadir", str(tmp_path / "nowhere")
+    )
     with ApiNode(tmp_path / "no miners") as node:
         options = ("--user", "x", "--network", "dev", "--datadir", str(node.process.datadir))
-        assert "serves no miners" in shell.fails(3, "miner", *options)
+        assert "serves no miners" in shell.fails(EXIT_UNREACHABLE, "miner", *options)
     with ApiNode(tmp_path / "node", stratum_port=0) as node:
         assert node.process.ready is not None
-        assert "ADDRESS" in shell.fails(1, "miner", node.process.ready["stratum"], "--user", "nobody")
+        assert "ADDRESS" in shell.fails(EXIT_FAILURE, "miner", node.process.ready["stratum"], "--user", "nobody")
 
 
 def test_pool_is_reached_through_a_proxy() -> None:

@@ -110,7 +110,9 @@ def test_search_target_is_never_harder_than_a_block() -> None:
 @pytest.mark.parametrize("mask", [None, "1fffe000"])
 def test_share_is_submitted_in_the_standard_format(mask: str | None) -> None:
     pool = ScriptedPool().log_in(mask)
-    share = Share(pool.send_job(), b"\x00\x00\x00\x07", 0x65A00000, 0xDEADBEEF, 0x20004000, False)
+    share = Share(
+        pool.send_job(), b"\x00\x00\x00\x07", time=0x65A00000, nonce=0xDEADBEEF, version=0x20004000, is_block=False
+    )
     assert pool.collect(pool.session.submit(share)) == []
     params = ["rig", "1f", "00000007", "65a00000", "deadbeef"]
     assert (pool.requests[-1]["method"], pool.requests[-1]["params"]) == (
@@ -135,7 +137,9 @@ def test_share_is_submitted_in_the_standard_format(mask: str | None) -> None:
 )
 def test_rejections_are_parsed_in_every_format(result: Any, error: Any, reason: str) -> None:
     pool = ScriptedPool().log_in()
-    share = Share(pool.send_job(), b"\x00\x00\x00\x07", 0x65A00000, 0xDEADBEEF, 0x20004000, False)
+    share = Share(
+        pool.send_job(), b"\x00\x00\x00\x07", time=0x65A00000, nonce=0xDEADBEEF, version=0x20004000, is_block=False
+    )
     pool.collect(pool.session.submit(share))
     assert pool.respond(result, error) == [ShareResult(share, reason)]
 

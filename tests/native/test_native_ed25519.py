@@ -262,7 +262,7 @@ def check_against_libsodium(name: str, total: int, seed: int) -> None:
 @pytest.mark.usefixtures("restore_kernels")
 @pytest.mark.parametrize("name", ED25519_KERNELS)
 def test_verdicts_on_honest_keys_match_libsodium(name: str) -> None:
-    check_against_libsodium(name, 6_000, 1)
+    check_against_libsodium(name, total=6_000, seed=1)
 
 
 @pytest.mark.long
@@ -270,7 +270,7 @@ def test_verdicts_on_honest_keys_match_libsodium(name: str) -> None:
 @pytest.mark.usefixtures("restore_kernels")
 @pytest.mark.parametrize("name", ED25519_KERNELS)
 def test_million_verdicts_on_honest_keys_match_libsodium(name: str) -> None:
-    check_against_libsodium(name, 1_000_000, 2)
+    check_against_libsodium(name, total=1_000_000, seed=2)
 
 
 # --- batches

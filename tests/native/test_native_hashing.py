@@ -74,6 +74,7 @@ def test_sha256d_many_mixes_lengths_in_any_order(kernel: str) -> None:
 
 
 def test_empty_batches_give_empty_output(kernel: str) -> None:
+    """The offsets are the boundaries between messages, so a single offset delimits no message."""
     assert native.sha256d_many(b"", [0]) == native.sha256d_many(b"abc", [3]) == b""
     assert native.sha256d_records(b"", 80) == b""
 

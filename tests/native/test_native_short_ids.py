@@ -43,7 +43,7 @@ def test_short_ids_match_the_reference(key: bytes, hashes: list[bytes]) -> None:
 def test_short_ids_match_their_txids(backend: ModuleType) -> None:
     """The result has the index in the pool for each short id, or -1 if no txid matches."""
     pool = txids(300)
-    wanted = backend.short_ids(KEY, txids(40, 280))
+    wanted = backend.short_ids(KEY, txids(count=40, start=280))
     assert backend.match_short_ids(wanted, KEY, bytearray(pool)) == [*range(280, 300), *[-1] * 20]
     assert backend.match_short_ids(b"", KEY, pool) == []
     assert backend.match_short_ids(wanted, KEY, b"") == [-1] * 40

@@ -169,7 +169,9 @@ def test_retarget_rule_adopted_unchecked_by_0_3_is_checked() -> None:
 def test_new_retarget_rule_may_refuse_only_a_later_header() -> None:
     """Under asert the bits stay the same while the blocks come on time."""
     early = forge(PLAIN, "early", TRUNK[-1], time=TRUNK[-1].time + 1)
-    harness = restarted(node_with(PLAIN, *TRUNK, early, *forge_chain(PLAIN, early, 2)), retarget_at(1, "asert", 0))
+    harness = restarted(
+        node_with(PLAIN, *TRUNK, early, *forge_chain(PLAIN, early, 2)), retarget_at(height=1, rule="asert", bits=0)
+    )
     assert tip(harness) == early.hash
     assert "block 6 does not follow its upgrade at block 1 (retarget)" in warnings(harness)[0]
 

@@ -72,13 +72,18 @@ def competing_branches() -> list[Forged]:
             -> b1 -> b2 -> b3 -> b4
     """
     root = genesis(NETWORK)
-    a1 = forge(NETWORK, "a1", root, [pay(ALICE, 0, BOB, 100)])
-    a2 = forge(NETWORK, "a2", a1, [pay(BOB, 0, ALICE, 7)])
-    b1 = forge(NETWORK, "b1", root, [pay(BOB, 0, ALICE, 9)])
-    b2 = forge(NETWORK, "b2", b1, [pay(ALICE, 0, BOB, 100)])
-    b3 = forge(NETWORK, "b3", b2, [pay(ALICE, 1, BOB, 1), pay(BOB, 1, ALICE, 2)])
+    a1 = forge(NETWORK, "a1", root, [pay(ALICE, sequence=0, recipient=BOB, amount=100)])
+    a2 = forge(NETWORK, "a2", a1, [pay(BOB, sequence=0, recipient=ALICE, amount=7)])
+    b1 = forge(NETWORK, "b1", root, [pay(BOB, sequence=0, recipient=ALICE, amount=9)])
+    b2 = forge(NETWORK, "b2", b1, [pay(ALICE, sequence=0, recipient=BOB, amount=100)])
+    b3 = forge(
+        NETWORK,
+        "b3",
+        b2,
+        [pay(ALICE, sequence=1, recipient=BOB, amount=1), pay(BOB, sequence=1, recipient=ALICE, amount=2)],
+    )
     a3 = forge(NETWORK, "a3", a2)
-    a4 = forge(NETWORK, "a4", a3, [pay(ALICE, 1, BOB, 5)])
+    a4 = forge(NETWORK, "a4", a3, [pay(ALICE, sequence=1, recipient=BOB, amount=5)])
     b4 = forge(NETWORK, "b4", b3)
     a5 = forge(NETWORK, "a5", a4)
     return [a1, a2, b1, b2, b3, a3, a4, b4, a5]

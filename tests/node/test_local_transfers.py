@@ -159,11 +159,15 @@ def test_mined_transfer_is_kept_for_100_blocks(depth, is_kept):
 
 @pytest.mark.parametrize("when", ["in the reorganisation", "in a later block", "in the mempool"])
 def test_funding_conflict_drops_a_transfer_and_its_dependents(when):
-    chain, from_shop, second = NodeWithChain(), pay(SHOP, 0, OTHER, 50_000), pay(HOT, 1, OTHER)
+    chain, from_shop, second = (
+        NodeWithChain(),
+        pay(SHOP, sequence=0, recipient=OTHER, amount=50_000),
+        pay(HOT, 1, OTHER),
+    )
     for raws in ([FUNDING], [SPENDING], [from_shop, second]):
         chain.submit(*raws)
         chain.mine(*raws)
-    double_spend = pay(COLD, 0, OTHER, 500_000, fee=5000)
+    double_spend = pay(COLD, sequence=0, recipient=OTHER, amount=500_000, fee=5000)
     if when == "in the reorganisation":
         chain.reorganise(3, double_spend)
     else:
@@ -175,12 +179,12 @@ def test_funding_conflict_drops_a_transfer_and_its_dependents(when):
     assert sorted(chain.drop_events()) == sorted(expected.items())
     chain.restart()
     assert {raw: chain.drop_reason(raw) for raw in expected} == expected
-    chain.mine(pay(OTHER, 0, HOT, 500_000))
+    chain.mine(pay(OTHER, sequence=0, recipient=HOT, amount=500_000))
     assert (chain.pending(HOT), chain.queries.pending.next_sequence(HOT.key)) == ([], 0)
 
 
 def test_fee_bump_of_the_funding_drops_nothing_else():
-    chain, bumped = NodeWithChain(), pay(COLD, 0, HOT, 500_000, fee=5000)
+    chain, bumped = NodeWithChain(), pay(COLD, sequence=0, recipient=HOT, amount=500_000, fee=5000)
     chain.defer_spending()
     chain.submit(bumped)
     chain.mine(bumped)
@@ -204,7 +208,7 @@ def test_third_party_cannot_get_an_unfunded_transfer_dropped(restart, amount, re
 def test_third_party_payment_does_not_mask_missing_funding():
     chain = NodeWithChain()
     chain.defer_spending()
-    chain.submit(pay(OTHER, 0, HOT, 900_000))
+    chain.submit(pay(OTHER, sequence=0, recipient=HOT, amount=900_000))
     chain.harness.request(DropTransfer(txid(FUNDING)))
     chain.submit(pay(OTHER, 0, SHOP, fee=5000))
     assert chain.pending(HOT) == [SPENDING]
@@ -238,7 +242,7 @@ def test_replacement_of_a_deferred_transfer_releases_the_later_ones():
     chain, cheaper = NodeWithChain(), pay(HOT, 0, fee=2000)
     chain.mine(FUNDING)
     chain.submit(SPENDING, pay(HOT, 1))
-    chain.reorganise(1, pay(OTHER, 0, HOT, 10_000))
+    chain.reorganise(1, pay(OTHER, sequence=0, recipient=HOT, amount=10_000))
     chain.submit(cheaper)
     assert chain.mempool() == [FUNDING, cheaper, pay(HOT, 1)]
 
@@ -256,7 +260,7 @@ def test_deferred_transfer_is_not_offered_before_the_tip_is_durable():
 def test_deferred_transfer_is_replaced_only_by_a_higher_fee():
     chain = NodeWithChain()
     chain.defer_spending()
-    chain.mine(pay(OTHER, 0, HOT, 10_000))
+    chain.mine(pay(OTHER, sequence=0, recipient=HOT, amount=10_000))
     assert chain.harness.request(SubmitTransfer(pay(HOT, 0))).code == "insufficient-fee"
     refused = chain.harness.request(SubmitTransfer(pay(HOT, 1)))
     assert refused.code == "bad-tx-sequence-gap"

@@ -48,7 +48,7 @@ class MultisigScenario:
         self.refusal_code = refusal_code
         self.network = network = replace(PLAIN, upgrades=({"height": activation, "shared_accounts": True},))
         self.condition = wire.condition(wire.Way(2, (ALICE.key, BOB.key), *lock, b""))
-        funding = pay(network, 0, wire.shared_account(self.condition), 100_000)
+        funding = pay(network, sequence=0, recipient=wire.shared_account(self.condition), amount=100_000)
         first = forge(network, "funding", genesis(network), [funding])
         self.blocks = [first, *forge_chain(network, first, FIRST_HEIGHT - 2)]
         self.raw = self.spend(0)

@@ -12,7 +12,7 @@ from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import Network
-from tests.support.memory import peak_of
+from tests.support.memory import peak_allocated_bytes
 from tests.support.puppet import BLOCK, NO_STOP, TRANSACTION, PeerHarness, Puppet, forge_chain, frame, message
 
 NETWORK = Network()
@@ -113,7 +113,7 @@ def test_tracked_announcements_are_bounded(harness: PeerHarness) -> None:
     assert peer.wanted(TRANSACTION) == UNKNOWN_HASHES[:256]
     assert len(harness.node._parts.tracker) == 5_000
     more = [sha256(wanted).digest() for wanted in UNKNOWN_HASHES]
-    assert peak_of(lambda: peer.send(batched_messages("inv", TRANSACTION, more))) < 4_000_000
+    assert peak_allocated_bytes(lambda: peer.send(batched_messages("inv", TRANSACTION, more))) < 4_000_000
     assert len(harness.node._parts.tracker) == 5_000
     assert peer.closed is None
 

@@ -14,7 +14,7 @@ from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import genesis
 from pychain.testing.chainspec.network import Network
 from tests.support import puppet
-from tests.support.memory import peak_of
+from tests.support.memory import peak_allocated_bytes
 from tests.support.puppet import PeerHarness, Puppet
 
 NETWORK = Network()
@@ -173,7 +173,7 @@ def test_missing_pong_disconnects_the_peer(harness: PeerHarness) -> None:
 @pytest.mark.parametrize("length", [FRAME_LIMIT_BEFORE_HELLO + 1, 2**31, 2**32 - 1])
 def test_oversized_frame_before_hello_is_refused_at_its_length(harness: PeerHarness, length: int) -> None:
     peer = harness.connect_peer(ready=False)
-    assert peak_of(lambda: peer.send(length.to_bytes(4, "big"))) < 100_000
+    assert peak_allocated_bytes(lambda: peer.send(length.to_bytes(4, "big"))) < 100_000
     assert peer.farewell is not None
     assert peer.farewell[0] == "protocol_error"
     assert peer.closed
@@ -182,7 +182,7 @@ def test_oversized_frame_before_hello_is_refused_at_its_length(harness: PeerHarn
 @pytest.mark.parametrize("excess", [1, 2**31])
 def test_oversized_frame_after_hello_is_refused_at_its_length(harness: PeerHarness, excess: int) -> None:
     peer = harness.connect_peer()
-    assert peak_of(lambda: peer.send((harness.frame_limit + excess).to_bytes(4, "big"))) < 100_000
+    assert peak_allocated_bytes(lambda: peer.send((harness.frame_limit + excess).to_bytes(4, "big"))) < 100_000
     assert peer.farewell is not None
     assert peer.farewell[0] == "protocol_error"
     assert peer.closed
@@ -191,7 +191,7 @@ def test_oversized_frame_after_hello_is_refused_at_its_length(harness: PeerHarne
 def test_partial_frame_uses_memory_only_for_received_bytes(harness: PeerHarness) -> None:
     peer = harness.connect_peer()
     peer.send(harness.frame_limit.to_bytes(4, "big"))
-    assert peak_of(lambda: peer.send(bytes([99]) * 1000)) < 100_000
+    assert peak_allocated_bytes(lambda: peer.send(bytes([99]) * 1000)) < 100_000
     assert peer.closed is None
 
 

@@ -10,7 +10,7 @@ from pychain.node.requests import InvalidateBlock
 from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.network import Network
 from tests.support import puppet
-from tests.support.memory import peak_of
+from tests.support.memory import peak_allocated_bytes
 from tests.support.puppet import BLOCK, ChainPuppet, PeerHarness, Puppet, ReceivedMessage, forge_chain
 
 NETWORK = Network()
@@ -138,12 +138,15 @@ def test_announcements_during_a_header_request_neither_answer_it_nor_cost_points
 
 
 def test_headers_arriving_faster_than_they_are_checked_are_dropped(harness: PeerHarness) -> None:
-    """Ten messages with 2,000 known headers each arrive in one read. Eight are dropped, at two points each."""
+    """Ten messages with 2,000 known headers each arrive in one read.
+
+    The node accepts two. It drops the other eight, and each adds two points to the peer's score.
+    """
     long = forge_chain(NETWORK, TIP, 2_000, "long")
-    harness.connect_chain_peer([*TRUNK, *long]).leave()
+    harness.connect_chain_peer([*TRUNK, *long]).leave()  # the node now knows these headers
     peer = harness.connect_peer()
     message = puppet.message("headers", [block.header for block in long])
-    assert peak_of(lambda: peer.send(message * 10)) < 8_000_000
+    assert peak_allocated_bytes(lambda: peer.send(message * 10)) < 8_000_000
     assert misbehaviour_score(harness, peer) == 2 * 8
     assert tip(harness) == long[-1].hash
 

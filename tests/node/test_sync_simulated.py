@@ -49,7 +49,7 @@ def has_tip(host: Host, block: Forged) -> bool:
 @pytest.mark.wide
 def test_new_node_syncs_three_thousand_blocks() -> None:
     blocks, _ = long_chain()
-    world, _, joiner = world_with_sources(1, 3)
+    world, _, joiner = world_with_sources(seed=1, source_count=3)
     world.start()
     world.run_until(lambda: has_tip(joiner, blocks[-1]), 60)
     audit(joiner)

@@ -117,7 +117,9 @@ def test_evicted_orphan_is_requested_again(harness):
     peer = connect_mempool_peer(harness, raws)
     # The node holds 256 orphans, so the others evict the first transfer.
     peer.say("txs", raws + [pay(signer(f"unfunded {number}"), 0) for number in range(256)])
-    harness.request(SubmitBlock(forge(NETWORK, "funding", ROOT, [pay(ALICE, 0, UNFUNDED, 5000)]).raw))
+    harness.request(
+        SubmitBlock(forge(NETWORK, "funding", ROOT, [pay(ALICE, sequence=0, recipient=UNFUNDED, amount=5000)]).raw)
+    )
     assert mempool(harness) == []
     harness.wait(10)
     assert mempool(harness) == raws
@@ -136,7 +138,9 @@ def test_mempool_requests_are_limited_to_one_in_ten_seconds(harness):
 
 def test_transfer_arriving_before_its_funding_is_accepted_with_it(harness):
     harness.connect_peer().say("txs", [pay(UNFUNDED, 0), pay(UNFUNDED, 1)])
-    harness.request(SubmitBlock(forge(NETWORK, "funding", ROOT, [pay(ALICE, 0, UNFUNDED, 5000)]).raw))
+    harness.request(
+        SubmitBlock(forge(NETWORK, "funding", ROOT, [pay(ALICE, sequence=0, recipient=UNFUNDED, amount=5000)]).raw)
+    )
     assert mempool(harness) == [pay(UNFUNDED, 0), pay(UNFUNDED, 1)]
 
 

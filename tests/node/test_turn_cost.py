@@ -105,7 +105,7 @@ def test_accounts_of_large_blocks_are_read_in_slices(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(Overlay, "account_rows", counting)
     harness = HarnessWithoutSignatureChecks(NETWORK)
     first = forge(NETWORK, "large", ROOT, unsigned_transfers(4_000))
-    block = forge(NETWORK, "larger", first, unsigned_transfers(20_000, 4_000))
+    block = forge(NETWORK, "larger", first, unsigned_transfers(count=20_000, first=4_000))
     assert len(block.raw) > 3_000_000
     harness.after_each_input(lambda: read.append(0))
     harness.connect_chain_peer([first, block])

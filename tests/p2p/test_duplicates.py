@@ -73,38 +73,41 @@ def test_nodes_on_one_host_are_distinguished_by_their_nonces() -> None:
 
 def test_manual_address_of_a_connected_node_is_not_redialled() -> None:
     """The node listens on two ports. We are connected to one port, and the operator adds the other."""
-    node = SlotNode(public_address(1, 1))
-    node.poll_until(0, 0)
-    first = node.open(public_address(1, 1), 0)
+    node = SlotNode(public_address(number=1, port=1))
+    node.poll_until(start=0, end=0)
+    first = node.open(public_address(number=1, port=1), 0)
     assert node.complete_handshake(first, 0, nonce=5)
-    node.slots.add_manual(Endpoint(public_address(1, 2)), at(1))
-    node.poll_until(1, 1)
-    second = node.open(public_address(1, 2), 1)
+    node.slots.add_manual(Endpoint(public_address(number=1, port=2)), at(1))
+    node.poll_until(start=1, end=1)
+    second = node.open(public_address(number=1, port=2), 1)
     assert not node.complete_handshake(second, 1, nonce=5)
     assert node.wire.goodbye_codes() == [(second.peer_id, GoodbyeCode.DUPLICATE)]
     node.close(second, 1)
-    assert node.poll_until(1, 1000) == []
+    assert node.poll_until(start=1, end=1000) == []
     node.close(first, 1000)
-    assert {address for _, address in node.poll_until(1000, 1010)} == {public_address(1, 1), public_address(1, 2)}
+    assert {address for _, address in node.poll_until(start=1000, end=1010)} == {
+        public_address(number=1, port=1),
+        public_address(number=1, port=2),
+    }
 
 
 def test_automatic_peer_becomes_manual_when_its_duplicate_is_manual() -> None:
     node = SlotNode()
-    node.addresses.add(public_address(1, 1), at(0))
-    node.poll_until(0, 0)
-    first = node.open(public_address(1, 1), 0)
+    node.addresses.add(public_address(number=1, port=1), at(0))
+    node.poll_until(start=0, end=0)
+    first = node.open(public_address(number=1, port=1), 0)
     assert node.complete_handshake(first, 0, nonce=5)
-    node.slots.add_manual(Endpoint(public_address(1, 2)), at(1))
-    node.poll_until(1, 1)
-    assert not node.complete_handshake(node.open(public_address(1, 2), 1), 1, nonce=5)
+    node.slots.add_manual(Endpoint(public_address(number=1, port=2)), at(1))
+    node.poll_until(start=1, end=1)
+    assert not node.complete_handshake(node.open(public_address(number=1, port=2), 1), 1, nonce=5)
     assert first.manual
 
 
 def test_two_inbound_duplicates_are_left_to_the_dialler() -> None:
     node = SlotNode()
     first, second = (
-        node.open(public_address(1, 5001), 0, inbound=True),
-        node.open(public_address(1, 5002), 0, inbound=True),
+        node.open(public_address(number=1, port=5001), 0, inbound=True),
+        node.open(public_address(number=1, port=5002), 0, inbound=True),
     )
     assert node.complete_handshake(first, 0, nonce=5)
     assert node.complete_handshake(second, 0, nonce=5)

@@ -186,7 +186,7 @@ def test_request_during_a_check_is_sent_once_afterwards(times: int) -> None:
 def test_deferred_request_is_merged_with_the_follow_up_request(answer_kind: str) -> None:
     sync = SyncHarness(0)
     source = sync.sources[1]
-    last = sync.add_header(1, 50)
+    last = sync.add_header(number=1, work=50)
     sync.headers.ask(source, at(0))
     sync.headers.on_response(source)
     sync.headers.ask(source, at(0))
@@ -229,7 +229,9 @@ def test_checked_announcement_does_not_change_the_state(state: HeaderState) -> N
     sync = SyncHarness(0)
     source = sync.sources[1]
     source.headers = state
-    sync.headers.on_checked(source, HeaderCheck(answered=False, last=sync.add_header(1, 30), count=1), at(0))
+    sync.headers.on_checked(
+        source, HeaderCheck(answered=False, last=sync.add_header(number=1, work=30), count=1), at(0)
+    )
     assert source.headers is state
     assert (source.best, source.claimed_weight) == (digest(1), 30), "the announced header still counts"
     assert sync.pop_requests() == []
@@ -254,7 +256,7 @@ def deliver_answer(sync: SyncHarness, peer_id: int, result: HeaderCheck) -> None
 def test_full_answer_continues_from_its_last_header() -> None:
     sync = SyncHarness(90)
     sync.ask_best_peers()
-    last = sync.add_header(1, 50)
+    last = sync.add_header(number=1, work=50)
     deliver_answer(sync, 1, HeaderCheck(answered=True, last=last, count=limits.MAX_HEADERS))
     assert sync.pop_requests() == [(1, (last, digest(0)))]
 
@@ -269,14 +271,14 @@ def test_unstored_chain_is_resumed_from_its_last_checked_header() -> None:
 def test_final_answer_lowers_the_claim_to_the_shown_work() -> None:
     sync = SyncHarness(90)
     sync.ask_best_peers()
-    deliver_answer(sync, 1, HeaderCheck(answered=True, last=sync.add_header(1, 50), count=3, ended=True))
+    deliver_answer(sync, 1, HeaderCheck(answered=True, last=sync.add_header(number=1, work=50), count=3, ended=True))
     assert sync.sources[1].claimed_weight == 50
 
 
 def test_peer_with_more_headers_keeps_its_claim_and_is_asked_again() -> None:
     sync = SyncHarness(90)
     sync.ask_best_peers()
-    deliver_answer(sync, 1, HeaderCheck(answered=True, last=sync.add_header(1, 50), count=3))
+    deliver_answer(sync, 1, HeaderCheck(answered=True, last=sync.add_header(number=1, work=50), count=3))
     assert sync.sources[1].claimed_weight == 90
     assert sync.ask_best_peers(2) == [1]
 
@@ -327,7 +329,7 @@ def test_full_response_with_a_heavier_chain_begins_a_new_round() -> None:
         sync.ask_best_peers(second)
     sync.view.best_work = 50
     assert sync.headers.on_response(sync.sources[20])
-    full = HeaderCheck(answered=True, last=sync.add_header(1, 50), count=limits.MAX_HEADERS)
+    full = HeaderCheck(answered=True, last=sync.add_header(number=1, work=50), count=limits.MAX_HEADERS)
     sync.headers.on_checked(sync.sources[20], full, at(4))
     assert sync.ask_best_peers(4) == [20]
     assert len(sync.ask_best_peers(5)) == 1
@@ -337,7 +339,9 @@ def test_single_headers_do_not_block_requests_to_other_peers() -> None:
     sync = SyncHarness(100, 10**9)
     assert sync.ask_best_peers(0) == [2]
     sync.view.best_work = 11
-    sync.headers.on_checked(sync.sources[2], HeaderCheck(answered=False, last=sync.add_header(1, 11), count=1), at(0.9))
+    sync.headers.on_checked(
+        sync.sources[2], HeaderCheck(answered=False, last=sync.add_header(number=1, work=11), count=1), at(0.9)
+    )
     assert sync.ask_best_peers(0.9) == []
     assert sync.ask_best_peers(1) == [1]
 
@@ -346,7 +350,7 @@ def test_repeated_known_headers_do_not_block_requests_to_other_peers() -> None:
     sync = SyncHarness(100, 10**9)
     assert sync.ask_best_peers(0) == [2]
     assert sync.headers.on_response(sync.sources[2])
-    known = HeaderCheck(answered=True, last=sync.add_header(1, 5), count=limits.MAX_HEADERS)
+    known = HeaderCheck(answered=True, last=sync.add_header(number=1, work=5), count=limits.MAX_HEADERS)
     sync.headers.on_checked(sync.sources[2], known, at(0.9))
     assert sync.ask_best_peers(1) == [2, 1]
 
@@ -383,7 +387,7 @@ def test_inbound_peer_is_asked_if_it_alone_claims_more_work() -> None:
 def test_peers_without_more_work_are_asked_for_their_best_header() -> None:
     """All peers that have shown nothing are asked at once; a claim of no work needs no proof."""
     sync = SyncHarness(10, 3, 0, 9)
-    sync.sources[2].best = sync.add_header(2, 3)
+    sync.sources[2].best = sync.add_header(number=2, work=3)
     assert sync.ask_best_peers() == [1, 4]
 
 
@@ -396,7 +400,7 @@ def test_closed_peer_is_not_asked() -> None:
 def test_claim_through_an_invalid_block_is_ignored() -> None:
     """The view reports a work of 0 for a header on an invalid chain."""
     sync = SyncHarness(90, 50)
-    sync.sources[1].best = sync.add_header(1, 0)
+    sync.sources[1].best = sync.add_header(number=1, work=0)
     assert sync.ask_best_peers() == [2]
 
 
@@ -404,7 +408,7 @@ def test_claim_through_an_invalid_block_is_ignored() -> None:
 def test_peers_are_rescanned_only_after_a_change(change: str) -> None:
     sync = SyncHarness(10)
     source = sync.sources[1]
-    source.best = sync.add_header(1, 10)
+    source.best = sync.add_header(number=1, work=10)
     assert sync.ask_best_peers() == []
     source.claimed_weight = 90
     assert sync.ask_best_peers() == [], "no rescan was triggered"

@@ -244,4 +244,4 @@ def test_trace_does_not_depend_on_the_python_hash_seed() -> None:
         ).stdout
         for hash_seed in ("1", "2")
     }
-    assert digests == {f"{run_network(5, 3).trace.hexdigest()}\n"}
+    assert digests == {f"{run_network(size=5, seed=3).trace.hexdigest()}\n"}

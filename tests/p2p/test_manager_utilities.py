@@ -97,7 +97,7 @@ def test_token_bucket_yields_exactly_its_rate(tokens: int, period_ns: int, burst
 
 
 def test_token_bucket_refills_to_its_burst_and_caps_additions_at_double() -> None:
-    bucket = TokenBucket(Rate(1, NS, 10), 0, initial=0)
+    bucket = TokenBucket(Rate(tokens=1, period_ns=NS, burst=10), 0, initial=0)
     assert bucket.available(1000 * NS) == 10
     bucket.add(15, 1000 * NS)
     assert bucket.available(2000 * NS) == 20

@@ -168,7 +168,7 @@ def test_goodbye_text_is_bounded_and_printable_in_both_directions() -> None:
 def test_listen_address_comes_from_the_dial_or_from_hello(
     inbound: bool, listen_port: int, expected: str | None
 ) -> None:
-    peer = make_peer(1, "192.0.2.1", 4444, inbound=inbound)
+    peer = make_peer(peer_id=1, host="192.0.2.1", port=4444, inbound=inbound)
     assert (peer.listen_address is None) == inbound
     peer.accept_hello(make_hello(listen_port=listen_port))
     assert (peer.listen_address.host_port if peer.listen_address else None) == expected

@@ -23,7 +23,7 @@ def new_blocks(first: int, count: int) -> list[NewBlock]:
 
 def test_new_tip_is_announced_at_once_by_its_header() -> None:
     wire, relay = make_relay()
-    (block,) = new_blocks(1, 1)
+    (block,) = new_blocks(first=1, count=1)
     relay.mark_known(1, [block.block_hash])
     relay.announce_blocks([block])
     relay.announce_blocks([block])
@@ -32,7 +32,7 @@ def test_new_tip_is_announced_at_once_by_its_header() -> None:
 
 def test_short_branch_is_announced_by_the_headers_a_peer_lacks() -> None:
     wire, relay = make_relay(peers=3)
-    blocks = new_blocks(1, 8)
+    blocks = new_blocks(first=1, count=8)
     relay.mark_known(2, [blocks[1].block_hash])
     relay.mark_known(3, [blocks[7].block_hash])
     relay.announce_blocks(blocks)
@@ -44,7 +44,7 @@ def test_short_branch_is_announced_by_the_headers_a_peer_lacks() -> None:
 def test_long_branch_is_announced_by_its_tip_hash() -> None:
     """At most eight blocks are announced by their headers."""
     wire, relay = make_relay(peers=1)
-    blocks = new_blocks(1, 9)
+    blocks = new_blocks(first=1, count=9)
     relay.announce_blocks(blocks)
     assert wire.sent == [(1, Inv(BLOCK, (blocks[-1].block_hash,)))]
 
@@ -53,5 +53,5 @@ def test_closed_peer_is_forgotten() -> None:
     wire, relay = make_relay(peers=2)
     relay.peer_closed(make_peer(1, hello=make_hello()), at(0))
     relay.mark_known(1, [digest(2)])
-    relay.announce_blocks(new_blocks(1, 1))
+    relay.announce_blocks(new_blocks(first=1, count=1))
     assert [peer_id for peer_id, _ in wire.sent] == [2]

@@ -45,15 +45,15 @@ def test_manual_address_is_redialled_with_exponential_backoff() -> None:
 def test_long_connection_resets_the_backoff() -> None:
     """The connection lasts over 30 s, so the next dial follows after the shortest delay, at most 1.5 s."""
     node = SlotNode(public_address(1))
-    node.poll_until(0, 0)
+    node.poll_until(start=0, end=0)
     for _ in range(8):
         node.slots.dial_failed(public_address(1), at(0))
-        node.poll_until(0, 100)
+        node.poll_until(start=0, end=100)
     peer = node.open(public_address(1), 100)
     assert peer.manual
     node.complete_handshake(peer, 100)
     node.close(peer, 131)
-    ((dial_s, _),) = node.poll_until(131, 200)
+    ((dial_s, _),) = node.poll_until(start=131, end=200)
     assert dial_s - 131 <= 1.6
 
 
@@ -74,7 +74,7 @@ def test_short_lived_connection_counts_as_a_failure() -> None:
 def test_manual_backoff_holds_although_the_table_has_the_address() -> None:
     node = SlotNode(public_address(1))
     node.addresses.add(public_address(1), at(0))
-    node.poll_until(0, 0)
+    node.poll_until(start=0, end=0)
     node.slots.dial_failed(public_address(1), at(0))
     # The first redial comes after at least 0.5 s.
     assert node.poll_until(0, 0.49) == []
@@ -85,7 +85,7 @@ def test_manual_addresses_can_be_added_and_removed() -> None:
     assert node.slots.deadline() is None
     node.slots.add_manual(Endpoint(public_address(1)), at(5))
     node.slots.add_manual(Endpoint(public_address(1)), at(5))
-    assert [address for _, address in node.poll_until(5, 5)] == [public_address(1)]
+    assert [address for _, address in node.poll_until(start=5, end=5)] == [public_address(1)]
     assert node.slots.manual == (Endpoint(public_address(1)),)
     peer = node.connect(public_address(1), 5)
     assert peer.manual
@@ -94,7 +94,7 @@ def test_manual_addresses_can_be_added_and_removed() -> None:
     assert not peer.manual
     assert peer.is_open
     node.close(peer, 6)
-    assert node.poll_until(6, 100) == []
+    assert node.poll_until(start=6, end=100) == []
 
 
 def test_adding_a_connected_address_makes_its_peer_manual() -> None:
@@ -102,9 +102,9 @@ def test_adding_a_connected_address_makes_its_peer_manual() -> None:
     inbound = node.connect(NetAddress(public_address(1).host, 5555), 0, inbound=True)
     node.slots.add_manual(Endpoint(public_address(1)), at(1))
     assert inbound.manual
-    assert node.poll_until(1, 100) == []
+    assert node.poll_until(start=1, end=100) == []
     node.close(inbound, 100)
-    assert [address for _, address in node.poll_until(100, 110)] == [public_address(1)]
+    assert [address for _, address in node.poll_until(start=100, end=110)] == [public_address(1)]
 
 
 def test_manual_addresses_are_bounded() -> None:
@@ -139,7 +139,7 @@ def test_single_dial_is_not_repeated() -> None:
     node.slots.dial_once(Endpoint(public_address(1)))
     assert node.wire.pop_dialled() == [Endpoint(public_address(1))]
     node.slots.dial_failed(public_address(1), at(0))
-    assert node.poll_until(0, 100) == []
+    assert node.poll_until(start=0, end=100) == []
 
 
 # --- filling the automatic slots
@@ -149,22 +149,22 @@ def test_eight_slots_are_filled_quickly_from_distinct_groups() -> None:
     node = SlotNode()
     for number in range(100):
         node.addresses.add(NetAddress(f"20.{number % 12}.0.{number + 1}", 30700), at(0))
-    dials = node.poll_until(0, 10)
+    dials = node.poll_until(start=0, end=10)
     assert len(dials) == 8
     assert dials[-1][0] < 1
     assert len({address.netgroup for _, address in dials}) == 8
     for _, address in dials:
         node.connect(address, 1)
-    assert node.poll_until(1, 1000) == []
+    assert node.poll_until(start=1, end=1000) == []
 
 
 def test_lost_peer_is_replaced() -> None:
     node = SlotNode(max_outbound=2)
     for number in range(10):
         node.addresses.add(public_address(number), at(0))
-    peers = [node.connect(address, 1) for _, address in node.poll_until(0, 1)]
+    peers = [node.connect(address, 1) for _, address in node.poll_until(start=0, end=1)]
     node.close(peers[0], 5)
-    assert len(node.poll_until(5, 6)) == 1
+    assert len(node.poll_until(start=5, end=6)) == 1
 
 
 def test_slot_is_refilled_when_its_pending_dial_becomes_manual() -> None:
@@ -174,9 +174,9 @@ def test_slot_is_refilled_when_its_pending_dial_becomes_manual() -> None:
     node.slots.wakes_by(wakes.append)
     for number in (1, 2):
         node.addresses.add(public_address(number), at(0))
-    ((_, dialled),) = node.poll_until(0, 0)
+    ((_, dialled),) = node.poll_until(start=0, end=0)
     node.slots.add_manual(Endpoint(dialled), at(0))
-    assert node.poll_until(0, 1) == []
+    assert node.poll_until(start=0, end=1) == []
     wakes.clear()
     assert node.open(dialled, 1).manual
     deadline = node.slots.deadline()
@@ -189,14 +189,14 @@ def test_local_addresses_are_exempt_from_distinct_groups() -> None:
     node = SlotNode()
     for port in range(1, 20):
         node.addresses.add(NetAddress("127.0.0.1", port), at(0))
-    assert len(node.poll_until(0, 10)) == 8
+    assert len(node.poll_until(start=0, end=10)) == 8
 
 
 def test_failed_addresses_are_retried_after_a_pause() -> None:
     node = SlotNode()
     for number in range(8):
         node.addresses.add(public_address(number), at(0))
-    for _, address in node.poll_until(0, 5):
+    for _, address in node.poll_until(start=0, end=5):
         node.slots.dial_failed(address, at(5))
     assert node.poll_until(5, 9.5) == []
     again = node.poll_until(9.5, 30)
@@ -207,11 +207,11 @@ def test_empty_table_has_no_deadline_until_an_address_arrives() -> None:
     node = SlotNode()
     assert node.slots.deadline() is None
     node.addresses.add(public_address(1), at(50))
-    assert [address for _, address in node.poll_until(50, 51)] == [public_address(1)]
+    assert [address for _, address in node.poll_until(start=50, end=51)] == [public_address(1)]
     node.slots.dial_failed(public_address(1), at(51))
-    assert node.poll_until(51, 52) == []
+    assert node.poll_until(start=51, end=52) == []
     node.addresses.add(public_address(2), at(52))
-    assert [address for _, address in node.poll_until(52, 53)] == [public_address(2)], (
+    assert [address for _, address in node.poll_until(start=52, end=53)] == [public_address(2)], (
         "a new address is dialled before the next idle poll"
     )
 
@@ -233,14 +233,14 @@ def test_connected_banned_and_discouraged_addresses_are_not_dialled() -> None:
     )
     for number in range(1, 5):
         node.addresses.add(public_address(number), at(0))
-    assert [address for _, address in node.poll_until(0, 5)] == [public_address(4)]
+    assert [address for _, address in node.poll_until(start=0, end=5)] == [public_address(4)]
 
 
 @pytest.mark.parametrize("detected_by", ["us", "them"])
 def test_own_address_is_dialled_only_once(detected_by: str) -> None:
     node = SlotNode()
     node.addresses.add(public_address(1), at(0))
-    node.poll_until(0, 1)
+    node.poll_until(start=0, end=1)
     peer = node.open(public_address(1), 1)
     if detected_by == "us":
         node.wire.hang_up(peer.peer_id, GoodbyeCode.SELF_CONNECTION, "")
@@ -249,16 +249,16 @@ def test_own_address_is_dialled_only_once(detected_by: str) -> None:
     node.close(peer, 1)
     assert public_address(1) not in node.addresses
     node.addresses.add(public_address(1), at(2))
-    assert node.poll_until(2, 10_000) == []
+    assert node.poll_until(start=2, end=10_000) == []
 
 
 def test_manual_self_connection_is_not_redialled() -> None:
     node = SlotNode(public_address(1))
-    node.poll_until(0, 0)
+    node.poll_until(start=0, end=0)
     peer = node.open(public_address(1), 0)
     node.wire.hang_up(peer.peer_id, GoodbyeCode.SELF_CONNECTION, "")
     node.close(peer, 0)
-    assert node.poll_until(0, 10_000) == []
+    assert node.poll_until(start=0, end=10_000) == []
 
 
 # --- inbound
@@ -328,7 +328,7 @@ def node_with_addresses(count: int = 40, **settings: Any) -> SlotNode:
 
 def test_blocks_only_slots_are_filled_after_the_outbound_slots() -> None:
     node = node_with_addresses(max_blocks_only=2)
-    dials = node.poll_until(0, 10)
+    dials = node.poll_until(start=0, end=10)
     peers = [node.connect(address, 1) for _, address in dials]
     assert [peer.role for peer in peers] == [Role.OUTBOUND] * 8 + [Role.BLOCKS_ONLY] * 2
     assert len({peer.address.netgroup for peer in peers}) == 10
@@ -337,13 +337,13 @@ def test_blocks_only_slots_are_filled_after_the_outbound_slots() -> None:
 def test_anchors_are_dialled_first_after_a_restart() -> None:
     """An attacker who fills the address table before the restart then cannot choose all our peers."""
     before = node_with_addresses(max_blocks_only=2)
-    peers = [before.connect(address, 1) for _, address in before.poll_until(0, 10)]
+    peers = [before.connect(address, 1) for _, address in before.poll_until(start=0, end=10)]
     anchors = {peer.address for peer in peers if peer.role is Role.BLOCKS_ONLY}
     restarted = SlotNode(max_blocks_only=2, seed=2)
     restarted.slots.anchors.load(before.slots.anchors.dump())
     for number in range(100, 200):
         restarted.addresses.add(public_address(number), at(0))
-    dials = [address for _, address in restarted.poll_until(0, 10)]
+    dials = [address for _, address in restarted.poll_until(start=0, end=10)]
     assert set(dials[:2]) == anchors
     assert [restarted.connect(address, 10).role for address in dials[:2]] == [Role.BLOCKS_ONLY] * 2
 
@@ -351,15 +351,15 @@ def test_anchors_are_dialled_first_after_a_restart() -> None:
 def test_anchor_that_does_not_answer_is_replaced() -> None:
     node = node_with_addresses(max_blocks_only=1, max_outbound=1)
     node.slots.anchors.to_dial = [public_address(500)]
-    dials = node.poll_until(0, 1)
+    dials = node.poll_until(start=0, end=1)
     assert dials[0][1] == public_address(500)
     node.slots.dial_failed(public_address(500), at(1))
-    assert [address != public_address(500) for _, address in node.poll_until(1, 3)] == [True]
+    assert [address != public_address(500) for _, address in node.poll_until(start=1, end=3)] == [True]
 
 
 def test_feelers_try_new_addresses_once_all_slots_are_filled() -> None:
     node = node_with_addresses(max_outbound=2, feelers=True)
-    for _, address in node.poll_until(0, 10):
+    for _, address in node.poll_until(start=0, end=10):
         node.connect(address, 1)
     tried = []
     time_s = 10.0
@@ -413,8 +413,8 @@ def test_inbound_peer_cannot_block_a_manual_dial_to_its_host() -> None:
     assert node.complete_handshake(liar, 0, listen_port=public_address(1).port)
     node.slots.dial_once(Endpoint(public_address(1)))
     assert node.wire.pop_dialled() == [Endpoint(public_address(1))]
-    node.slots.add_manual(Endpoint(public_address(1, 30701)), at(1))
-    assert [address for _, address in node.poll_until(1, 5)] == [public_address(1, 30701)]
+    node.slots.add_manual(Endpoint(public_address(number=1, port=30701)), at(1))
+    assert [address for _, address in node.poll_until(start=1, end=5)] == [public_address(number=1, port=30701)]
 
 
 # --- any order of events

@@ -16,7 +16,7 @@ from tests.support.networks import line_world
 
 
 def test_event_and_answer_histories_are_bounded() -> None:
-    world, (host, _) = line_world(1, 2)
+    world, (host, _) = line_world(seed=1, count=2)
     world.start()
     for number in range(5 * MAX_EVENTS):
         host._effect_handlers[Publish](Publish(Notice("info", str(number))))
@@ -30,7 +30,7 @@ def test_event_and_answer_histories_are_bounded() -> None:
 
 def test_events_of_life_holds_only_events_since_the_last_start() -> None:
     """`events_of_life` stays correct when the bounded history drops its oldest events after a restart."""
-    world, (host, _) = line_world(1, 2)
+    world, (host, _) = line_world(seed=1, count=2)
     world.start()
     for _ in range(2 * MAX_EVENTS - 1):
         host._effect_handlers[Publish](Publish(Notice("info", "earlier")))
@@ -56,7 +56,7 @@ def test_template_changes_do_not_affect_the_mining_rate() -> None:
 
 
 def test_clock_change_applies_to_the_next_input(monkeypatch: pytest.MonkeyPatch) -> None:
-    world, (host, _) = line_world(1, 2)
+    world, (host, _) = line_world(seed=1, count=2)
     world.start()
     world.run_for(1.5)
     input_times: list[int] = []

@@ -24,7 +24,7 @@ from tests.support.networks import Payer, end_mining, line_world
 
 def settled_network() -> tuple[World, list[Host]]:
     """Returns two nodes that mined and paid for 20 seconds, then stopped mining and agree on the tip."""
-    world, hosts = line_world(1, 2)
+    world, hosts = line_world(seed=1, count=2)
     Payer(world, hosts[0], 3).pay_every(2.0, 20)
     world.start()
     world.run_for(20)
@@ -55,7 +55,7 @@ def test_account_audit_detects_a_missing_block() -> None:
 
 
 def test_convergence_checker_detects_different_tips() -> None:
-    world, hosts = line_world(1, 3)
+    world, hosts = line_world(seed=1, count=3)
     world.start()
     world.cut(hosts[:1], hosts[1:])
     world.run_for(60)

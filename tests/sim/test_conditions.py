@@ -298,7 +298,7 @@ def test_verification_jobs_queue_for_the_cores() -> None:
     two_cores = Processor(2, slowdown=3)
     assert [two_cores.queue_job(0, 10) for _ in range(5)] == [30, 30, 60, 60, 90]
     assert two_cores.queue_job(1000, 10) == 30
-    assert [Processor(0, 2).queue_job(0, 10) for _ in range(2)] == [20, 20]
+    assert [Processor(cores=0, slowdown=2).queue_job(0, 10) for _ in range(2)] == [20, 20]
 
 
 def test_clock_skew_and_drift_stay_within_their_limits() -> None:

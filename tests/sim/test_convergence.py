@@ -63,7 +63,7 @@ def test_partitioned_halves_converge_on_the_branch_with_more_work() -> None:
     """One side mines 60 blocks and the other 61. The heavier branch wins, and transfers that were mined only in the
     losing branch are pending again.
     """
-    world, hosts = line_world(11, 6, quick_spec(retarget="fixed"))
+    world, hosts = line_world(seed=11, count=6, spec=quick_spec(retarget="fixed"))
     for host in hosts:
         host.hash_rate = 0
     world.start()

@@ -74,7 +74,7 @@ def read_all_blocks(host: Host) -> None:
 
 
 def test_full_disk_stops_the_node_on_its_durable_tip() -> None:
-    world, (miner, follower) = line_world(1, 2)
+    world, (miner, follower) = line_world(seed=1, count=2)
     world.start()
     world.run_until(lambda: host_height(follower) >= 5, 300)
     follower.disk.fill()
@@ -98,7 +98,7 @@ def test_full_disk_stops_the_node_on_its_durable_tip() -> None:
 
 
 def test_damaged_body_is_fetched_again_from_a_peer() -> None:
-    world, (_, follower) = line_world(2, 2)
+    world, (_, follower) = line_world(seed=2, count=2)
     world.start()
     world.run_until(lambda: host_height(follower) >= 8, 300)
     entry = follower.node.queries.at(3)
@@ -115,7 +115,7 @@ def test_damaged_body_is_fetched_again_from_a_peer() -> None:
 
 def test_damaged_body_is_detected_when_a_peer_requests_it() -> None:
     """A restarted node has no block in memory: it finds the damage when it serves one, and repairs it."""
-    world, (_, follower) = line_world(3, 2)
+    world, (_, follower) = line_world(seed=3, count=2)
     world.start()
     world.run_until(lambda: host_height(follower) >= 8, 300)
     entry = follower.node.queries.at(3)
@@ -131,7 +131,7 @@ def test_damaged_body_is_detected_when_a_peer_requests_it() -> None:
 
 
 def test_damage_found_at_startup_is_repaired_without_a_read() -> None:
-    world, (_, follower) = line_world(4, 2)
+    world, (_, follower) = line_world(seed=4, count=2)
     world.start()
     world.run_until(lambda: host_height(follower) >= 3, 300)
     tip = follower.node.queries.tip
@@ -199,7 +199,7 @@ def test_torn_commit_on_a_full_disk_is_never_applied() -> None:
 
 def test_slow_disk_delays_commits() -> None:
     def committed_ns(slow: bool) -> int:
-        world, (host,) = line_world(5, 1)
+        world, (host,) = line_world(seed=5, count=1)
         if slow:
             host.disk.commit_ns = 50 * COMMIT_NS
         world.start()
@@ -302,7 +302,7 @@ def test_disk_schedule_does_not_consume_the_worlds_randomness() -> None:
     """A schedule whose first fault is after the end of the run changes nothing."""
 
     def digest(faults: DiskFaults | None) -> str:
-        world, hosts = line_world(6, 3)
+        world, hosts = line_world(seed=6, count=3)
         for host in hosts:
             if faults is not None:
                 host.disk.schedule(faults)

@@ -48,7 +48,7 @@ def test_immediate_calls_take_no_virtual_time() -> None:
 
 
 def test_call_runs_the_world_until_it_is_answered() -> None:
-    world, hosts = line_world(3, 3)
+    world, hosts = line_world(seed=3, count=3)
     world.start()
     tip = hosts[0].api.call("waitforblockheight", 5)
     assert tip["height"] >= 5
@@ -133,7 +133,7 @@ def test_api_works_inside_a_running_asyncio_loop() -> None:
 
 def test_api_results_are_reproducible_from_the_seed() -> None:
     def run() -> tuple[str, object]:
-        world, hosts = line_world(11, 3)
+        world, hosts = line_world(seed=11, count=3)
         world.start()
         hosts[1].api.call("waitforblockheight", 3)
         mine(hosts[1], 2)
@@ -197,7 +197,7 @@ def test_matching_etag_returns_not_modified() -> None:
 
 
 def test_metrics_count_from_the_start_of_the_node() -> None:
-    world, hosts = line_world(5, 2)
+    world, hosts = line_world(seed=5, count=2)
     world.start()
     world.run_until(lambda: hosts[0].node.queries.tip.height >= 3, limit_s=600)
     hosts[0].api.call("getblockcount")
@@ -233,7 +233,7 @@ def test_event_stream_is_ordered_and_ends_at_its_timeout() -> None:
 
 
 def test_listener_can_filter_events_and_resume_by_id() -> None:
-    world, hosts = line_world(6, 2)
+    world, hosts = line_world(seed=6, count=2)
     with pytest.raises(HostDownError):
         hosts[0].api.events()
     world.start()
@@ -273,7 +273,7 @@ def test_closed_event_stream_leaves_no_timers() -> None:
 
 
 def test_machine_information_describes_the_simulated_host() -> None:
-    world, hosts = line_world(9, 2)
+    world, hosts = line_world(seed=9, count=2)
     world.start()
     world.run_for(20)
     info = hosts[0].api.call("getnetworkinfo")

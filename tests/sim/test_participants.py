@@ -69,7 +69,7 @@ def test_honest_participant_does_not_change_the_trace() -> None:
 
 
 def test_hosts_without_a_participant_use_the_plain_class() -> None:
-    _, hosts = line_world(1, 2)
+    _, hosts = line_world(seed=1, count=2)
     assert [type(host) for host in hosts] == [Host, Host]
 
 

@@ -49,7 +49,9 @@ def propagation_time_s(world: World, origin: Host, hosts: list[Host], payer: int
     """Submit a transfer, and return the virtual seconds until all hosts have it. Raises after a minute."""
     key, began_ns = dev_key(payer), world.heap.now_ns
     sequence = origin.node.queries.pending.next_sequence(key.public_key)
-    transfer = sign_transfer(key, world.rulebook.spec.genesis_hash, sequence, Payment(key.public_key, 1, 5_000))
+    transfer = sign_transfer(
+        key, world.rulebook.spec.genesis_hash, sequence, Payment(key.public_key, amount=1, fee=5_000)
+    )
     origin.ask(SubmitTransfer(transfer.raw))
     world.run_until(lambda: all(transfer.txid in host.node.queries.mempool for host in hosts), 60)
     return (world.heap.now_ns - began_ns) / 1e9

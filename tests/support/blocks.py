@@ -11,7 +11,7 @@ from pychain.chain.transaction import SIGNATURE_BYTES, Transfer, new_coinbase, n
 
 def unsigned(sender: bytes, recipient: bytes, sequence: int) -> Transfer:
     """Returns an unsigned transfer of one unit."""
-    return new_transfer(transfer_body(sender, sequence, recipient, 1, 0, b""), bytes(SIGNATURE_BYTES))
+    return new_transfer(transfer_body(sender, sequence, recipient, amount=1, fee=0, memo=b""), bytes(SIGNATURE_BYTES))
 
 
 def block_under(header: Header, height: int, miner: bytes, transfers: Sequence[Transfer] = ()) -> Block:
@@ -24,4 +24,9 @@ def block_under(header: Header, height: int, miner: bytes, transfers: Sequence[T
 
 def plain_block(number: int, miner: bytes, transfers: Sequence[Transfer] = ()) -> Block:
     """Returns a block with an arbitrary header. Each `number` gives another hash."""
-    return block_under(new_header(1, bytes(32), bytes(32), number, 0x207FFFFF, 0), number, miner, transfers)
+    return block_under(
+        new_header(version=1, prev_hash=bytes(32), merkle_root=bytes(32), time=number, bits=0x207FFFFF, nonce=0),
+        number,
+        miner,
+        transfers,
+    )

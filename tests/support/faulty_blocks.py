@@ -109,7 +109,7 @@ def _with_coinbases(count: int) -> Fault:
     def fault(parent: DrawnBlock, world: World, transfers: list[bytes]) -> dict[str, Any]:
         height = parent.block.height + 1
         rewards = [wire.coinbase(height, MINER, 0, bytes([number]) * 32) for number in range(count)]
-        return {"transactions": [*rewards, *(transfers or [_pay(world.network, 0, 1)])]}
+        return {"transactions": [*rewards, *(transfers or [_pay(world.network, sequence=0, amount=1)])]}
 
     return fault
 

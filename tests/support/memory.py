@@ -6,7 +6,7 @@ import tracemalloc
 from collections.abc import Callable
 
 
-def peak_of(call: Callable[[], object]) -> int:
+def peak_allocated_bytes(call: Callable[[], object]) -> int:
     """Returns the peak number of bytes that Python allocated during `call`, above the level before it."""
     tracemalloc.start()
     try:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_USAGE, Shell
 
 SHORT_SCHEDULE = """
 nodes = 2
@@ -47,5 +47,7 @@ def test_sim_record_writes_a_page_for_a_schedule(shell: Shell, schedule_file: st
     page = tmp_path / "short.html"
     assert "supply           exact" in shell.ok("sim", "record", schedule_file, str(page)).out
     assert '["link",' in page.read_text("utf-8")
-    assert "only from its file" in shell.fails(2, "sim", "record", schedule_file, str(page), "--nodes", "3")
-    assert "no such directory" in shell.fails(2, "sim", "record", schedule_file, str(tmp_path / "none" / "page.html"))
+    assert "only from its file" in shell.fails(EXIT_USAGE, "sim", "record", schedule_file, str(page), "--nodes", "3")
+    assert "no such directory" in shell.fails(
+        EXIT_USAGE, "sim", "record", schedule_file, str(tmp_path / "none" / "page.html")
+    )

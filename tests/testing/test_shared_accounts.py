@@ -48,7 +48,7 @@ def funded_htlc(node: Node) -> SharedWallet:
     alice, bob = node.wallet(0), node.wallet(1)
     paths = [
         Way(1, (alice.public_key,), digest=sha256(PREIMAGE).digest()),
-        Way(1, (bob.public_key,), int(Lock.HEIGHT), 4),
+        Way(needed=1, keys=(bob.public_key,), lock=int(Lock.HEIGHT), until=4),
     ]
     account = node.shared(paths, [alice, bob])
     alice.send(account, 5_000_000)

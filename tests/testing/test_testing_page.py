@@ -18,6 +18,7 @@ from tests.testing.runtimes import run_pytest
 
 PAGE = Path(__file__).parents[2] / "docs" / "testing.md"
 BLOCK = re.compile(r'^```python file=(\S+)(?: replaces="([^"]*)")?\n(.*?)^```$', re.MULTILINE | re.DOTALL)
+SNIPPET = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
 @pytest.mark.parametrize("world", [pytest.param("real", marks=pytest.mark.wide), "virtual"])
@@ -44,13 +45,22 @@ def test_application_example_of_the_page_passes(monkeypatch: pytest.MonkeyPatch)
         namespace["test_reorganisation_undoes_a_vote"](partial(session.network, world="virtual"))
 
 
-def test_remaining_snippets_of_the_page_run() -> None:
-    """Run the examples in page order on one network, whose first node is `node`.
+def test_fixtures_of_the_page_give_each_test_the_same_chain(tmp_path: Path) -> None:
+    fixtures, *_ = SNIPPET.findall(PAGE.read_text("utf-8"))
+    test = """
+@pytest.mark.parametrize("attempt", range(2))
+def test_chain(net, attempt):
+    assert net[0].tip.height == 100
+    net[0].mine()
+"""
+    (tmp_path / "test_chain.py").write_text(fixtures + test)
+    done = run_pytest(tmp_path, "test_chain.py", "--pychain-world=virtual")
+    assert (done.returncode, "2 passed" in done.stdout) == (0, True), done.stdout
 
-    The example with fixtures is only compiled.
-    """
-    fixtures, *snippets = re.findall(r"^```python\n(.*?)^```$", PAGE.read_text("utf-8"), re.MULTILINE | re.DOTALL)
-    compile(fixtures, PAGE.name, "exec")
+
+def test_remaining_snippets_of_the_page_run() -> None:
+    """Run the examples in page order on one network, whose first node is `node`."""
+    _fixtures, *snippets = SNIPPET.findall(PAGE.read_text("utf-8"))
     with network(1, world="virtual") as net:
         namespace: dict[str, object] = {"net": net, "node": net[0]}
         for snippet in snippets:

@@ -77,7 +77,7 @@ def test_signature_is_valid_only_on_its_own_chain() -> None:
 @given(position=st.integers(0, 154 + 4 - 64), bit=st.integers(0, 7))
 def test_signature_covers_every_byte_of_the_body(position: int, bit: int) -> None:
     """The transfer has 155 bytes and a memo of 4. Its last 64 bytes are the signature."""
-    transfer = sign_transfer(ALICE, GENESIS, 7, Payment(BOB.public_key, 1, 2, b"memo"))
+    transfer = sign_transfer(ALICE, GENESIS, 7, Payment(BOB.public_key, amount=1, fee=2, memo=b"memo"))
     raw = bytearray(transfer.raw)
     raw[position] ^= 1 << bit
     try:

@@ -113,7 +113,7 @@ def igd() -> Iterator[Igd]:
 def test_port_is_mapped_and_released(run: Run[None], igd: Igd) -> None:
     async def scenario() -> None:
         router = UpnpRouter(30700, f"http://127.0.0.1:{igd.server_port}/description.xml")
-        assert await router.map(30701, 7200) == Mapping(EXTERNAL_IP, 30701, 7200)
+        assert await router.map(30701, 7200) == Mapping(EXTERNAL_IP, port=30701, lifetime_s=7200)
         request = igd.mapped["30701"]
         assert (request["NewInternalClient"], request["NewInternalPort"]) == ("127.0.0.1", "30700")
         assert (request["NewProtocol"], request["NewLeaseDuration"]) == ("TCP", "7200")
@@ -128,7 +128,7 @@ def test_router_without_leases_gets_a_permanent_mapping(run: Run[None], igd: Igd
         igd.permanent_only = True
         router = UpnpRouter(30700, f"http://127.0.0.1:{igd.server_port}/description.xml")
         for _ in range(2):
-            assert await router.map(30700, 7200) == Mapping(EXTERNAL_IP, 30700, 7200)
+            assert await router.map(30700, 7200) == Mapping(EXTERNAL_IP, port=30700, lifetime_s=7200)
         assert igd.mapped["30700"]["NewLeaseDuration"] == "0"
         await router.map(30700, 0)
         assert igd.mapped == {}

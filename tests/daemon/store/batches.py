@@ -44,7 +44,16 @@ class BatchSeries:
             this = len(self.headers)
             parent = this - 2 if _is_fork(this) else this - 1
             prev_hash = self.headers[parent].hash if this else bytes(32)
-            self.headers.append(new_header(1, prev_hash, sha256(b"root %d" % this).digest(), this, 0x207FFFFF, this))
+            self.headers.append(
+                new_header(
+                    version=1,
+                    prev_hash=prev_hash,
+                    merkle_root=sha256(b"root %d" % this).digest(),
+                    time=this,
+                    bits=0x207FFFFF,
+                    nonce=this,
+                )
+            )
             self._heights.append(self._heights[parent] + 1 if this else 0)
         return IndexRecord.of(self.headers[number], self._heights[number], status)
 
@@ -111,7 +120,7 @@ def last_batch_number(store: Store) -> int:
     return -1 if table is None else int(table)
 
 
-def assert_same_after(store: WritableStore, model: WritableStore, series: BatchSeries, number: int) -> None:
+def commit_and_assert_same(store: WritableStore, model: WritableStore, series: BatchSeries, number: int) -> None:
     """Commit one more batch to both stores, and assert that they agree on all data."""
     for each in (store, model):
         each.commit(series.batch(number))

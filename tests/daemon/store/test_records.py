@@ -35,8 +35,10 @@ def test_rows_have_the_documented_bytes() -> None:
     assert records.number_key(258) == b"\0\0\1\2"
     assert native.numbered(KEY, records.pack_tx_number(7, 5)) == KEY + struct.pack(">II", 7, 5)
     assert records.index_record(KEY, 7 << 32 | 5) == KEY + bytes((0, 0, 0, 7, 0, 0, 0, 5))
-    assert records.encode_body_location(BodyLocation(1, 2, 3, 4)) == struct.pack("<IQII", 1, 2, 3, 4)
-    assert records.encode_end(Position(1, 2), [KEY]) == struct.pack("<IQ", 1, 2) + KEY
+    assert records.encode_body_location(BodyLocation(file=1, offset=2, length=3, crc=4)) == struct.pack(
+        "<IQII", 1, 2, 3, 4
+    )
+    assert records.encode_end(Position(file=1, offset=2), [KEY]) == struct.pack("<IQ", 1, 2) + KEY
     assert records.add_checksum(b"data") == struct.pack("<I", zlib.crc32(b"data")) + b"data"
 
 

@@ -28,7 +28,9 @@ def next_transfer(victim: Victim, ahead: int = 0) -> bytes:
 
 def unfunded_transfer() -> bytes:
     """Returns an orphan: a transfer of the largest size from an empty account. Its signature is never checked."""
-    return transfer_body(sha256d(b"%d" % next(_UNIQUE)), 0, ALICE.key, 1, 1000, bytes(512)) + bytes(64)
+    return transfer_body(
+        sha256d(b"%d" % next(_UNIQUE)), sequence=0, recipient=ALICE.key, amount=1, fee=1000, memo=bytes(512)
+    ) + bytes(64)
 
 
 @pytest.fixture

@@ -36,7 +36,9 @@ def send_memo(node: ApiNode, memo: bytes) -> str:
     """Submit a transfer with this memo, and return its txid."""
     key = dev_key(0)
     sequence = node.call("getaccount", address(key))["pending_sequence"]
-    transfer = sign_transfer(key, SPEC.genesis_hash, sequence, Payment(dev_key(1).public_key, 1, 0, memo))
+    transfer = sign_transfer(
+        key, SPEC.genesis_hash, sequence, Payment(dev_key(1).public_key, amount=1, fee=0, memo=memo)
+    )
     txid: str = node.call("sendrawtransaction", transfer.raw.hex())
     return txid
 

@@ -17,7 +17,7 @@ from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import MINER, forge, genesis
 from pychain.testing.chainspec.network import Network
 from pychain.wallet.keys import dev_key
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, Shell
 from tests.node.test_saved_tables import TABLES
 from tests.support.document import Document
 from tests.support.puppet import forge_chain
@@ -65,7 +65,7 @@ def test_file_of_a_newer_version_is_refused_and_kept(
         content = json.dumps({"format": f"pychain-{name}", "version": number, "other": ["fields"]})
         path.write_text(content + "\n{}\n" if name == "sim-trace" else content)
         before = path.read_bytes()
-        assert message in shell.fails(1, *command.replace("ADDRESS", PAYEE).split())
+        assert message in shell.fails(EXIT_FAILURE, *command.replace("ADDRESS", PAYEE).split())
         assert path.read_bytes() == before
 
 
@@ -87,6 +87,6 @@ def test_chain_import_stops_at_the_first_block_with_newer_rules(
         write_chain(file, network.genesis_hash, [block.raw for block in (*good, newer_block)])
     (tmp_path / "network.toml").write_text(network.toml())
     shell = Shell(capsys, "--datadir", str(tmp_path / "copy"), "--network", str(tmp_path / "network.toml"))
-    assert shell.fails(1, "chain", "import", str(tmp_path / "chain.dat")) == (
+    assert shell.fails(EXIT_FAILURE, "chain", "import", str(tmp_path / "chain.dat")) == (
         "pychain: the block after height 2 is refused: needs-newer-version: a transaction has type 9\n"
     )

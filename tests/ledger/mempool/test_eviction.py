@@ -48,7 +48,7 @@ class RandomQueues:
 
     def expected_victims(self, excess: int, exempt: bytes | None) -> list[Victim]:
         """Returns the victims that the reference model chooses by sorting."""
-        model = PoolModel(FakeChain({}), 0, 0, 0)
+        model = PoolModel(FakeChain({}), max_bytes=0, relay_fee=0, expiry_s=0)
         model.queues = {
             sender: [(each.transfer, 0) for each in queue.items] for sender, queue in self.by_sender.items()
         }
@@ -69,7 +69,7 @@ def test_queue_ends_find_the_cheapest_transfers_after_any_change(seed: int, acco
 
 def test_heap_size_stays_proportional_to_the_number_of_accounts() -> None:
     """However often queues change and are read, there are few entries per account."""
-    queues = RandomQueues(1, 200)
+    queues = RandomQueues(seed=1, accounts=200)
     largest_size = 0
     for step in range(30_000):
         queues.mutate()

@@ -30,7 +30,7 @@ def test_recipient_index_forgets_removed_transfers() -> None:
 def test_recipient_index_does_not_sweep_for_a_few_removals() -> None:
     """The transfer is not in the pool. Its stale entry stays in the index, but queries do not return it."""
     index = Recipients({})
-    index.add(Pending(transfer(key(1), 0, 0, to=key(2)), 0))
+    index.add(Pending(transfer(key(1), sequence=0, fee=0, to=key(2)), 0))
     index.sweep()
     assert (len(index), index.paying(key(2), 1)) == (1, [])
 

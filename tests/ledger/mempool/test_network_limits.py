@@ -39,10 +39,10 @@ def test_network_limits_follow_the_chain_spec(
 
 
 def test_empty_account_can_send_only_free_transfers() -> None:
-    free = transfer(key(1), 0, 0, amount=0)
+    free = transfer(key(1), sequence=0, fee=0, amount=0)
     assert rejection_reason(Mempool(MempoolLimits(relay_fee=0), FakeChain({})), free) is Policy.UNFUNDED
     pool = Mempool(MempoolLimits(relay_fee=0, max_pending_per_account=2, free_transfers=True), FakeChain({}))
     admit(pool, free)
-    assert rejection_reason(pool, transfer(key(1), 1, 1, amount=0)) is Policy.UNFUNDED
-    admit(pool, transfer(key(1), 1, 0, amount=0))
-    assert rejection_reason(pool, transfer(key(1), 2, 0, amount=0)) is Policy.TOO_MANY_PENDING
+    assert rejection_reason(pool, transfer(key(1), sequence=1, fee=1, amount=0)) is Policy.UNFUNDED
+    admit(pool, transfer(key(1), sequence=1, fee=0, amount=0))
+    assert rejection_reason(pool, transfer(key(1), sequence=2, fee=0, amount=0)) is Policy.TOO_MANY_PENDING

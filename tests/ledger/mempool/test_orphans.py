@@ -29,7 +29,7 @@ def pop_orphans(orphans: OrphanPool, sender: bytes, sequence: int) -> list[tuple
 
 def test_orphan_is_returned_for_its_sequence() -> None:
     orphans = OrphanPool()
-    early = transfer(key(1), 3, 10)
+    early = transfer(key(1), sequence=3, fee=10)
     add(orphans, early, 7)  # from peer 7
     assert early.txid in orphans.by_txid
     assert len(orphans) == 1
@@ -58,16 +58,16 @@ def test_peer_has_one_orphan_for_each_sequence() -> None:
 def test_orphans_without_a_peer_have_only_the_overall_limit() -> None:
     orphans = OrphanPool()
     for number in range(MAX_TRANSFERS + 1):
-        add(orphans, transfer(key(number), 1, 1), None)
+        add(orphans, transfer(key(number), sequence=1, fee=1), None)
     assert len(orphans) == MAX_TRANSFERS
     assert orphans.senders()[0] == key(1), "only the oldest orphan must be evicted"
 
 
 def test_peer_over_its_limit_loses_its_oldest_orphan() -> None:
     orphans = OrphanPool()
-    of_other_peer = transfer(key(1), 5, 1)
+    of_other_peer = transfer(key(1), sequence=5, fee=1)
     add(orphans, of_other_peer, 2)
-    flood = [transfer(key(number + 10), 1, 1) for number in range(MAX_PER_PEER + 3)]
+    flood = [transfer(key(number + 10), sequence=1, fee=1) for number in range(MAX_PER_PEER + 3)]
     for each in flood:
         add(orphans, each, 1)
     assert len(orphans) == MAX_PER_PEER + 1
@@ -81,7 +81,10 @@ def test_full_pool_evicts_from_the_peer_with_the_most_orphans() -> None:
     for each in honest:
         add(orphans, each, 1)
     # Peers 2 to 21 flood the pool, while the honest peer 1 has only two orphans.
-    evicted = [add(orphans, transfer(key(number + 10), 1, 1), 2 + number % 20) for number in range(2 * MAX_TRANSFERS)]
+    evicted = [
+        add(orphans, transfer(key(number + 10), sequence=1, fee=1), 2 + number % 20)
+        for number in range(2 * MAX_TRANSFERS)
+    ]
     assert len(orphans) == MAX_TRANSFERS
     assert all(each.txid in orphans.by_txid for each in honest)
     assert {each.peer for each in evicted if each is not None} == set(range(2, 22))
@@ -91,7 +94,7 @@ def test_disconnected_peers_count_as_one_source() -> None:
     """An attacker who reconnects for each orphan must not be able to evict an honest peer's orphans."""
     orphans, honest = OrphanPool(), [transfer(key(0), sequence, 1) for sequence in (1, 2)]
     for peer in range(1, MAX_TRANSFERS + 1):
-        add(orphans, transfer(key(peer), 1, 1), peer)
+        add(orphans, transfer(key(peer), sequence=1, fee=1), peer)
         orphans.forget_peer(peer)
     assert len(orphans) == MAX_TRANSFERS
     for each in honest:
@@ -102,7 +105,7 @@ def test_disconnected_peers_count_as_one_source() -> None:
 def test_orphans_expire() -> None:
     orphans = OrphanPool()
     for number in range(3):
-        add(orphans, transfer(key(number), 1, 1), 1, NOW + number)
+        add(orphans, transfer(key(number), sequence=1, fee=1), 1, NOW + number)
     orphans.expire(NOW + 1)
     assert orphans.senders() == [key(1), key(2)]
     # The argument of `has_gap` is a peer. Only peer 1 has sent orphans.

@@ -41,15 +41,15 @@ def test_admission_costs_the_same_in_a_large_pool(full: bool) -> None:
 
 
 def test_repeated_rejections_in_a_full_pool_do_not_get_slower() -> None:
-    pool, _, _ = filled_pool(50, 2)
+    pool, _, _ = filled_pool(accounts=50, per_account=2)
     pool.limits = MempoolLimits(pool.bytes, 0)
-    reject = partial(rejection_reason, pool, transfer(A, 0, 120, memo=MAX_MEMO))
+    reject = partial(rejection_reason, pool, transfer(A, sequence=0, fee=120, memo=MAX_MEMO))
     costs = [count_function_calls(reject) for _ in range(500)]
     assert costs[-1] <= costs[0]
 
 
 def test_rebuild_reads_only_touched_accounts() -> None:
-    pool, chain, keys = filled_pool(500, 3)
+    pool, chain, keys = filled_pool(accounts=500, per_account=3)
     chain.connect([transfer(sender, 0, 100 + number) for number, sender in enumerate(keys[:7])])
     # A and POOR have no pending transfers, so the mempool need not read their accounts.
     for touched, expected_reads in (([*keys[:7], A, POOR], 7), ([A, POOR], 0), (keys, 500)):
@@ -61,7 +61,7 @@ def test_rebuild_reads_only_touched_accounts() -> None:
 
 def test_rebuild_keeps_to_its_budget() -> None:
     """A budget of 50 covers at most 10 accounts with four transfers each."""
-    pool, chain, keys = filled_pool(300, 4)
+    pool, chain, keys = filled_pool(accounts=300, per_account=4)
     connect(pool, chain, *[transfer(sender, 0, 100 + number) for number, sender in enumerate(keys)])
     reads_per_call = []
     while not pool.is_up_to_date:
@@ -120,12 +120,12 @@ def test_queue_operations_cost_the_same_in_a_long_queue() -> None:
         pool, chain = pool_with_long_queue(length, (length + 1) * TRANSFER_BYTES)
 
         def mine() -> None:
-            connect(pool, chain, transfer(A, 0, 100))
+            connect(pool, chain, transfer(A, sequence=0, fee=100))
             pool.rebuild_stale(UNLIMITED)
 
         append = partial(admit, pool, transfer(A, length, 100))
-        replace = partial(admit, pool, transfer(A, 5, 200))
-        evict = partial(admit, pool, transfer(B, 0, 9_999))
+        replace = partial(admit, pool, transfer(A, sequence=5, fee=200))
+        evict = partial(admit, pool, transfer(B, sequence=0, fee=9_999))
         withdraw = partial(pool.withdraw, transfer(A, length - 2, 100).txid)
         return [count_executed_lines(step) for step in (append, replace, evict, withdraw, mine)]
 
@@ -136,6 +136,6 @@ def test_high_fee_at_the_end_does_not_protect_a_long_cheap_queue() -> None:
     """A's queue is ranked by its average fee, which is (900 * 100 + 100 * 1,000) / 1,000 = 190."""
     pool, _ = pool_with_long_queue(900, 1_000 * TRANSFER_BYTES)
     admit(pool, *[transfer(A, sequence, 1_000) for sequence in range(900, 1_000)])
-    assert rejection_reason(pool, transfer(B, 0, 190)) is Policy.FULL
-    admit(pool, transfer(B, 0, 191))
+    assert rejection_reason(pool, transfer(B, sequence=0, fee=190)) is Policy.FULL
+    admit(pool, transfer(B, sequence=0, fee=191))
     assert pool.totals(A)[0] == 999, "exactly one of A's transfers must be evicted"

@@ -95,7 +95,9 @@ def test_conflicting_part_keeps_the_value_that_the_node_received_first(tmp_path:
     current = sign(FIRST_MANIFEST, 2000, CHANGE_OF_EVERY_PART)
     revocation = sign(FIRST_MANIFEST, 3000, Change(revoked=["dora"]))
     other = Change(
-        spec_text=spec_with_upgrade(200, 3_000_000), accounts={"anna": ACCOUNT_2}, apps={"land": ((1, b"other"),)}
+        spec_text=spec_with_upgrade(height=200, value=3_000_000),
+        accounts={"anna": ACCOUNT_2},
+        apps={"land": ((1, b"other"),)},
     )
     outdated = sign(revocation, 3001, other)
     node = manifest_set(revocation, current, outdated)
@@ -266,6 +268,6 @@ def test_merged_spec_gets_only_new_upgrades_that_are_still_to_come() -> None:
 
 def test_outdated_revocation_by_0_4_does_not_undo_a_corrected_upgrade() -> None:
     backup = publish_as_0_4(FIRST_MANIFEST, 2000, spec_with_upgrade(100))
-    corrected = publish_as_0_4(backup, 2001, spec_with_upgrade(100, 3_000_000))
+    corrected = publish_as_0_4(backup, 2001, spec_with_upgrade(height=100, value=3_000_000))
     node = manifest_set(corrected, revoke_as_0_4(backup, 3000, "dora"))
     assert (node.spec_text, node.revoked, node.has_conflict) == (corrected.spec_text, {"dora"}, True)

@@ -160,7 +160,7 @@ def test_closed_peer_is_forgotten():
     harness.announcer.peer_closed(harness.wire.peers[1], harness.now)
     harness.announcer.mark_known(1, txids)
     harness.request_mempool(1)
-    harness.ack(1, 5)
+    harness.ack(peer_id=1, count=5)
     harness.wait()
     assert (harness.announced_to(1), harness.announced_to(2)) == ([], txids)
 

@@ -48,7 +48,7 @@ def test_screen_follows_resizes_and_resumes_after_ctrl_z() -> None:
         terminal.type(shlex.join(PROGRAM))
         terminal.wait_for(ENTER_ALT_SCREEN)
         terminal.wait_for("80 by 24")
-        terminal.resize(40, 10)
+        terminal.resize(columns=40, rows=10)
         terminal.wait_for("40 by 10")
         terminal.press(CTRL_Z)
         terminal.wait_for(LEAVE_ALT_SCREEN)
@@ -72,9 +72,9 @@ def test_unknown_terminal_size_defaults_to_80_by_24(monkeypatch: pytest.MonkeyPa
         monkeypatch.delenv(name, raising=False)
     with Terminal(program=PROGRAM) as terminal:
         terminal.wait_for("80 by 24")
-        terminal.resize(1, 1)
+        terminal.resize(columns=1, rows=1)
         terminal.wait_for("8 by 1")  # the smallest size that the screen uses
-        terminal.resize(0, 0)
+        terminal.resize(columns=0, rows=0)
         terminal.wait_for("80 by 24")
 
 
