@@ -284,21 +284,23 @@ def test_full_disk_stops_the_node_and_keeps_its_tip(tmp_path: Path) -> None:
 def test_bug_in_the_node_stops_it_and_keeps_its_tip(tmp_path: Path, quick_spec: str) -> None:
     prelude = """
 from pychain.ledger.mining import Mining
-from pychain.node.node import Node
 follow = Mining.on_outcomes
 def broken(mining, outcomes, now):
-    assert mining._tree.tip.height < 20, "a bug for the test"
+    assert mining._tree.tip.height <= 20, "a bug for the test"
     follow(mining, outcomes, now)
 Mining.on_outcomes = broken
 """
-    with Daemon(tmp_path / "node", prelude, network=quick_spec, mine=QUICK_MINER) as node:
+    with Daemon(tmp_path / "node", prelude, network=quick_spec).wait_ready() as node:
+        # The call returns once the blocks are on disk. A miner could reach the bug before the first commit has ended.
+        *_, tip = node.rpc("generatetoaddress", 20, QUICK_MINER)
+        with suppress(OSError, HTTPException, RpcFailedError):  # the node stops during the call
+            node.rpc("generatetoaddress", 1, QUICK_MINER)
         assert node.wait() == 1
     assert "Traceback" in node.log
     assert node.log.splitlines()[-1].startswith("pychain: internal error: AssertionError: a bug for the test")
-    height, tip = logged_tips(node)[-1]
+    assert logged_tips(node)[-1] == (20, tip)
     with Daemon(tmp_path / "node", network=quick_spec).wait_ready() as node:
-        assert node.height >= height
-        assert node.rpc("getblockhash", height) == tip
+        assert node.rpc("getblockhash", 20) == tip
         assert node.stop() == 0
 
 
