@@ -85,15 +85,23 @@ node.services.pubsub.addEventListener('message', ({ detail }) => {
   report('message', detail.topic, detail.from ?? '-', Buffer.from(detail.data).toString('hex'))
 })
 
-let peer
+// Whether a ping failed only because the stack used the peer at the same moment, as it does with each new peer.
+function isCollision (error) {
+  // The stack allows only one ping at a time.
+  if (error.message.startsWith('Too many outbound')) return true
+  // It dials a relayed peer anew for each stream, and closes the duplicate connection. Whoever shared that dial fails.
+  return error.name === 'ConnectionClosedError' && connection.limits != null && connection.status === 'open'
+}
+
+let connection, peer
 const commands = {
   async dial (address) {
-    const connection = await node.dial(multiaddr(address))
+    connection = await node.dial(multiaddr(address))
     peer = connection.remotePeer
     report('dialled', peer)
   },
   async again (address) {
-    const connection = await node.dial(multiaddr(address), { force: true })
+    connection = await node.dial(multiaddr(address), { force: true })
     report('dialled', connection.remotePeer)
   },
   async ping () {
@@ -101,8 +109,8 @@ const commands = {
       try {
         await node.services.ping.ping(peer)
         done = true
-      } catch (error) { // the stack pings new peers itself, and refuses to do so twice at once
-        if (!error.message.startsWith('Too many outbound')) throw error
+      } catch (error) {
+        if (!isCollision(error)) throw error
         await new Promise((resolve) => setTimeout(resolve, 10))
       }
     }
