@@ -161,6 +161,9 @@ class Internet:
         namespace = f"{self._prefix}-{name}"
         _run("ip", "netns", "add", namespace)
         self._stack.callback(_run, "ip", "netns", "delete", namespace)
+        # With duplicate address detection, IPv6 addresses appear a second or two late. They cannot be used until then,
+        # and Chromium cancels its requests at that moment, because the network has changed.
+        _run("ip", "netns", "exec", namespace, "sysctl", "-q", "-w", "net.ipv6.conf.default.accept_dad=0")
         _run("ip", "-n", namespace, "link", "set", "lo", "up")
         return namespace
 
@@ -175,8 +178,7 @@ def internet() -> Iterator[Internet]:
 
 
 def _add_address(namespace: str, device: str, address: str, prefix: int) -> None:
-    options = ["nodad"] if ":" in address else []  # otherwise the address is unusable for the first second
-    _run("ip", "-n", namespace, "address", "add", f"{address}/{prefix}", "dev", device, *options)
+    _run("ip", "-n", namespace, "address", "add", f"{address}/{prefix}", "dev", device)
     _run("ip", "-n", namespace, "link", "set", device, "up")
 
 
