@@ -16,14 +16,14 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, NamedTuple, TypeVar
 
-from selenium.common.exceptions import StaleElementReferenceException
+from selenium.common.exceptions import NoSuchElementException, StaleElementReferenceException
 from selenium.webdriver import Chrome, ChromeOptions
 from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
-from selenium.webdriver.support.ui import WebDriverWait
 
 from tests.daemon.process import TIMEOUT_S
+from tests.support.waiting import wait_until
 
 Result = TypeVar("Result")
 
@@ -103,7 +103,7 @@ class Browser:
         self.driver.get(url)
         self.driver.find_element(By.ID, "details-button").click()
         self.driver.find_element(By.ID, "proceed-link").click()
-        WebDriverWait(self.driver, TIMEOUT_S, 0.02).until(lambda _: self.js("return location.protocol") == "https:")
+        self.until(lambda: self.js("return location.protocol") == "https:")
 
     def visit(self, route: str = "/") -> None:
         """Go to a route, loading the site first if necessary."""
@@ -153,8 +153,17 @@ class Browser:
 
     def until(self, condition: Callable[[], Result]) -> Result:
         """Wait until a condition holds, retrying if an element is replaced meanwhile."""
-        wait = WebDriverWait(self.driver, TIMEOUT_S, 0.02, ignored_exceptions=(StaleElementReferenceException,))
-        return wait.until(lambda _: condition(), f"the condition never became true. The page shows: {self.text[:2000]}")
+
+        def check() -> Result | None:
+            try:
+                return condition()
+            except (NoSuchElementException, StaleElementReferenceException):
+                return None
+
+        def describe() -> str:
+            return f"{self.driver.current_url} shows: {self.text[:2000]}\nIts console has: {self.console_messages()}"
+
+        return wait_until(check, describe, TIMEOUT_S, longest_pause_s=0.02)
 
     def wait_for_text(self, text: str) -> None:
         """Wait until the page contains a text."""

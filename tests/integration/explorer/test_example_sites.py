@@ -9,14 +9,12 @@ from pathlib import Path
 
 import pytest
 from selenium.webdriver.support.expected_conditions import alert_is_present
-from selenium.webdriver.support.ui import WebDriverWait
 
 from pychain.wallet.derivation import account_key
 from pychain.wallet.keys import dev_key
 from pychain.wallet.mnemonic import mnemonic_of, seed_of
 from tests.api.node import address
 from tests.api.visitor import ClosedNetworkNode
-from tests.daemon.process import TIMEOUT_S
 from tests.integration.explorer.browser import Browser
 from tests.integration.explorer.client_page import script_errors
 from tests.integration.explorer.phone import LARGE_PHONE
@@ -61,7 +59,7 @@ def phone(chromium: Browser, node: ClosedNetworkNode) -> Iterator[Browser]:
 
 def vote_for_first_option(phone: Browser) -> None:
     phone.find("section button")[0].click()
-    WebDriverWait(phone.driver, TIMEOUT_S).until(alert_is_present()).accept()
+    phone.until(lambda: alert_is_present()(phone.driver)).accept()
 
 
 def test_ballot_site_counts_one_vote_and_shows_options_as_text(phone: Browser, node: ClosedNetworkNode) -> None:
@@ -81,12 +79,11 @@ def test_example_page_in_the_manual_casts_a_vote(phone: Browser, node: ClosedNet
     phone.driver.get(f"{node.base}/#/key/{SECRET.hex()}")
     phone.until(lambda: phone.texts("#voter") == ["voter"])
     phone.driver.get(f"{node.base}/site/manual.html")
-    wait = WebDriverWait(phone.driver, TIMEOUT_S, 0.02)
-    wait.until(lambda _: phone.texts("output") == ["{}"])
+    phone.until(lambda: phone.texts("output") == ["{}"])
     phone.find("button")[0].click()
     node.process.wait_until(lambda: bool(node.call("getrawmempool")))
     node.generate(1)
-    wait.until(lambda _: phone.texts("output") == ['{"soup":1}'])
+    phone.until(lambda: phone.texts("output") == ['{"soup":1}'])
 
 
 def test_outsider_verifies_a_certificate_by_the_link_of_the_readme(phone: Browser, node: ClosedNetworkNode) -> None:
