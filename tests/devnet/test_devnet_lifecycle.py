@@ -26,7 +26,7 @@ from pychain.devnet.identity import Identity, identify
 from pychain.devnet.network import Devnet, Plan
 from pychain.devnet.processes import LOG_FILE, READY_FILE, NodeProcess, Ready
 from pychain.devnet.record import NodeRecord, Record, change_record, write_record
-from tests.support.waiting import async_wait_until
+from tests.support.waiting import async_wait_until, wait_until
 
 SPEC = packaged_spec("dev")
 THREAD_EXIT_SYSCALL = {"x86_64": 60, "aarch64": 93}
@@ -161,14 +161,17 @@ def test_refresh_follows_a_node_restarted_by_another_shell(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("stop_signal", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT])
 def test_interrupted_start_leaves_no_process_running(tmp_path: Path, stop_signal: signal.Signals) -> None:
-    arguments = ["devnet", "up", "-n", "2", "--network", "dev", "--dir", str(tmp_path)]
+    """The plugin hangs in the nodes, so the start cannot finish before the signal arrives."""
+    plugin, directory = tmp_path / "hanging.py", tmp_path / "devnet"
+    plugin.write_text("import signal, sys\nif 'up' not in sys.argv:\n    signal.pause()\n")
+    arguments = ["devnet", "up", "-n", "2", "--network", "dev", "--plugin", str(plugin), "--dir", str(directory)]
     with subprocess.Popen(
         [sys.executable, "-m", "pychain", *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as up:
-        while len(running := running_nodes(tmp_path)) < 2:
-            assert up.poll() is None
+        wait_until(lambda: len(running_nodes(directory)) == 2 or up.poll() is not None)
+        running = running_nodes(directory)
         up.send_signal(stop_signal)
         _, error_text = up.communicate()
     assert (up.returncode, error_text.strip()) == (1, "pychain: interrupted")
     assert not any(process.is_running for process in running)
-    assert not is_up(tmp_path)
+    assert not is_up(directory)
