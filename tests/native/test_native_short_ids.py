@@ -64,6 +64,7 @@ def test_colliding_short_ids_do_not_match(backend: ModuleType) -> None:
 
 
 def test_adversarial_short_ids_do_not_slow_matching() -> None:
-    """Without a secret factor, these ids would share slots of the hash table, and the test would take minutes."""
-    ids = b"".join([(number << 24).to_bytes(6, "little") for number in range(100_000)])
-    assert native.match_short_ids(ids, KEY, txids(100)) == [-1] * 100_000
+    """Without a secret factor, these ids would share one slot. Their 5e11 probes would exceed the timeout."""
+    count = 1_000_000
+    ids = b"".join([(number << 24).to_bytes(6, "little") for number in range(count)])
+    assert native.match_short_ids(ids, KEY, txids(100)) == [-1] * count
