@@ -89,6 +89,13 @@ def test_restore_needs_only_the_backup_and_a_member(shell: Shell, original: Daem
     assert "zoe" in read_manifest(original.datadir).revoked
 
 
+def test_restore_lists_the_node_before_the_wallet(shell: Shell, original: Daemon) -> None:
+    """`wallet restore` asks the node which accounts were used."""
+    copy_files(original.datadir, "backup", *BACKUP_FILES)
+    steps = shell.ok("network", "restore", "backup/network.key", "--host", original.p2p).out
+    assert steps.index("`pychain node") < steps.index("`pychain wallet restore")
+
+
 def test_key_of_0_4_gets_the_genesis_hash_from_a_member(shell: Shell, original: Daemon) -> None:
     write_key_of_0_4(original.datadir, "old.key")
     assert "port" in shell.fails(EXIT_USAGE, "network", "restore", "old.key", "--host", "127.0.0.1")
