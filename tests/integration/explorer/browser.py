@@ -195,6 +195,15 @@ class Browser:
         self.console_messages()
         self.requests()
 
+    @contextmanager
+    def blocking(self, pattern: str) -> Iterator[None]:
+        """Let the requests whose URL matches a pattern fail, as on a bad connection. `*` matches any text."""
+        self.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": [pattern]})
+        try:
+            yield
+        finally:
+            self.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": []})
+
     def console_messages(self) -> list[str]:
         """Returns the console's messages since the last call, such as errors, policy violations and failed loads."""
         return [entry["message"] for entry in self.driver.get_log("browser")]

@@ -130,12 +130,9 @@ def test_page_catches_up_after_a_node_restart(chromium: Browser, tmp_path: Path)
 
 def test_page_advises_a_reload_if_a_script_does_not_arrive(chromium: Browser, node: ApiNode) -> None:
     """This does not use the fixture `browser`, because the failed request appears as a console error."""
-    chromium.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": ["*/js/live.js"]})
-    try:
-        chromium.driver.get("about:blank")
+    chromium.driver.get("about:blank")
+    with chromium.blocking("*/js/live.js"):
         chromium.driver.get(f"{node.base}/#/blocks")
-    finally:
-        chromium.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": []})
     assert "reload the page" in chromium.text
     chromium.driver.refresh()
     chromium.until(lambda: chromium.texts("main h1") == ["Blocks"])

@@ -16,6 +16,7 @@ from pychain.api.http.guard import credential
 from tests.api.node import ApiNode
 from tests.api.visitor import BALLOT, ClosedNetworkNode
 from tests.cli.run import Shell
+from tests.daemon.process import QUICK_NETWORK, Daemon
 from tests.integration.explorer.browser import DESKTOP, SMALL_PHONE, Browser
 from tests.integration.explorer.client_page import empty_site, run_script, script_errors
 from tests.integration.explorer.phone import (
@@ -183,6 +184,29 @@ def test_second_link_replaces_the_stored_key_only_after_confirmation(phone: Brow
     assert phone.texts("#wallet") == ["second"]
 
 
+FORGET_DURING_LOGIN_JS = """
+const { identity } = await import("/js/identity.js");
+const send = fetch;
+window.fetch = async (url, options) => {
+  if (String(url).endsWith("web/login") && (options.method ?? "GET") === args[0]) {
+    window.fetch = send;
+    await new Promise((resolve) => setTimeout(resolve));
+    await identity.forget();
+  }
+  return send(url, options);
+};
+await identity.node.logIn().catch(() => {});
+await new Promise((resolve) => setTimeout(resolve));
+return document.cookie;
+"""
+
+
+@pytest.mark.parametrize("method", ["GET", "POST"], ids=["before signing", "after signing"])
+def test_key_that_is_forgotten_during_a_login_leaves_no_cookie(phone: Browser, shell: Shell, method: str) -> None:
+    open_link(phone, shell, f"slow-{method.lower()}")
+    assert run_script(phone, FORGET_DURING_LOGIN_JS, method) == ""
+
+
 def test_forgotten_key_cannot_read_and_its_link_restores_it_at_another_address(
     phone: Browser, node: ClosedNetworkNode, shell: Shell
 ) -> None:
@@ -284,6 +308,31 @@ def test_browser_without_ed25519_or_storage_shows_the_cause(
     phone.wait_for_text(message)
     assert stored_key(phone) is None
     assert (link["address"] in phone.text) == (message == "refuses to store")
+
+
+@pytest.mark.parametrize("resource", ["words.txt", "login"])
+def test_reload_completes_a_link_after_a_failed_request(phone: Browser, shell: Shell, resource: str) -> None:
+    (link,) = make_links(shell, phone.base, f"lost-{resource[:5]}")
+    with phone.blocking(f"*/web/{resource}"):
+        phone.pass_warning(link["link"])
+        phone.wait_for_text("reload the page")
+    phone.driver.refresh()
+    phone.until(lambda: phone.texts("#wallet") == [link["name"]])
+
+
+def test_application_page_explains_why_a_stored_key_is_unusable(phone: Browser, tmp_path: Path) -> None:
+    spec = tmp_path / "quick.toml"  # on a development network, the forms work without a key
+    spec.write_text(QUICK_NETWORK.toml())
+    with Daemon(tmp_path / "node", network=str(spec), web=True, apps=[BALLOT]).wait_ready() as node:
+        assert node.ready is not None
+        phone.driver.get(f"{node.ready['api']}/#/key/{'0' * 32}")
+        wait_for_route(phone, "/apps")
+        phone.go("/app/ballot")
+        with phone.blocking("*/web/words.txt"):
+            phone.driver.refresh()
+            phone.wait_for_text("The stored key cannot be used. The node does not answer.")
+        phone.driver.refresh()
+        phone.wait_for_text("signed with your key")
 
 
 def test_refused_cookie_is_reported_and_not_mistaken_for_an_unnamed_key(phone: Browser, shell: Shell) -> None:

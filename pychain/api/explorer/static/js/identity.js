@@ -20,6 +20,8 @@ class Identity extends EventTarget {
   /** True if the browser has refused to store the key, which then lasts until the page is closed. */
   isTemporary = false;
   usesPassword = false;
+  /** The phrase of the latest change. `phrase` follows when its login has ended. */
+  #wanted = null;
 
   async load() {
     const modules = await Promise.all(["pychain", "keys", "address"].map((name) => import(`../web/${name}.js`)));
@@ -72,14 +74,28 @@ class Identity extends EventTarget {
     return this.#use(this.client.storedPhrase);
   }
 
+  /** Returns a key that stops signing when it is forgotten or replaced, so that no pending request logs in with it. */
+  async #keyOf(phrase) {
+    const { publicKey, sign } = await this.client.keyFromPhrase(phrase);
+    const signIfWanted = async (bytes) => {
+      if (phrase !== this.#wanted) throw new TypeError("this browser no longer has the key");
+      return sign(bytes);
+    };
+    return { publicKey, sign: signIfWanted };
+  }
+
   async #use(readPhrase) {
     let phrase = null, node = null, problem = null;
+    this.#wanted = null;
     try {
-      phrase = readPhrase();
-      if (phrase !== null) node = await this.client.connect({ key: await this.client.keyFromPhrase(phrase), usePassword: this.usesPassword });
+      this.#wanted = phrase = readPhrase();
+      if (phrase !== null) node = await this.client.connect({ key: await this.#keyOf(phrase), usePassword: this.usesPassword });
     } catch (error) {
       problem = error;
     }
+    if (phrase !== this.#wanted) return; // A later change has overtaken this one.
+    // A login that is already signed still sets its cookie. `logIn` waits for such a login.
+    if (phrase === null) this.node?.logIn().catch(() => {}).then(() => this.#wanted === null && this.client.forgetLogin());
     Object.assign(this, { phrase, node, problem });
     // With this header, a 401 does not make the browser ask for a password.
     access.headers = this.usesPassword ? {} : { Authorization: "Pychain" };

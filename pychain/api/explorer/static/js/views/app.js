@@ -13,6 +13,7 @@ import { identity } from "../identity.js";
 import { loadNames } from "../names.js";
 import { accountLink, button, card, empty, facts, heading, heightLink, jsonWithNames, long, pager, table, transactionLink } from "../parts.js";
 import { POLL_S, stateBadge } from "./apps.js";
+import { sentence } from "./key.js";
 
 const PREVIEW = 10;
 const LIMIT = 100;
@@ -153,7 +154,8 @@ function actionsCard(context) {
   const { details, status } = context;
   if (identity.node) return formsCard(context, "Actions", status.development ? "only your key's calls get a dry run" : "signed with your key", details.actions, actionForm);
   if (status.development) return formsCard(context, "Actions", "sent without a dry run, and signed by a development key", details.actions, actionForm);
-  return identity.isOn && keyed("no-key", card("Actions", null, empty("Calling an action needs a key.", h("a", { href: "#/wallet" }, "Use your link, or create a key"))));
+  const [reason, remedy] = identity.problem ? [`The stored key cannot be used. ${sentence(identity.problem)}`, "To the wallet"] : ["Calling an action needs a key.", "Use your link, or create a key"];
+  return identity.isOn && keyed("no-key", card("Actions", null, empty(reason, h("a", { href: "#/wallet" }, remedy))));
 }
 
 async function actionForm({ details, status, read, submitted, refresh }, name, schema, id) {

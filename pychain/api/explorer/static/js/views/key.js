@@ -20,6 +20,10 @@ export async function key(page) {
     if (isAnother && !(await askToReplace(phrase, show))) return dispatchEvent(new Event("hashchange"));
     await identity.adopt(phrase);
   } catch (error) {
+    if (error.isTransient) {
+      history.replaceState(null, "", `#/key/${page.name}`); // The key is not stored yet, so a reload needs the link.
+      return show(card("Your link is not loaded yet", null, empty(sentence(error))));
+    }
     return show(card("This link cannot be used", null, empty(sentence(error), h("a", { href: "#/wallet" }, "Paste the link, or enter a recovery phrase"))));
   }
   const status = await get("status").catch(() => null);
