@@ -212,5 +212,5 @@ def default_mining_address(context: Context) -> str:
         return encode_address(spec.hrp, keystore.load(DEFAULT_WALLET).accounts[0].public_key)
     if spec.dev:
         return encode_address(spec.hrp, dev_key(0).public_key)
-    advice = context.network_advice() or "create one with `pychain wallet create`"
+    advice = context.network_advice() or "use `pychain wallet create`, or `pychain wallet restore` if you had one"
     raise ConfigError(f"--mine needs an address, or a wallet to mine to; {advice}")

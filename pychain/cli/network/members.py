@@ -95,7 +95,7 @@ def _advice(online: list[_Member]) -> list[str]:
         "Other rules: {}. Restart the nodes that started before the last `pychain network publish`.": [
             m.name for m in online if m.rules_agree is False
         ],
-        "Other applications or digests: {}. Compare `pychain app list` on both nodes.": [
+        "Other applications or digests: {}. If this lasts, compare `pychain app list` on both nodes.": [
             m.name for m in online if m.apps_agree is False
         ],
     }
