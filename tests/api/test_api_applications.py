@@ -176,7 +176,7 @@ def test_failed_hook_is_logged(node: Node) -> None:
     txid = node.wallet(0).send(node.wallet(1), 13)
     node.mine()
     assert node.call("getappreceipt", "trouble", txid)["status"] == "failed"
-    assert f"the hook failed for payment {txid}" in node.log
+    node.network.wait(lambda: f"the hook failed for payment {txid}" in node.log)
 
 
 @simulated

@@ -124,7 +124,7 @@ def test_anonymous_client_reads_only_static_files_and_public_views(office: Close
     for target in ("/api/v1/status", "/api/v1/apps/ballot", f"{PUBLIC_VIEW}/../../tables/polls"):
         assert anonymous.get(target).status == 401
     assert anonymous.call("testappcall", "ballot", address(ANNA), "vote").status == 401
-    assert "does not run the application 'balot'" in office.process.log
+    office.process.wait_until(lambda: "does not run the application 'balot'" in office.process.log)
 
 
 def test_explorer_page_names_the_https_port(office: ClosedNetworkNode) -> None:

@@ -21,7 +21,7 @@ from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.signing import Change, sign_change
 from pychain.wallet.keys import dev_key
 from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
-from tests.daemon.process import Daemon
+from tests.daemon.process import TIMEOUT_S, Daemon
 
 DOCS = Path(__file__).parents[2] / "docs"
 SPEC_TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"')
@@ -36,6 +36,12 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
     monkeypatch.chdir(tmp_path)
     Path("office.toml").write_text(SPEC_TEXT)
     return Shell(capsys)
+
+
+@pytest.fixture
+def patient_confirmation(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lets commands wait until each member has confirmed a manifest, even on a busy machine."""
+    monkeypatch.setattr("pychain.cli.network.administration.CONFIRMATION_TIMEOUT_S", TIMEOUT_S)
 
 
 @pytest.fixture(scope="module")
@@ -71,6 +77,7 @@ def test_both_guides_name_the_files_of_the_backup() -> None:
     assert sorted(row.strip("`") for row in rows) == BACKUP_FILES
 
 
+@pytest.mark.usefixtures("patient_confirmation")
 def test_restore_needs_only_the_backup_and_a_member(shell: Shell, original: Daemon) -> None:
     copy_files(original.datadir, "backup", *BACKUP_FILES)
     restored = shell.ok("network", "restore", "backup/network.key", "--host", original.p2p, "--json").json
@@ -154,6 +161,7 @@ def test_join_restores_a_directory_with_only_the_keys(shell: Shell, original: Da
 
 
 @pytest.mark.wide
+@pytest.mark.usefixtures("patient_confirmation")
 def test_resolve_merges_what_an_old_backup_has_published(shell: Shell, tmp_path: Path) -> None:
     """The administrator and an old backup each publish changes. `network resolve` merges the two manifests."""
 

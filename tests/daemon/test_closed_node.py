@@ -186,7 +186,7 @@ def test_manifest_with_a_newer_spec_revokes_and_allows_a_restart(tmp_path: Path)
         assert anna.receive_until("goodbye").fields[0] == "revoked"
     with Daemon(tmp_path / "node").wait_ready() as node:
         assert manifest_serial(node) == HIGH_SERIAL
-        assert "update pychain" in node.log
+        node.wait_until(lambda: "update pychain" in node.log)
 
 
 @pytest.mark.wide

@@ -204,7 +204,7 @@ def test_missing_c_core_is_reported_in_the_log_and_the_api(tmp_path: Path, quick
     prelude = f"sys.modules['uvloop'] = None; {HIDE_C_CORE}"
     with Daemon(tmp_path / "node", prelude, network=quick_spec, mine=QUICK_MINER, threads=2).wait_ready() as node:
         node.wait_until(lambda: node.height >= 5)
-        assert "warning the C core is not available" in node.log
+        node.wait_until(lambda: "warning the C core is not available" in node.log)
         for method in ("getblockchaininfo", "getnetworkinfo"):
             assert "the C core is not available" in node.rpc(method)["warnings"]
         assert node.stop() == 0
@@ -268,7 +268,10 @@ def test_full_disk_stops_the_node_and_keeps_its_tip(tmp_path: Path) -> None:
         with suppress(OSError, HTTPException, RpcFailedError):  # the node stops during one of the calls
             for first in range(0, limit // len(memo), per_block):
                 sequences = range(first, first + per_block)
-                transfers = [payer.transfer(network.genesis_hash, each, payer.key, 1, 0, memo) for each in sequences]
+                transfers = [
+                    payer.transfer(network.genesis_hash, each, payer.key, amount=1, fee=0, memo=memo)
+                    for each in sequences
+                ]
                 block = forge(network, f"from {first}", block, transfers)
                 node.rpc("submitblock", block.raw.hex())
         assert node.wait() == 1

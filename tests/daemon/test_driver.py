@@ -41,6 +41,13 @@ def block_loop(span_ns: int) -> None:
         pass
 
 
+@pytest.fixture
+def endless_slice(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes `feed` empty the queue before it returns, even if the process is preempted meanwhile."""
+    monkeypatch.setattr("pychain.daemon.driver.SLICE_NS", 3600 * NS)
+
+
+@pytest.mark.usefixtures("endless_slice")
 def test_effects_run_in_order_before_the_inputs_they_cause(run: Run[None]) -> None:
     """A send that drains at once feeds the driver while it executes effects. The node must not be re-entered."""
 
@@ -291,6 +298,7 @@ def test_reply_to_a_cancelled_request_is_dropped(run: Run[None]) -> None:
     run(scenario())
 
 
+@pytest.mark.usefixtures("endless_slice")
 def test_store_advances_just_before_commit_done_is_handled(run: Run[None]) -> None:
     async def scenario() -> None:
         trace: list[str] = []

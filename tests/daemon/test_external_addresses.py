@@ -23,7 +23,8 @@ def test_configured_external_addresses_are_advertised(tmp_path: Path) -> None:
         port = int(node.p2p.rpartition(":")[2])
         advertised = [(each["address"], each["port"]) for each in node.rpc("getnetworkinfo")["localaddresses"]]
         assert advertised[1:] == [("203.0.113.9", port), ("node.example", 4000)]
-        assert f"peers connect to /dns/node.example/tcp/4000/p2p/{node.rpc('getnetworkinfo')['node_id']}" in node.log
+        node_id = node.rpc("getnetworkinfo")["node_id"]
+        node.wait_until(lambda: f"peers connect to /dns/node.example/tcp/4000/p2p/{node_id}" in node.log)
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Sequence
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -61,13 +62,11 @@ def test_failing_command_is_logged(tmp_path: Path) -> None:
 
 
 def test_hanging_commands_do_not_block_others(tmp_path: Path) -> None:
-    output = tmp_path / "told"
-    hanging = {"blocknotify": f"echo %s >> '{output}'; sleep 600", "notify_timeout_s": 1}
+    hanging = {"blocknotify": "sleep 600 # %s", "notify_timeout_s": 1}
     short_warning_delay = "from pychain.daemon import notify; notify.SLOW_S = 0.05"
     with Daemon(tmp_path / "node", short_warning_delay, network="dev", **hanging).wait_ready() as node:
         mined = node.rpc("generatetoaddress", 2 * MAX_RUNNING, MINER)
-        node.wait_until(lambda: sorted(read_words(output)) == sorted(mined))
-        node.wait_until(lambda: node.log.count("timed out after 1 s") == len(mined))
+        node.wait_until(lambda: sorted(re.findall(r"# (\w+)` timed out after 1 s", node.log)) == sorted(mined))
         assert node.log.count("is still running after 0.05 s") == len(mined)
         assert node.stop() == 0
 

@@ -78,7 +78,7 @@ def test_release_0_1_learns_that_its_peer_is_newer(start: Start, old_dials: bool
     [warning] = current.rpc("getblockchaininfo")["warnings"].split("; ")
     assert "run an older version" in warning
     assert "/pychain:0.1." in warning
-    assert warning in current.log
+    current.wait_until(lambda: warning in current.log)
 
 
 @pytest.mark.long

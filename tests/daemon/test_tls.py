@@ -226,9 +226,9 @@ def test_node_shows_its_https_url_and_fingerprint(node: ApiNode, capsys: pytest.
     assert (ready["api_tls_fingerprint"], ready["api_tls_remote"]) == (fingerprint, None)
     assert not ready["api_tls_self_signed"]
     assert not (datadir / "api.crt").exists()
-    node.process.wait_until(lambda: fingerprint in node.process.log)
+    node.process.wait_until(lambda: fingerprint in node.process.log and ready["api_tls"] in node.process.log)
     shown = Shell(capsys).ok("explorer", "--datadir", str(datadir)).out
-    assert all(text in output for text in (ready["api_tls"], fingerprint) for output in (shown, node.process.log))
+    assert all(text in shown for text in (ready["api_tls"], fingerprint))
     reply = BrowserClient(ready["api_tls"]).get("/api/v1/status")
     assert (reply.json["web"], "strict-transport-security" in reply.headers) == (False, False)
 

@@ -249,6 +249,7 @@ def test_load_is_mined_and_keeps_the_supply_exact(pychain_network: MakeNetwork) 
 def test_wait_error_describes_the_nodes(pychain_network: MakeNetwork) -> None:
     net = pychain_network(2)
     net[0].mine()
+    net.wait(lambda: "new tip" in net[0].log)
     with pytest.raises(WaitError, match=r"0\.1 s.* height 9\n(.*\n)*node 0: height 1") as error:
         net.wait(lambda: net[0].tip.height == 9, timeout=0.1, what="height 9")
     assert "new tip at height 1" in str(error.value)

@@ -156,7 +156,7 @@ def test_node_recovers_from_kills_at_random_moments(tmp_path: Path, kills: int) 
         assert len(tips) > kills // 2, "the node made progress between too few of the kills"
         with Daemon(tmp_path / "node", SLOW_SWEEPS, **flags).wait_ready() as node:
             assert_catches_up(node, source, model.tip)
-        assert "reorganised" in node.log
+            node.wait_until(lambda: "reorganised" in node.log)
         assert "Traceback" not in node.log
         tip = assert_store_matches_model(node.datadir, model, logged_tips(node))
         assert tip is model.tip

@@ -69,8 +69,7 @@ def test_cloud_nodes_find_each_other_through_one_bootstrap_server(
 def test_proxy_disables_port_mapping_and_mdns(net: Internet, stack: ExitStack, tmp_path: Path) -> None:
     proxied = NatNode(net.behind(), tmp_path, proxy="socks5://127.0.0.1:9", map_port=True, mdns=True)
     start_nodes(stack, proxied)
-    for name in ("map_port", "mdns"):
-        assert f"{name} is ignored" in proxied.daemon.log
+    proxied.daemon.wait_until(lambda: all(f"{name} is ignored" in proxied.daemon.log for name in ("map_port", "mdns")))
 
 
 @pytest.mark.long

@@ -115,12 +115,15 @@ DISPLAYED_HEIGHTS_JS = """return [
 
 
 def test_all_displayed_heights_agree_while_blocks_arrive(node: ApiNode, browser: Browser) -> None:
+    """Blocks come one at a time, because a page that cannot keep up with them shows its last read."""
+
+    def shows_the_tip() -> bool:
+        heights = browser.js(DISPLAYED_HEIGHTS_JS)
+        assert len(set(heights)) == 1, heights
+        return bool(int(heights[0]) == node.call("getblockcount"))
+
     browser.open()
     browser.wait_for_text("Between blocks")
-    node.call("dev_automine", 0.3)
-    seen = {}
-    while len(seen) < 8:
-        heights = browser.js(DISPLAYED_HEIGHTS_JS)
-        seen[heights[0]] = heights
-    node.call("dev_automine", "off")
-    assert [heights for heights in seen.values() if len(set(heights)) > 1] == []
+    for _ in range(8):
+        node.generate(1)
+        browser.until(shows_the_tip)
