@@ -126,7 +126,10 @@ def main() -> None:
         if "empty" in arguments.only:
             print(f"# {arguments.blocks:,} empty blocks", flush=True)
             sides = prepare(
-                programs, arguments.transports, directory / "empty", chains.Shape(0, 0, empty=arguments.blocks)
+                programs,
+                arguments.transports,
+                directory / "empty",
+                chains.Shape(accounts=0, transfers=0, empty=arguments.blocks),
             )
             compare_syncs(sides, arguments.rounds)
         if "full" in arguments.only:
@@ -137,7 +140,9 @@ def main() -> None:
             compare_syncs(sides, arguments.rounds)
         if "start" in arguments.only:
             print(f"# a start with {START_BLOCKS:,} empty blocks", flush=True)
-            sides = prepare(programs, [], directory / "start", chains.Shape(0, 0, empty=START_BLOCKS))
+            sides = prepare(
+                programs, [], directory / "start", chains.Shape(accounts=0, transfers=0, empty=START_BLOCKS)
+            )
             compare_starts(sides, arguments.rounds)
         if "commands" in arguments.only:
             sides = [Pychain(name, program, directory, network="dev") for name, program in programs.items()]

@@ -44,7 +44,7 @@ def switch_tip(node: Daemon, method: str, block: Block, tip: Block) -> None:
     node.call("waitforblock", hash_hex(tip.hash))
 
 
-def cpu_seconds_when_idle(node: Daemon) -> float:
+def settle_and_read_cpu_seconds(node: Daemon) -> float:
     """Wait until the node has finished its deferred work. Returns its CPU time so far."""
     before = -1.0
     while (now := exact_cpu_seconds(node.process.pid)) - before > IDLE_S / 100:
@@ -99,9 +99,9 @@ def measure(size: int, rounds: int) -> dict[str, float]:
     costs: dict[str, list[float]] = {}
 
     def record(name: str, node: Daemon, work: Callable[[], object], count: int = 1) -> None:
-        before = cpu_seconds_when_idle(node)
+        before = settle_and_read_cpu_seconds(node)
         work()
-        costs.setdefault(name, []).append(1000 * (cpu_seconds_when_idle(node) - before) / count)
+        costs.setdefault(name, []).append(1000 * (settle_and_read_cpu_seconds(node) - before) / count)
 
     with datadir_with(chain, other_chain[1:]) as directory:
         for _ in range(rounds):

@@ -20,7 +20,7 @@ GENESIS = parse_hash_hex("0f9188f13cb7b2c71f2a335e3a4fc328bf5beb436012afca590b1a
 MAGIC = bytes.fromhex("fabfb5da")
 MATURITY = 100
 SUBSIDY = 50 * 10**8
-VERSION, FINAL, NO_LOCK, SIGHASH_ALL = (struct.pack("<I", each) for each in (2, 2**32 - 1, 0, 1))
+VERSION, FINAL_SEQUENCE, NO_LOCK, SIGHASH_ALL = (struct.pack("<I", each) for each in (2, 2**32 - 1, 0, 1))
 
 Transaction = tuple[bytes, bytes]
 """A txid, and the serialised transaction with its witness."""
@@ -32,7 +32,7 @@ def with_length(data: bytes) -> bytes:
 
 def transaction(outpoint: bytes, script: bytes, outputs: list[bytes], witness: list[bytes]) -> Transaction:
     """Returns a transaction with a single input, serialised as in BIP 144."""
-    middle = b"".join((b"\1", outpoint, with_length(script), FINAL, compact_size(len(outputs)), *outputs))
+    middle = b"".join((b"\1", outpoint, with_length(script), FINAL_SEQUENCE, compact_size(len(outputs)), *outputs))
     stack = compact_size(len(witness)) + b"".join(map(with_length, witness))
     return sha256d(VERSION + middle + NO_LOCK), VERSION + b"\0\1" + middle + stack + NO_LOCK
 
@@ -54,21 +54,21 @@ class Holder:
 
     def pay(self) -> Transaction:
         """Returns a transaction that spends the coin, signed as in BIP 143."""
-        input_fields = (
-            self.outpoint + with_length(b"\x76\xa9" + with_length(self._hash) + b"\x88\xac") + self.output()[:8] + FINAL
-        )
+        script_code = with_length(b"\x76\xa9" + with_length(self._hash) + b"\x88\xac")
+        input_fields = self.outpoint + script_code + struct.pack("<Q", self._value) + FINAL_SEQUENCE
         self._value -= FEE
+        new_output = self.output()
         preimage = (
             VERSION,
             sha256d(self.outpoint),
-            sha256d(FINAL),
+            sha256d(FINAL_SEQUENCE),
             input_fields,
-            sha256d(self.output()),
+            sha256d(new_output),
             NO_LOCK,
             SIGHASH_ALL,
         )
         signature = self._secret.sign(b"".join(preimage), hasher=sha256d) + SIGHASH_ALL[:1]
-        txid, raw = transaction(self.outpoint, b"", [self.output()], [signature, self._public])
+        txid, raw = transaction(self.outpoint, b"", [new_output], [signature, self._public])
         self.outpoint = txid + bytes(4)
         return txid, raw
 
@@ -89,7 +89,9 @@ def blocks(holders: list[Holder], shape: Shape) -> Iterator[bytes]:
         number = with_length(height.to_bytes(height.bit_length() // 8 + 1, "little"))  # BIP 34
         script = (number if height > 16 else bytes((0x50 + height,))) + b"\0"
         funded = holders if height == 1 else []
-        coinbase = transaction(bytes(32) + FINAL, script, [*map(Holder.output, funded), commitment], [bytes(32)])
+        coinbase = transaction(
+            bytes(32) + FINAL_SEQUENCE, script, [*map(Holder.output, funded), commitment], [bytes(32)]
+        )
         for index, holder in enumerate(funded):
             holder.outpoint = coinbase[0] + struct.pack("<I", index)
         txids, raws = zip(coinbase, *transfers, strict=True)

@@ -90,8 +90,11 @@ def measure_import(files: Path, side: Pychain, datadir: Path) -> Results:
 
 
 def compare_idle_nodes(programs: dict[str, str], directory: Path, blocks: int) -> None:
-    """Run one node of each program at the same time, because this measurement needs wall time and hardly any CPU."""
-    spec = chains.write(directory, chains.Shape(0, 0, empty=IDLE_HEIGHT))
+    """Print how many bytes a node of each program writes for an empty block.
+
+    The nodes run at the same time, because this measurement needs wall time and hardly any CPU.
+    """
+    spec = chains.write(directory, chains.Shape(accounts=0, transfers=0, empty=IDLE_HEIGHT))
     miner = encode_address(spec.hrp, chains.Account(1).key)
     sides = [Pychain(name, program, directory, str(directory / "network.toml")) for name, program in programs.items()]
     with ExitStack() as stack:
@@ -116,7 +119,7 @@ def compare_idle_nodes(programs: dict[str, str], directory: Path, blocks: int) -
         side.name: {name: (end - start) / blocks / 1e3 for name, start, end in zip(names, first, last, strict=True)}
         for side, first, last in zip(sides, before, after, strict=True)
     }
-    compare(sides, lambda side, _: results[side.name], rounds=1)
+    compare(sides, lambda side, _: results[side.name], rounds=1)  # only prints the table
 
 
 def main() -> None:

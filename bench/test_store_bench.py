@@ -38,7 +38,7 @@ def fill_accounts(store: LmdbStore, count: int) -> None:
     """Store `count` accounts in sorted batches, as a real state would have them."""
     keys = sorted(account_key(number) for number in range(count))
     for start in range(0, count, FILL_STEP):
-        store.commit(Batch(accounts=dict.fromkeys(keys[start : start + FILL_STEP], Account(1_000, 1))))
+        store.commit(Batch(accounts=dict.fromkeys(keys[start : start + FILL_STEP], Account(balance=1_000, sequence=1))))
         store.advance()
 
 

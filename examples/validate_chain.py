@@ -55,10 +55,11 @@ def mine_chain(count: int) -> list[bytes]:
 
 def validate(blocks: list[bytes]) -> int:
     """Returns the height of the valid chain, and prints the reason for each rejected block."""
-    store, now = MemoryStore(), Now(0, int(time.time()))
+    store, now = MemoryStore(), Now(mono_ns=0, wall_s=int(time.time()))
     ledger = Ledger(Rulebook(SPEC), store, SystemEntropy())
     ledger.submit(blocks)
     # Each turn returns jobs. We perform them, and pass their results back to the ledger with `take`.
+    # A result carries the id of its job, which is `job.job`.
     while (jobs := ledger.turn(now)) or ledger.wants_turn:
         for job in jobs:
             match job:
@@ -68,7 +69,7 @@ def validate(blocks: list[bytes]) -> int:
                     ledger.take(BlocksRead(job.job, job.blocks(lambda key, _: decode_block(store.body(key)))), now)
                 case Commit():
                     store.commit(job.batch)
-                    store.advance()
+                    store.advance()  # reads now see the commit
                     ledger.take(CommitDone(job.job), now)
                 case Publish(event=BlockRefused() as refused):
                     print(refused.detail)

@@ -166,6 +166,7 @@ class Deposit:
     """One of the swap's two multisig accounts (shared accounts), as seen by the party that has `key`."""
 
     def __init__(self, node: Node, key: PrivateKey, condition: Condition, amount: int, until: int) -> None:
+        """`until` is the Unix time at which the timelock expires. `condition.ways` are the spending paths."""
         self._node, self._key, self.condition = node, key, condition
         self.amount, self.until = amount, until
         self.address = encode_address(node.spec.hrp, condition.account)
@@ -341,38 +342,45 @@ class Swap:
     def _act_as_alice(self) -> str:
         own, other = self._deposit_1, self._deposit_2
         secret = secret_of(self._key, self._terms.bob)
-        is_ours = sha256(secret).digest() == self._terms.digest
+        is_our_digest = sha256(secret).digest() == self._terms.digest
         # Revealing the secret gives Bob our deposit, so there must be time to confirm our claim of Bob's deposit.
-        is_safe = other.is_funded(self._depth) and other.is_full and self._has_time(other, 1)
-        may_reveal = is_ours and (is_safe or own.secret or other.secret)
+        is_safe = other.is_funded(self._depth) and other.is_full and self._has_time(other, windows=1)
+        may_reveal = is_our_digest and (is_safe or own.secret or other.secret)
         if state := self._claim_or_refund(own, other, secret if may_reveal else None):
             return state
-        windows = 3 if own.is_funding_pending else 4  # a pending payment may already have used one window
+        # One window each for the two payments and the two claims. A pending payment may have used one.
+        windows = 3 if own.is_funding_pending else 4
         if (
-            not own.is_funded(1)
+            not own.is_funded(confirmations=1)
             and self._has_time(own, windows)
-            and self._check_terms(own, self._secret_refusal(is_ours))
+            and self._check_terms(own, self._secret_refusal(is_our_digest))
         ):
             own.fund()
             return "paying"
-        return "waiting" if own.is_funding_pending or own.is_funded(1) else "done"
+        return "waiting" if own.is_funding_pending or own.is_funded(confirmations=1) else "done"
 
     def _act_as_bob(self) -> str:
         own, other = self._deposit_2, self._deposit_1
         secret = own.secret or other.secret
         if state := self._claim_or_refund(own, other, secret):
             return state
-        windows = 1 if own.is_funding_pending else 2  # a pending payment may already have used one window
-        may_pay = not own.is_funded(1) and not secret and self._has_time(own, windows) and self._check_terms(own)
+        # One window each for our payment and Alice's claim. A pending payment may have used one.
+        windows = 1 if own.is_funding_pending else 2
+        may_pay = (
+            not own.is_funded(confirmations=1)
+            and not secret
+            and self._has_time(own, windows)
+            and self._check_terms(own)
+        )
         if may_pay and other.is_funded(self._depth) and other.is_full:
             own.fund()
             return "paying"
-        return "waiting" if may_pay or own.is_funding_pending or own.is_funded(1) else "done"
+        return "waiting" if may_pay or own.is_funding_pending or own.is_funded(confirmations=1) else "done"
 
     def _claim_or_refund(self, own: Deposit, other: Deposit, secret: bytes | None) -> str | None:
         """Claims the other deposit if `secret` is given, or else refunds ours. Returns None if neither is due."""
         # Only we can claim the other deposit or refund ours, and we always withdraw the whole balance.
-        if other.is_spent(1, by_secret=True):
+        if other.is_spent(confirmations=1, by_secret=True):
             return "done" if other.is_spent(self._depth, by_secret=True) else "taking"
         if secret and other.has_coins:
             other.sweep(secret)
@@ -380,7 +388,7 @@ class Swap:
         if own.is_refundable and own.has_coins:
             own.sweep()
             return "taking back"
-        if own.is_spent(1) and not own.has_coins and not own.is_funding_pending:
+        if own.is_spent(confirmations=1) and not own.has_coins and not own.is_funding_pending:
             return "done" if own.is_spent(self._depth) else "waiting" if secret else "taking back"
         return None
 
@@ -402,8 +410,8 @@ class Swap:
         )
         return self.refusal is None
 
-    def _secret_refusal(self, is_ours: bool) -> str | None:
-        if not is_ours:
+    def _secret_refusal(self, is_our_digest: bool) -> str | None:
+        if not is_our_digest:
             return "the digest is not that of our secret"
         if self._deposit_1.was_digest_used() or self._deposit_2.was_digest_used():
             return "this key has used its secret in another swap with Bob: use another key"

@@ -40,7 +40,7 @@ def test_built_blocks_are_valid_at_any_pace_under_any_rule(rule: str, solve_time
     time = network.genesis_time
     for sequence, solve_time in enumerate(solve_times):
         time += solve_time
-        transfer = ALICE.transfer(network.genesis_hash, sequence, BOB.key, 1, 2)
+        transfer = ALICE.transfer(network.genesis_hash, sequence, BOB.key, amount=1, fee=2)
         block = builder.extend(transfers=[transfer], time=time)
         assert chain.submit(block.raw) == ACCEPTED
         assert chain.tip() == builder.tip == block.hash

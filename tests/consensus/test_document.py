@@ -262,7 +262,7 @@ def test_documented_miner_produces_valid_blocks(program: dict[str, Any]) -> None
     network = Network(maturity=0, allocations=((SENDER.key, 1000),))
     chain = ReferenceChain(network.toml(), network.genesis_time + 1000)
     time = network.genesis_time + 10
-    transfer = SENDER.transfer(network.genesis_hash, 0, MINER.key, 5, 7)
+    transfer = SENDER.transfer(network.genesis_hash, 0, MINER.key, amount=5, fee=7)
     first = program["mine"](network.genesis_hash, 1, time, network.genesis_bits, MINER.key, 5_000_000_007, [transfer])
     assert chain.submit(first) == ACCEPTED
     second = program["mine"](wire.sha256d(first[:80]), 2, time + 1, network.genesis_bits, MINER.key, 5_000_000_000)

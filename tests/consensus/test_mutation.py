@@ -22,7 +22,10 @@ from tests.support.transfers import check_transfer
 ALICE, BOB = signer("alice"), signer("bob")
 NETWORK = Network(max_block_bytes=3000, allocations=((ALICE.key, 1000),))
 SPEC = spec_of(NETWORK)
-TRANSFERS = [ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, 1, 1, bytes(sequence)) for sequence in range(4)]
+TRANSFERS = [
+    ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, amount=1, fee=1, memo=bytes(sequence))
+    for sequence in range(4)
+]
 VALID_BLOCK = forge(NETWORK, "good", genesis(NETWORK), TRANSFERS)
 
 

@@ -101,7 +101,7 @@ def random_block(rng: Random, network: Network, state: specified.State, fault: s
     extra = bytes(133 if fault == "extra" else 32)
     raws.insert(0, wire.coinbase(height ^ (fault == "height"), miner, reward_amount ^ (fault == "amount"), extra))
     raws = {
-        "no coinbase": [SIGNERS[0].transfer(network.genesis_hash, 7, miner, 1), *raws[1:]],
+        "no coinbase": [SIGNERS[0].transfer(network.genesis_hash, 7, miner, amount=1), *raws[1:]],
         "two coinbases": [*raws, wire.coinbase(height, miner, reward_amount + 1)],
         "type": [*raws, wire.later(9, bytes(152))],
     }.get(fault, raws)

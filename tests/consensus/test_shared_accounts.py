@@ -122,7 +122,7 @@ def node_before_height(height: int) -> tuple[NodeDriver, Forged]:
     """Returns a real node whose next block has this height, and its tip. The account's balance is 1,000."""
     node = NodeDriver(ADOPTED.toml(), CLOCK)
     tip = Story(ADOPTED).genesis
-    funding = [ALICE.transfer(ADOPTED.genesis_hash, 0, ACCOUNT, 1_000)]
+    funding = [ALICE.transfer(ADOPTED.genesis_hash, 0, ACCOUNT, amount=1_000)]
     for number in range(1, height):
         tip = forge(ADOPTED, f"trunk {number}", tip, funding if number == 1 else ())
         assert node.submit(tip.raw).state == "accepted"
@@ -232,7 +232,12 @@ def test_core_reference_and_specification_parse_alike(raw: bytes) -> None:
 @pytest.mark.parametrize("backend", [native, reference])
 def test_signatures_are_verified_in_a_mix_of_both_transfer_types(backend: Any) -> None:
     prefixes = b"pychain/transfer/v1" + ADOPTED.genesis_hash, b"pychain/conditional/v1" + ADOPTED.genesis_hash
-    items = [ALICE.transfer(ADOPTED.genesis_hash, 0, ACCOUNT, 5), spend(), spend(keys=(2, 0)), spend(signers=(1, 2))]
+    items = [
+        ALICE.transfer(ADOPTED.genesis_hash, 0, ACCOUNT, amount=5),
+        spend(),
+        spend(keys=(2, 0)),
+        spend(signers=(1, 2)),
+    ]
     ends = [sum(map(len, items[: number + 1])) for number in range(len(items))]
     valid = backend.verify_transfers(b"".join(items), [0, *ends[:-1]], ends, prefixes[0], shared_prefix=prefixes[1])
     assert valid == b"\1\1\0\1", "only the transfer with swapped signatures must fail"

@@ -20,7 +20,7 @@ SPEC = spec_of(NETWORK)
 
 
 def signed_transfer(sequence: int, *, forged: bool = False) -> bytes:
-    raw = ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, 5, 1)
+    raw = ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, amount=5, fee=1)
     return raw[:-1] + bytes((raw[-1] ^ 1,)) if forged else raw
 
 

@@ -173,7 +173,7 @@ def test_sliced_connection_equals_whole_connection(
 def test_invalid_transfer_is_found_in_any_slicing(budget: int) -> None:
     """The third transfer has the wrong sequence; wherever the slices end, the state is unchanged."""
     alice, bob = SIGNERS[:2]
-    transfers = [alice.transfer(NETWORK.genesis_hash, sequence, bob.key, 1) for sequence in (0, 1, 3)]
+    transfers = [alice.transfer(NETWORK.genesis_hash, sequence, bob.key, amount=1) for sequence in (0, 1, 3)]
     block = decode_block(forge(NETWORK, "b", genesis(NETWORK), transfers).raw)
     spec = spec_of(NETWORK)
     state = Accounts(genesis_accounts(spec))
@@ -189,9 +189,9 @@ def test_undo_lists_each_account_once_in_order_of_first_use() -> None:
     alice, bob, carol, dave = SIGNERS
     network = replace(NETWORK, maturity=0)
     transfers = [
-        alice.transfer(network.genesis_hash, 0, carol.key, 10),
-        carol.transfer(network.genesis_hash, 0, bob.key, 10),
-        alice.transfer(network.genesis_hash, 1, alice.key, 10),
+        alice.transfer(network.genesis_hash, 0, carol.key, amount=10),
+        carol.transfer(network.genesis_hash, 0, bob.key, amount=10),
+        alice.transfer(network.genesis_hash, 1, alice.key, amount=10),
     ]
     spec = spec_of(network)
     state = Accounts(genesis_accounts(spec))
@@ -245,7 +245,7 @@ def test_corrupted_undo_record_round_trips_or_raises_decode_error(data: bytes) -
 def test_forged_block_has_the_requested_fields() -> None:
     """The plain ledger applies the transfers' fields; this checks that the builder sets them as asked."""
     forged: Forged = forge(
-        NETWORK, "b", genesis(NETWORK), [SIGNERS[0].transfer(NETWORK.genesis_hash, 0, SIGNERS[1].key, 3, 2)]
+        NETWORK, "b", genesis(NETWORK), [SIGNERS[0].transfer(NETWORK.genesis_hash, 0, SIGNERS[1].key, amount=3, fee=2)]
     )
     coinbase, transfer = decode_block(forged.raw).transactions
     assert isinstance(coinbase, Coinbase)

@@ -19,7 +19,9 @@ BATCH = 1000
 def submit(node: Daemon, count: int) -> None:
     """Send transfers in JSON-RPC batches, which the node handles faster than single calls."""
     genesis_hash = NETWORK.genesis_hash
-    raws = [PAYERS[n % 200].transfer(genesis_hash, n // 200, PAYERS[0].key, 1, 1000).hex() for n in range(count)]
+    raws = [
+        PAYERS[n % 200].transfer(genesis_hash, n // 200, PAYERS[0].key, amount=1, fee=1000).hex() for n in range(count)
+    ]
     for start in range(0, count, BATCH):
         node.batch([("sendrawtransaction", raw) for raw in raws[start : start + BATCH]])
 

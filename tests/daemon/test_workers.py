@@ -123,7 +123,7 @@ def test_each_transfer_gets_its_own_verification_result(run: Run[None], copies: 
 
     async def scenario() -> None:
         harness = WorkerHarness()
-        good = decode_transfer(signer("payer").transfer(NETWORK.genesis_hash, 0, bytes(32), 1))
+        good = decode_transfer(signer("payer").transfer(NETWORK.genesis_hash, 0, bytes(32), amount=1))
         bad = decode_transfer(good.raw[:-40] + bytes((good.raw[-40] ^ 1,)) + good.raw[-39:])
         harness.workers.verify_transfers(5, (good, bad, good) * copies)
         assert bool(harness.inbox.inputs) == (copies == 1)
@@ -147,7 +147,7 @@ def test_verified_signatures_are_cached_for_block_verification(run: Run[None], m
 
     async def scenario() -> None:
         harness = WorkerHarness()
-        good = decode_transfer(signer("payer").transfer(NETWORK.genesis_hash, 0, bytes(32), 1))
+        good = decode_transfer(signer("payer").transfer(NETWORK.genesis_hash, 0, bytes(32), amount=1))
         bad = decode_transfer(good.raw[:-40] + bytes((good.raw[-40] ^ 1,)) + good.raw[-39:])
         harness.workers.verify_transfers(1, (good, bad))
         harness.workers.verify_blocks(VerifyBlocks(2, (forge(NETWORK, "b", genesis(NETWORK), [good.raw]).raw,)))

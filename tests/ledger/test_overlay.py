@@ -245,9 +245,17 @@ def test_overlay_agrees_with_a_dictionary_model() -> None:
 
 def test_account_layer_shadows_its_base_without_writing_it() -> None:
     overlay = Overlay(MemoryStore())
-    overlay.put_accounts({KEYS[0]: Account(5, 1), KEYS[1]: Account(7, 2)})
+    overlay.put_accounts({KEYS[0]: Account(balance=5, sequence=1), KEYS[1]: Account(balance=7, sequence=2)})
     layer = AccountLayer(overlay)
     layer.changes[KEYS[0]] = ABSENT
-    layer.changes[KEYS[2]] = Account(1, 0)
-    assert [layer.account(key) for key in KEYS[:3]] == [ABSENT, Account(7, 2), Account(1, 0)]
-    assert [overlay.account(key) for key in KEYS[:3]] == [Account(5, 1), Account(7, 2), ABSENT]
+    layer.changes[KEYS[2]] = Account(balance=1, sequence=0)
+    assert [layer.account(key) for key in KEYS[:3]] == [
+        ABSENT,
+        Account(balance=7, sequence=2),
+        Account(balance=1, sequence=0),
+    ]
+    assert [overlay.account(key) for key in KEYS[:3]] == [
+        Account(balance=5, sequence=1),
+        Account(balance=7, sequence=2),
+        ABSENT,
+    ]

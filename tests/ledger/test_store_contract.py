@@ -113,7 +113,7 @@ def test_scan_finds_every_account_once(store: WritableStore, apply: Callable[[Ba
     apply(Batch(accounts=accounts))
     while store.tend(True):
         pass
-    changes = {keys[0]: Account(7, 1), keys[1]: ABSENT, digest("new"): Account(9, 0)}
+    changes = {keys[0]: Account(balance=7, sequence=1), keys[1]: ABSENT, digest("new"): Account(balance=9, sequence=0)}
     apply(Batch(accounts=changes))
     found = [item for piece in store.scan_accounts() for item in piece.items()]
     expected = {key: account for key, account in (accounts | changes).items() if account != ABSENT}
@@ -203,9 +203,9 @@ def test_index_record_status_is_replaced(apply: Callable[[Batch], None], store: 
 
 def test_absent_account_is_removed(apply: Callable[[Batch], None], store: WritableStore) -> None:
     kept, removed, unknown = digest("keep"), digest("go"), digest("never")
-    apply(Batch(accounts={kept: Account(1, 0), removed: Account(0, 1)}))
+    apply(Batch(accounts={kept: Account(balance=1, sequence=0), removed: Account(balance=0, sequence=1)}))
     apply(Batch(accounts={removed: ABSENT, unknown: ABSENT}))
-    assert [store.account(key) for key in (kept, removed, unknown)] == [Account(1, 0), ABSENT, ABSENT]
+    assert [store.account(key) for key in (kept, removed, unknown)] == [Account(balance=1, sequence=0), ABSENT, ABSENT]
 
 
 def test_bulk_account_read_follows_the_order_of_its_keys(store: WritableStore, apply: Callable[[Batch], None]) -> None:
@@ -213,12 +213,12 @@ def test_bulk_account_read_follows_the_order_of_its_keys(store: WritableStore, a
     apply(Batch(accounts={key: Account(number, 1) for number, key in enumerate(keys) if number % 3}))
     wanted = keys[::-1] + keys[:2]
     assert store.accounts(wanted) == [store.account(key) for key in wanted]
-    assert store.accounts(wanted)[0] == Account(499, 1)
+    assert store.accounts(wanted)[0] == Account(balance=499, sequence=1)
     assert store.accounts([]) == []
-    store.commit(Batch(accounts=dict.fromkeys(keys, Account(7, 7))))
-    assert store.accounts(keys) != [Account(7, 7)] * len(keys)
+    store.commit(Batch(accounts=dict.fromkeys(keys, Account(balance=7, sequence=7))))
+    assert store.accounts(keys) != [Account(balance=7, sequence=7)] * len(keys)
     store.advance()
-    assert store.accounts(keys) == [Account(7, 7)] * len(keys)
+    assert store.accounts(keys) == [Account(balance=7, sequence=7)] * len(keys)
 
 
 def connect_batch(*blocks: Block, disconnected: tuple[Block, ...] = ()) -> Batch:

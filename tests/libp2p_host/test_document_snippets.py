@@ -90,12 +90,13 @@ async def test_connection_snippet_identifies_a_peer_over_a_socket() -> None:
 
         def run_connection() -> None:
             snippet = CONNECTION_SNIPPET.replace("...", "collected.append(event)")
+            _, receive_and_send = snippet.split("\n", 1)  # the first line creates the connection
             with socket.create_connection((parts[2], int(parts[4])), timeout=30) as stream:
                 names = {"About": About, "Connection": Connection, "entropy": SystemEntropy(), "collected": collected}
                 names |= {"identity": identity(1), "dialled": True, "socket": stream}
                 exec(snippet, names)
                 while not any(isinstance(event, Identified) for event in collected):
-                    exec(snippet.partition("\n")[2], names)
+                    exec(receive_and_send, names)
 
         await asyncio.to_thread(run_connection)
         assert [event.about.agent for event in collected if isinstance(event, Identified)] == ["other/1"]

@@ -202,7 +202,9 @@ def test_headers_are_rechecked_when_a_retarget_rule_is_removed() -> None:
 
 
 def test_smaller_size_limit_refuses_the_first_oversized_block() -> None:
-    large = forge(PLAIN, "large", TRUNK[-1], [PAYER.transfer(PLAIN.genesis_hash, 0, ROOT.hash, 1, 0, bytes(500))])
+    large = forge(
+        PLAIN, "large", TRUNK[-1], [PAYER.transfer(PLAIN.genesis_hash, 0, ROOT.hash, amount=1, fee=0, memo=bytes(500))]
+    )
     harness = node_with(PLAIN, *TRUNK, large, *forge_chain(PLAIN, large, 1))
     assert restarted(harness, upgraded({"height": 1, "max_block_bytes": len(large.raw)})).node.queries.tip.height == 6
     smaller = upgraded({"height": 1, "max_block_bytes": len(large.raw) - 1})

@@ -20,7 +20,7 @@ from tests.support.puppet import BLOCK, COMPACT_BLOCK, PeerHarness, Puppet
 PAYERS = [signer(f"payer {number}") for number in range(12)]
 NETWORK = Network(allocations=tuple((payer.key, 10_000_000) for payer in PAYERS))
 ROOT = genesis(NETWORK)
-TRANSFERS = [payer.transfer(NETWORK.genesis_hash, 0, PAYERS[0].key, 1, 1000) for payer in PAYERS]
+TRANSFERS = [payer.transfer(NETWORK.genesis_hash, 0, PAYERS[0].key, amount=1, fee=1000) for payer in PAYERS]
 FULL_BLOCK = forge(NETWORK, "full", ROOT, TRANSFERS)
 """Block 1. It has the coinbase at position 0, and the twelve transfers at positions 1 to 12."""
 NONCE = 77
@@ -212,7 +212,7 @@ def test_blocks_are_pushed_before_they_are_verified(harness: PeerHarness) -> Non
 def test_oversized_block_is_not_pushed(is_compact: bool) -> None:
     """Peers would disconnect a node that pushes such a block, and would keep requesting it."""
     small = Network(allocations=NETWORK.allocations, max_block_bytes=1_000)
-    transfers = [payer.transfer(small.genesis_hash, 0, PAYERS[0].key, 1, 1000) for payer in PAYERS]
+    transfers = [payer.transfer(small.genesis_hash, 0, PAYERS[0].key, amount=1, fee=1000) for payer in PAYERS]
     harness, oversized = PeerHarness(small), forge(small, "long", genesis(small), transfers)
     source, listener = harness.connect_peer(), harness.connect_peer()
     listener.say("push_blocks", True)

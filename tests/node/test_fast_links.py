@@ -43,7 +43,7 @@ def connect_fast_and_slow(harness: PeerHarness) -> tuple[Puppet, Puppet]:
 
 
 def pay(sequence: int, memo: bytes = b"") -> bytes:
-    return ALICE.transfer(NETWORK.genesis_hash, sequence, ALICE.key, 1, 1000, memo)
+    return ALICE.transfer(NETWORK.genesis_hash, sequence, ALICE.key, amount=1, fee=1000, memo=memo)
 
 
 def pushed_to(peer: Puppet) -> list[bytes]:

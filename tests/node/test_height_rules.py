@@ -52,7 +52,9 @@ def test_upgrade_template_fits_the_new_size_including_the_mark(limit: int) -> No
     harness = submit(PeerHarness(network), forge_chain(network, ROOT, 1))
     peer = harness.connect_peer(ready=False)
     peer.greet(named={"upgrades": [[2, network.rules_at(2).mark]]})
-    peer.say("txs", [PAYER.transfer(PLAIN.genesis_hash, sequence, ROOT.hash, 1, 1000) for sequence in range(12)])
+    peer.say(
+        "txs", [PAYER.transfer(PLAIN.genesis_hash, sequence, ROOT.hash, amount=1, fee=1000) for sequence in range(12)]
+    )
     template = harness.request(GetTemplate())
     assert isinstance(template, BlockTemplate)
     block = template.block(template.coinbase(bytes(32), bytes(100)), template.time, 0)

@@ -15,7 +15,7 @@ NETWORK = Network(allocations=((ALICE.key, 10_000_000),))
 
 
 def pay(sequence: int) -> bytes:
-    return ALICE.transfer(NETWORK.genesis_hash, sequence, ALICE.key, 1, 1000)
+    return ALICE.transfer(NETWORK.genesis_hash, sequence, ALICE.key, amount=1, fee=1000)
 
 
 def announced_to(peer: Puppet) -> list[bytes]:

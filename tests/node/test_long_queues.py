@@ -38,7 +38,7 @@ lengths = pytest.mark.parametrize("length", [SHORTER, pytest.param(LONGEST, mark
 
 @cache
 def payment(sequence: int) -> bytes:
-    return PAYER.transfer(NETWORK.genesis_hash, sequence, SHOP.key, 1, 1000)
+    return PAYER.transfer(NETWORK.genesis_hash, sequence, SHOP.key, amount=1, fee=1000)
 
 
 def payments(count: int) -> list[bytes]:

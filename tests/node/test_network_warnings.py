@@ -139,7 +139,8 @@ def test_failed_second_connection_does_not_affect_the_next_dial() -> None:
     assert later.raw.startswith(NOISE_START)
 
 
-def test_banned_old_peer_gets_only_the_ban_goodbye() -> None:
+def test_banned_peer_of_an_old_version_gets_only_the_ban_goodbye() -> None:
+    """Without the ban, its unencrypted hello would cause a warning."""
     harness = encrypted_node()
     harness.request(Ban("203.0.113.0/24", 3600))
     old = harness.connect_peer("203.0.113.7", ready=False)

@@ -29,7 +29,7 @@ FIRST_HEIGHT = 4
 
 
 def pay(network, sequence, recipient=BOB.key, amount=1):
-    return ALICE.transfer(network.genesis_hash, sequence, recipient, amount, 1000)
+    return ALICE.transfer(network.genesis_hash, sequence, recipient, amount=amount, fee=1000)
 
 
 def mempool(harness):
@@ -88,6 +88,7 @@ def test_premature_transfer_is_refused_by_the_api_but_held_from_peers(multisig):
 
 @pytest.mark.parametrize("was_mined", [False, True])
 def test_transfer_leaves_the_mempool_on_a_rewind_and_returns_later(multisig, was_mined):
+    """The transfer is valid only above the last of `multisig.blocks`, because of a timelock or an upgrade."""
     harness, network = multisig.harness, multisig.network
     multisig.connect(multisig.blocks)
     assert harness.request(SubmitTransfer(multisig.raw)) == txid(multisig.raw)

@@ -217,7 +217,7 @@ def large_blocks(count: int) -> list[Forged]:
     sequence = 0
     for number in range(count):
         transfers = [
-            ALICE.transfer(FUNDED_NETWORK.genesis_hash, sequence + offset, ALICE.key, 0, 1, bytes(512))
+            ALICE.transfer(FUNDED_NETWORK.genesis_hash, sequence + offset, ALICE.key, amount=0, fee=1, memo=bytes(512))
             for offset in range(135)
         ]
         sequence += len(transfers)
@@ -250,7 +250,7 @@ def test_transactions_are_not_served_to_a_peer_that_does_not_read() -> None:
     blocks = large_blocks(14)
     harness = PeerHarness(FUNDED_NETWORK)
     harness.connect_chain_peer(blocks).leave()
-    raw = ALICE.transfer(FUNDED_NETWORK.genesis_hash, 14 * 135, ALICE.key, 0, 1000)
+    raw = ALICE.transfer(FUNDED_NETWORK.genesis_hash, 14 * 135, ALICE.key, amount=0, fee=1000)
     harness.connect_peer().say("txs", [raw])
     peer = harness.connect_peer()
     peer.reads = False

@@ -40,7 +40,7 @@ ALICE = signer("alice")
 NETWORK = Network(allocations=((ALICE.key, 10_000_000),))
 ROOT = genesis(NETWORK)
 CHAIN = forge_chain(NETWORK, ROOT, 6)
-PAYMENT = ALICE.transfer(NETWORK.genesis_hash, 0, ALICE.key, 1, 1000)
+PAYMENT = ALICE.transfer(NETWORK.genesis_hash, 0, ALICE.key, amount=1, fee=1000)
 FULL = forge(NETWORK, "full", CHAIN[2], [PAYMENT])
 HASHES = [block.hash for block in CHAIN] + [wire.sha256d(PAYMENT), bytes(32)]
 HELLO = hello(NETWORK.genesis_hash, work=MAX_WORK, nonce=5)

@@ -159,7 +159,7 @@ def test_unrelated_transfer_does_not_satisfy_a_request(harness: PeerHarness) -> 
 def test_burst_is_handled_in_turns_and_its_excess_is_dropped(harness: PeerHarness) -> None:
     """Two thousand unrequested transfers arrive in one read. The node queues 1,000 and handles 256 in each turn."""
     peer = harness.connect_peer()
-    raws = [UNFUNDED.transfer(NETWORK.genesis_hash, number, BOB.key, 1, 1000) for number in range(50)] * 40
+    raws = [UNFUNDED.transfer(NETWORK.genesis_hash, number, BOB.key, amount=1, fee=1000) for number in range(50)] * 40
     queued = []
     harness.after_each_input(lambda: queued.append(harness.node._parts.ledger.transfers._arrived.count(peer.peer)))
     peer.send(message("txs", raws[:1000]) + message("txs", raws[1000:]))
@@ -182,7 +182,7 @@ def test_unfunded_transfer_costs_no_signature_check(harness: PeerHarness) -> Non
     peer = harness.connect_peer()
     for number in range(100):
         unfunded = Signer(sha256(str(number).encode()).digest())
-        peer.say("txs", [unfunded.transfer(NETWORK.genesis_hash, 0, BOB.key, 0, 1000)])
+        peer.say("txs", [unfunded.transfer(NETWORK.genesis_hash, 0, BOB.key, amount=0, fee=1000)])
     assert verifications(harness) == []
     assert misbehaviour_score(harness, peer) == 0
 
@@ -409,7 +409,7 @@ def test_reorganisation_restores_transfers_and_announces_them(harness: PeerHarne
     harness.connect_peer().say("block", first.raw)
     assert harness.node.queries.tip.hash == first.hash
     listener = harness.connect_peer()
-    conflicting = CAROL.transfer(NETWORK.genesis_hash, 0, ALICE.key, 9, 1000)
+    conflicting = CAROL.transfer(NETWORK.genesis_hash, 0, ALICE.key, amount=9, fee=1000)
     fork = forge(NETWORK, "fork", ROOT, [conflicting, mined_again])
     harness.connect_chain_peer([fork, *forge_chain(NETWORK, fork, 1)])
     assert harness.node.queries.tip.height == 2

@@ -40,7 +40,7 @@ JOBS = (Commit, VerifyBlocks, VerifyTransfers, ReadBlocks)
 
 
 def pay(sequence: int, fee: int = 1000) -> bytes:
-    return ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, 1, fee)
+    return ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, amount=1, fee=fee)
 
 
 MAIN = forge_chain(NETWORK, ROOT, 6)

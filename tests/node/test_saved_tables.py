@@ -44,7 +44,7 @@ def newer_version() -> Iterator[None]:
 def run_and_stop(store: MemoryStore, sender: Signer, banned: str) -> PeerHarness:
     """Run a node that pays, bans a host and connects to an outbound peer, and then stop it."""
     harness = PeerHarness(NETWORK, store=store)
-    harness.request(SubmitTransfer(sender.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 1000)))
+    harness.request(SubmitTransfer(sender.transfer(NETWORK.genesis_hash, 0, BOB.key, amount=1, fee=1000)))
     harness.request(Ban(banned, 3600))
     harness.connect_peer(f"{banned[:2]}.1.1.1", inbound=False)
     harness.feed(Stop())

@@ -135,7 +135,9 @@ def test_block_transaction_requests_stay_within_the_rate() -> None:
     harness = PeerHarness(NETWORK)
     peer, blocks = harness.connect_chain_peer(), [ROOT]
     for sequence in range(limits.GET_BLOCK_TXS_RATE.burst + 1):
-        blocks.append(forge(NETWORK, "b", blocks[-1], [PAYER.transfer(NETWORK.genesis_hash, sequence, ROOT.hash, 1)]))
+        blocks.append(
+            forge(NETWORK, "b", blocks[-1], [PAYER.transfer(NETWORK.genesis_hash, sequence, ROOT.hash, amount=1)])
+        )
         peer.follow(blocks[1:])
         push_compact_block(peer, blocks[-1])
         if peer.take("get_block_txs"):

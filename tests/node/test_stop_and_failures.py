@@ -124,7 +124,7 @@ def test_block_committed_during_a_stop_is_answered_as_accepted(harness: PeerHarn
 
 def test_transfer_awaiting_its_signature_check_is_answered_at_a_stop(harness: PeerHarness) -> None:
     harness.held_back = (VerifyTransfers,)
-    raws = [ALICE.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 1000 + extra) for extra in range(2)]
+    raws = [ALICE.transfer(NETWORK.genesis_hash, 0, BOB.key, amount=1, fee=1000 + extra) for extra in range(2)]
     request_ids = [harness.start_request(SubmitTransfer(raw)) for raw in raws]
     harness.deliver(Stop())
     assert harness.answers == dict.fromkeys(request_ids, STOPPING)
@@ -257,7 +257,7 @@ def test_read_for_a_disconnected_peer_is_dropped(harness: PeerHarness) -> None:
 
 def test_transfer_mined_during_its_signature_check_is_refused(harness: PeerHarness) -> None:
     harness.held_back = (VerifyTransfers,)
-    raw = ALICE.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 1000)
+    raw = ALICE.transfer(NETWORK.genesis_hash, 0, BOB.key, amount=1, fee=1000)
     request_id = harness.start_request(SubmitTransfer(raw))
     block = forge(NETWORK, "quick", ROOT, [raw])
     harness.connect_peer().say("block", block.raw)

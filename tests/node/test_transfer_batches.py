@@ -32,7 +32,7 @@ PER_TURN = 256
 
 
 def pay(sender: Signer, sequence: int, fee: int = 1000) -> bytes:
-    return sender.transfer(NETWORK.genesis_hash, sequence, CAROL.key, 1, fee)
+    return sender.transfer(NETWORK.genesis_hash, sequence, CAROL.key, amount=1, fee=fee)
 
 
 @pytest.fixture(scope="module")

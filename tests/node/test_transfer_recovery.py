@@ -21,7 +21,7 @@ ROOT = genesis(NETWORK)
 
 
 def pay(sender, sequence, recipient=BOB, amount=1):
-    return sender.transfer(NETWORK.genesis_hash, sequence, recipient.key, amount, 1000)
+    return sender.transfer(NETWORK.genesis_hash, sequence, recipient.key, amount=amount, fee=1000)
 
 
 class MempoolPeer(Puppet):
@@ -204,8 +204,8 @@ def test_old_transfer_left_out_of_a_block_is_announced_again(age_s, has_room, an
     """If a block has room for a transfer that is older than 20 s, its miner probably lacks the transfer."""
     network = Network(allocations=NETWORK.allocations, max_block_bytes=2000)
     harness = PeerHarness(network)
-    raw = ALICE.transfer(network.genesis_hash, 0, BOB.key, 1, 1000)
-    others = [BOB.transfer(network.genesis_hash, sequence, BOB.key, 1, 1000) for sequence in range(11)]
+    raw = ALICE.transfer(network.genesis_hash, 0, BOB.key, amount=1, fee=1000)
+    others = [BOB.transfer(network.genesis_hash, sequence, BOB.key, amount=1, fee=1000) for sequence in range(11)]
     listener = harness.connect_peer()
     harness.connect_peer().say("txs", [raw])
     harness.wait(age_s)
@@ -240,7 +240,7 @@ def test_evicted_transfer_is_announced_again_when_it_returns():
     # The mempool has room for one transfer.
     harness = PeerHarness(NETWORK, config=lambda rulebook: NodeConfig(rulebook, mempool=MempoolLimits(max_bytes=155)))
     listener, peer, cheap = harness.connect_peer(), harness.connect_peer(), pay(ALICE, 0)
-    expensive = BOB.transfer(NETWORK.genesis_hash, 0, BOB.key, 1, 5000)
+    expensive = BOB.transfer(NETWORK.genesis_hash, 0, BOB.key, amount=1, fee=5000)
     for raw in (cheap, expensive):
         peer.say("txs", [raw])
         harness.wait(5)

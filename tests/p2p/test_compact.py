@@ -60,7 +60,7 @@ def test_duplicate_short_id_makes_fill_fail(pool: list[bytes]) -> None:
 @given(st.sets(st.integers(1, 5)))
 def test_block_is_rebuilt_with_any_set_of_prefilled_transactions(prefilled: set[int]) -> None:
     network = Network()
-    transfers = [signer("alice").transfer(network.genesis_hash, sequence, bytes(32), 1) for sequence in range(5)]
+    transfers = [signer("alice").transfer(network.genesis_hash, sequence, bytes(32), amount=1) for sequence in range(5)]
     block = decode_block(forge(network, "b", genesis(network), transfers).raw)
     pool = {
         each.txid: each.raw

@@ -42,14 +42,14 @@ class FakeChainView:
 class SyncHarness:
     """A `HeaderSync` with a recording wire, a chain view and its peers. Our own chain has a work of 10 by default."""
 
-    def __init__(self, *claims: int, best_work: int = 10) -> None:
+    def __init__(self, claimed_work: Sequence[int] = (), best_work: int = 10) -> None:
         """Connect outbound peers 1, 2, ... that claim the given amounts of work."""
         self.wire = RecordingWire()
         self.view = FakeChainView(best_work)
         self.sources: dict[int, Source] = {}
         self.busy: dict[int, Source] = {}
         self.headers = HeaderSync(self.wire, self.view, self.sources, self.busy)
-        for claim in claims:
+        for claim in claimed_work:
             self.add_peer(claim)
 
     def add_peer(self, claim: int, *, inbound: bool = False) -> Source:
@@ -121,7 +121,7 @@ def state(source: Source) -> HeaderState:
 
 
 def test_header_request_starts_a_timeout() -> None:
-    sync = SyncHarness(0)
+    sync = SyncHarness(claimed_work=[0])
     source = sync.sources[1]
     sync.headers.ask(source, at(3))
     assert source.headers is HeaderState.ASKED
@@ -131,7 +131,7 @@ def test_header_request_starts_a_timeout() -> None:
 
 
 def test_peer_with_a_pending_request_is_not_asked_again() -> None:
-    sync = SyncHarness(0)
+    sync = SyncHarness(claimed_work=[0])
     source = sync.sources[1]
     for time_s in range(3):
         sync.headers.ask(source, at(time_s))
@@ -141,7 +141,7 @@ def test_peer_with_a_pending_request_is_not_asked_again() -> None:
 
 
 def test_only_the_first_headers_message_counts_as_the_answer() -> None:
-    sync = SyncHarness(0)
+    sync = SyncHarness(claimed_work=[0])
     source = sync.sources[1]
     assert not sync.headers.on_response(source)
     assert state(source) is HeaderState.IDLE
@@ -154,7 +154,7 @@ def test_only_the_first_headers_message_counts_as_the_answer() -> None:
 
 
 def test_checked_answer_returns_the_peer_to_idle() -> None:
-    sync = SyncHarness(0)
+    sync = SyncHarness(claimed_work=[0])
     source = sync.sources[1]
     sync.headers.ask(source, at(0))
     sync.headers.on_response(source)
@@ -166,7 +166,7 @@ def test_checked_answer_returns_the_peer_to_idle() -> None:
 
 @pytest.mark.parametrize("times", [1, 3])
 def test_request_during_a_check_is_sent_once_afterwards(times: int) -> None:
-    sync = SyncHarness(0)
+    sync = SyncHarness(claimed_work=[0])
     source = sync.sources[1]
     sync.headers.ask(source, at(0))
     sync.headers.on_response(source)
@@ -184,7 +184,7 @@ def test_request_during_a_check_is_sent_once_afterwards(times: int) -> None:
 
 @pytest.mark.parametrize("answer_kind", ["full", "resume"])
 def test_deferred_request_is_merged_with_the_follow_up_request(answer_kind: str) -> None:
-    sync = SyncHarness(0)
+    sync = SyncHarness(claimed_work=[0])
     source = sync.sources[1]
     last = sync.add_header(number=1, work=50)
     sync.headers.ask(source, at(0))
@@ -201,7 +201,7 @@ def test_deferred_request_is_merged_with_the_follow_up_request(answer_kind: str)
 
 
 def test_timeout_ends_the_request_and_resets_the_claimed_work() -> None:
-    sync = SyncHarness(90, 80)
+    sync = SyncHarness(claimed_work=[90, 80])
     first, second = sync.sources.values()
     assert sync.ask_best_peers() == [1]
     sync.headers.expire_request(first, at(TIMEOUT_S - 0.001))
@@ -216,7 +216,7 @@ def test_timeout_ends_the_request_and_resets_the_claimed_work() -> None:
 
 
 def test_timeout_is_suspended_while_an_answer_is_checked() -> None:
-    sync = SyncHarness(0)
+    sync = SyncHarness(claimed_work=[0])
     source = sync.sources[1]
     sync.headers.ask(source, at(0))
     sync.headers.on_response(source)
@@ -226,7 +226,7 @@ def test_timeout_is_suspended_while_an_answer_is_checked() -> None:
 
 @pytest.mark.parametrize("state", [HeaderState.IDLE, HeaderState.ASKED, HeaderState.CHECKING_ASK_AGAIN])
 def test_checked_announcement_does_not_change_the_state(state: HeaderState) -> None:
-    sync = SyncHarness(0)
+    sync = SyncHarness(claimed_work=[0])
     source = sync.sources[1]
     source.headers = state
     sync.headers.on_checked(
@@ -238,7 +238,7 @@ def test_checked_announcement_does_not_change_the_state(state: HeaderState) -> N
 
 
 def test_unrequested_answer_raises_an_assertion_error() -> None:
-    sync = SyncHarness(0)
+    sync = SyncHarness(claimed_work=[0])
     with pytest.raises(AssertionError, match="checked cannot happen"):
         sync.headers.on_checked(sync.sources[1], EMPTY_ANSWER, at(0))
 
@@ -254,7 +254,7 @@ def deliver_answer(sync: SyncHarness, peer_id: int, result: HeaderCheck) -> None
 
 
 def test_full_answer_continues_from_its_last_header() -> None:
-    sync = SyncHarness(90)
+    sync = SyncHarness(claimed_work=[90])
     sync.ask_best_peers()
     last = sync.add_header(number=1, work=50)
     deliver_answer(sync, 1, HeaderCheck(answered=True, last=last, count=limits.MAX_HEADERS))
@@ -262,29 +262,29 @@ def test_full_answer_continues_from_its_last_header() -> None:
 
 
 def test_unstored_chain_is_resumed_from_its_last_checked_header() -> None:
-    sync = SyncHarness(90)
+    sync = SyncHarness(claimed_work=[90])
     sync.ask_best_peers()
     deliver_answer(sync, 1, HeaderCheck(answered=True, resume=(digest(5), digest(7))))
     assert sync.pop_requests() == [(1, (digest(7), digest(5), digest(0)))]
 
 
 def test_final_answer_lowers_the_claim_to_the_shown_work() -> None:
-    sync = SyncHarness(90)
+    sync = SyncHarness(claimed_work=[90])
     sync.ask_best_peers()
     deliver_answer(sync, 1, HeaderCheck(answered=True, last=sync.add_header(number=1, work=50), count=3, ended=True))
     assert sync.sources[1].claimed_weight == 50
 
 
 def test_peer_with_more_headers_keeps_its_claim_and_is_asked_again() -> None:
-    sync = SyncHarness(90)
+    sync = SyncHarness(claimed_work=[90])
     sync.ask_best_peers()
     deliver_answer(sync, 1, HeaderCheck(answered=True, last=sync.add_header(number=1, work=50), count=3))
     assert sync.sources[1].claimed_weight == 90
-    assert sync.ask_best_peers(2) == [1]
+    assert sync.ask_best_peers(time_s=2) == [1]
 
 
 def test_best_header_of_a_peer_is_the_heaviest_shown() -> None:
-    sync = SyncHarness(0)
+    sync = SyncHarness(claimed_work=[0])
     source = sync.sources[1]
     for number, work in enumerate((20, 60, 40)):
         sync.headers.on_checked(source, HeaderCheck(answered=False, last=sync.add_header(number, work), count=1), at(0))
@@ -295,14 +295,14 @@ def test_best_header_of_a_peer_is_the_heaviest_shown() -> None:
 
 
 def test_only_the_peer_with_the_greatest_claim_is_asked_first() -> None:
-    sync = SyncHarness(50, 90, 70)
+    sync = SyncHarness(claimed_work=[50, 90, 70])
     assert sync.ask_best_peers() == [2]
     assert sync.ask_best_peers() == []
 
 
 def test_number_of_asked_peers_doubles_each_second_without_answers() -> None:
     """The totals are 1, 2, 4, 8 and 16, and then all 20 peers have been asked."""
-    sync = SyncHarness(*range(100, 120))
+    sync = SyncHarness(claimed_work=range(100, 120))
     asked = [len(sync.ask_best_peers(second)) for second in range(7)]
     assert asked == [1, 1, 2, 4, 8, 4, 0]
     assert sync.headers.deadline() is None
@@ -310,7 +310,7 @@ def test_number_of_asked_peers_doubles_each_second_without_answers() -> None:
 
 def test_answers_without_a_heavier_chain_delay_other_peers_by_at_most_30_seconds() -> None:
     """Peer 1 answers every request in time, so its requests never time out."""
-    sync = SyncHarness(90, 80)
+    sync = SyncHarness(claimed_work=[90, 80])
     assert sync.ask_best_peers() == [1]
     time_s = 0.0
     while not (others := [peer_id for peer_id in sync.ask_best_peers(time_s) if peer_id == 2]):
@@ -324,51 +324,51 @@ def test_answers_without_a_heavier_chain_delay_other_peers_by_at_most_30_seconds
 
 def test_full_response_with_a_heavier_chain_begins_a_new_round() -> None:
     """In a new round, the number of peers that are asked at once starts again at one."""
-    sync = SyncHarness(*range(100, 120))
+    sync = SyncHarness(claimed_work=range(100, 120))
     for second in range(4):
         sync.ask_best_peers(second)
     sync.view.best_work = 50
     assert sync.headers.on_response(sync.sources[20])
     full = HeaderCheck(answered=True, last=sync.add_header(number=1, work=50), count=limits.MAX_HEADERS)
     sync.headers.on_checked(sync.sources[20], full, at(4))
-    assert sync.ask_best_peers(4) == [20]
-    assert len(sync.ask_best_peers(5)) == 1
+    assert sync.ask_best_peers(time_s=4) == [20]
+    assert len(sync.ask_best_peers(time_s=5)) == 1
 
 
 def test_single_headers_do_not_block_requests_to_other_peers() -> None:
-    sync = SyncHarness(100, 10**9)
-    assert sync.ask_best_peers(0) == [2]
+    sync = SyncHarness(claimed_work=[100, 10**9])
+    assert sync.ask_best_peers(time_s=0) == [2]
     sync.view.best_work = 11
     sync.headers.on_checked(
         sync.sources[2], HeaderCheck(answered=False, last=sync.add_header(number=1, work=11), count=1), at(0.9)
     )
-    assert sync.ask_best_peers(0.9) == []
-    assert sync.ask_best_peers(1) == [1]
+    assert sync.ask_best_peers(time_s=0.9) == []
+    assert sync.ask_best_peers(time_s=1) == [1]
 
 
 def test_repeated_known_headers_do_not_block_requests_to_other_peers() -> None:
-    sync = SyncHarness(100, 10**9)
-    assert sync.ask_best_peers(0) == [2]
+    sync = SyncHarness(claimed_work=[100, 10**9])
+    assert sync.ask_best_peers(time_s=0) == [2]
     assert sync.headers.on_response(sync.sources[2])
     known = HeaderCheck(answered=True, last=sync.add_header(number=1, work=5), count=limits.MAX_HEADERS)
     sync.headers.on_checked(sync.sources[2], known, at(0.9))
-    assert sync.ask_best_peers(1) == [2, 1]
+    assert sync.ask_best_peers(time_s=1) == [2, 1]
 
 
 def test_liars_that_replace_each_other_do_not_restart_the_round() -> None:
     """A second liar replaces the first. The honest peer 1 is still asked one second after the first request."""
-    sync = SyncHarness(100, 10**9)
-    assert sync.ask_best_peers(0) == [2]
+    sync = SyncHarness(claimed_work=[100, 10**9])
+    assert sync.ask_best_peers(time_s=0) == [2]
     sync.add_peer(10**9)
     del sync.sources[2]
-    assert sync.ask_best_peers(0.9) == [3]
-    assert sync.ask_best_peers(1) == [1]
+    assert sync.ask_best_peers(time_s=0.9) == [3]
+    assert sync.ask_best_peers(time_s=1) == [1]
 
 
 def test_pending_request_does_not_block_asking_a_peer_with_equal_work() -> None:
-    sync = SyncHarness(10, 10**9)
-    assert sync.ask_best_peers(0) == [2]
-    assert sync.ask_best_peers(1) == [1]
+    sync = SyncHarness(claimed_work=[10, 10**9])
+    assert sync.ask_best_peers(time_s=0) == [2]
+    assert sync.ask_best_peers(time_s=1) == [1]
 
 
 def test_outbound_peers_are_asked_before_inbound_ones() -> None:
@@ -379,34 +379,34 @@ def test_outbound_peers_are_asked_before_inbound_ones() -> None:
 
 
 def test_inbound_peer_is_asked_if_it_alone_claims_more_work() -> None:
-    sync = SyncHarness(10)
+    sync = SyncHarness(claimed_work=[10])
     sync.add_peer(11, inbound=True)
     assert sync.ask_best_peers() == [2]
 
 
 def test_peers_without_more_work_are_asked_for_their_best_header() -> None:
     """All peers that have shown nothing are asked at once; a claim of no work needs no proof."""
-    sync = SyncHarness(10, 3, 0, 9)
+    sync = SyncHarness(claimed_work=[10, 3, 0, 9])
     sync.sources[2].best = sync.add_header(number=2, work=3)
     assert sync.ask_best_peers() == [1, 4]
 
 
 def test_closed_peer_is_not_asked() -> None:
-    sync = SyncHarness(90, 50)
+    sync = SyncHarness(claimed_work=[90, 50])
     sync.sources[1].peer.on_closed()
     assert sync.ask_best_peers() == [2]
 
 
 def test_claim_through_an_invalid_block_is_ignored() -> None:
     """The view reports a work of 0 for a header on an invalid chain."""
-    sync = SyncHarness(90, 50)
+    sync = SyncHarness(claimed_work=[90, 50])
     sync.sources[1].best = sync.add_header(number=1, work=0)
     assert sync.ask_best_peers() == [2]
 
 
 @pytest.mark.parametrize("change", ["our work", "a claim"])
 def test_peers_are_rescanned_only_after_a_change(change: str) -> None:
-    sync = SyncHarness(10)
+    sync = SyncHarness(claimed_work=[10])
     source = sync.sources[1]
     source.best = sync.add_header(number=1, work=10)
     assert sync.ask_best_peers() == []
@@ -432,7 +432,7 @@ steps = st.lists(
 @given(steps)
 def test_peer_never_has_two_pending_requests(actions: list[tuple[str, int, int]]) -> None:
     """Any order of events follows the transition table."""
-    sync = SyncHarness(30, 20, 0)
+    sync = SyncHarness(claimed_work=[30, 20, 0])
     pending_requests = dict.fromkeys(sync.sources, 0)
     now = Now(0, START_S)
     for action, number, count in actions:

@@ -23,6 +23,10 @@ def last_nonce(wire: RecordingWire) -> int:
     return wire.sent_to(1, Ping)[-1].nonce
 
 
+def receive_traffic(peer: Peer) -> None:
+    peer.unseal(b"any message")
+
+
 def test_new_peer_is_pinged_at_once() -> None:
     wire, manager, peer = make_manager()
     manager.on_pong(peer, Pong(last_nonce(wire)), at(3.25))
@@ -95,7 +99,7 @@ def test_active_peer_is_pinged_less_often() -> None:
     manager.on_pong(peer, Pong(last_nonce(wire)), at(3.1))
     was_pinged = []
     for _ in range(3 * (PINGS_LEFT_OUT + 1)):
-        peer.unseal(b"something")
+        receive_traffic(peer)
         deadline_ns = manager.deadline()
         assert deadline_ns is not None
         time_s = deadline_ns / 1e9 + 0.001
@@ -110,9 +114,11 @@ def test_active_peer_is_pinged_less_often() -> None:
 def test_newly_silent_peer_is_pinged_at_the_next_interval() -> None:
     wire, manager, peer = make_manager()
     manager.on_pong(peer, Pong(last_nonce(wire)), at(3.1))
-    peer.unseal(b"something")
-    for pings in (1, 2):
+    receive_traffic(peer)
+    # The traffic replaces the ping of the first interval. The second interval is silent, so it ends with a ping.
+    for new_pings in (0, 1):
         deadline_ns = manager.deadline()
         assert deadline_ns is not None
+        before = len(wire.sent_to(1, Ping))
         manager.poll(at(deadline_ns / 1e9 + 0.001))
-        assert len(wire.sent_to(1, Ping)) == pings
+        assert len(wire.sent_to(1, Ping)) - before == new_pings

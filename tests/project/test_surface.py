@@ -106,17 +106,17 @@ pychain.wallet.payment: Payment fee_for sign_transfer
 
 
 @pytest.fixture(scope="module")
-def now() -> Surface:
+def current() -> Surface:
     return surface()
 
 
-def test_nothing_public_is_gone_or_changed(now: Surface) -> None:
-    found = broken(recorded(), now)
+def test_nothing_public_is_gone_or_changed(current: Surface) -> None:
+    found = broken(recorded(), current)
     assert not found, f"\n{report(found, HELP_BROKEN)}"
 
 
-def test_everything_new_is_recorded_or_internal(now: Surface) -> None:
-    found = unrecorded(recorded(), now)
+def test_everything_new_is_recorded_or_internal(current: Surface) -> None:
+    found = unrecorded(recorded(), current)
     assert not found, f"\n{report(found, HELP_NEW)}"
 
 
@@ -132,24 +132,28 @@ def test_record_has_every_name_on_the_promises_page() -> None:
     assert [name for name in GIVEN.split() if f"`pychain.{name}`" not in PAGE] == []
 
 
-def test_new_member_is_detected_and_changed_help_is_ignored(now: Surface, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_surface_check_detects_new_members_and_ignores_help_texts(
+    current: Surface, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(Client, "retry", lambda self: None, raising=False)
     monkeypatch.setattr(Client, "RETRIES", 3, raising=False)
     monkeypatch.setattr(cli, "help", "Other words.")
     monkeypatch.setattr(cli.params[0], "help", "Other words.")
-    later, new = surface(), ["pychain.client.Client.RETRIES", "pychain.client.Client.retry"]
-    assert not broken(now, later)
-    assert list(unrecorded(now, later)) == new
-    record = updated(now, later, internal=new[:1])
+    later = surface()
+    internal_member, public_member = "pychain.client.Client.RETRIES", "pychain.client.Client.retry"
+    assert not broken(current, later)
+    assert list(unrecorded(current, later)) == [internal_member, public_member]
+    record = updated(current, later, internal=[internal_member])
     assert not unrecorded(record, later)
-    assert list(broken(record, now)) == new[1:], "an internal member may go, a public one may not"
+    # Going back to `current` removes both members, and only the public one breaks a promise.
+    assert list(broken(record, current)) == [public_member]
     assert updated(record, later) == record
 
 
 @pytest.mark.parametrize("name", ["pychain.client.Client.call", "pychain.client.Client", "pychain node", "unknown"])
-def test_public_name_cannot_be_made_internal(now: Surface, name: str) -> None:
+def test_public_name_cannot_be_made_internal(current: Surface, name: str) -> None:
     with pytest.raises(ValueError, match="not a new member"):
-        updated(now, now, internal=[name])
+        updated(current, current, internal=[name])
 
 
 def test_additions_are_compatible_but_changed_defaults_or_types_are_not() -> None:

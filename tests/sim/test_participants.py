@@ -424,7 +424,7 @@ def relay_line(participant: Participant, spacing_s: int = 2) -> tuple[World, Hos
 
 def first_payment(world: World, index: int) -> bytes:
     """Returns the first payment of a funded key."""
-    return dev_signer(index).transfer(world.rulebook.spec.genesis_hash, 0, dev_signer(9).key, 1, 5_000)
+    return dev_signer(index).transfer(world.rulebook.spec.genesis_hash, 0, dev_signer(9).key, amount=1, fee=5_000)
 
 
 def test_withholders_do_not_relay_their_kind_of_data() -> None:

@@ -63,5 +63,5 @@ def test_transaction_burst_at_one_node_reaches_all_nodes(hides_origins: bool) ->
     world.run_for(5)
     for sequence in range(60):
         for payer in payers:
-            hosts[0].ask(SubmitTransfer(payer.transfer(spec.genesis_hash, sequence, payers[0].key, 1, 1000)))
+            hosts[0].ask(SubmitTransfer(payer.transfer(spec.genesis_hash, sequence, payers[0].key, amount=1, fee=1000)))
     world.run_until(lambda: all(len(host.node.queries.mempool) == BURST for host in hosts), 60)

@@ -78,7 +78,7 @@ class StampedChain:
 
 def stamp_transfer(network: Network, sequence: int, stamp: Stamp) -> bytes:
     """A transfer from Alice's account to itself with that stamp."""
-    return ALICE.transfer(network.genesis_hash, sequence, ALICE.key, 0, 0, encode_memo(stamp))
+    return ALICE.transfer(network.genesis_hash, sequence, ALICE.key, amount=0, fee=0, memo=encode_memo(stamp))
 
 
 def build(network: Network = NETWORK, blocks: int = BLOCKS) -> StampedChain:
@@ -87,9 +87,9 @@ def build(network: Network = NETWORK, blocks: int = BLOCKS) -> StampedChain:
     genesis = network.genesis_hash
     mined = builder.chain(BLOCK - 1)
     transfers = [
-        ALICE.transfer(genesis, 0, ALICE.key, 1),
+        ALICE.transfer(genesis, 0, ALICE.key, amount=1),
         stamp_transfer(network, 1, Stamp(Kind.FILE, DIGEST)),
-        ALICE.transfer(genesis, 2, ALICE.key, 2, memo=b"pychain"),
+        ALICE.transfer(genesis, 2, ALICE.key, amount=2, memo=b"pychain"),
         stamp_transfer(network, 3, Stamp(Kind.TREE, root_and_paths(DIGESTS)[0])),
     ]
     mined.append(builder.extend(transfers=transfers))

@@ -234,7 +234,7 @@ def test_inner_merkle_node_does_not_pass_as_a_transaction(chain: StampedChain) -
 def test_transfer_is_longer_than_an_inner_merkle_node() -> None:
     """No transfer has 64 bytes, so none passes as an inner node. The smallest has 155, and a stamp's memo adds 49."""
     assert len(stamp_transfer(NETWORK, 0, Stamp(Kind.FILE, DIGEST))) == 155 + 49
-    assert len(ALICE.transfer(NETWORK.genesis_hash, 0, ALICE.key, 0)) == 155
+    assert len(ALICE.transfer(NETWORK.genesis_hash, 0, ALICE.key, amount=0)) == 155
 
 
 def test_wrong_position_in_the_block_is_refused(chain: StampedChain) -> None:

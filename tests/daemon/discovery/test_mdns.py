@@ -5,6 +5,9 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+import ifaddr
+import pytest
+
 from pychain.daemon.discovery.mdns import SERVICE, LocalPeers, local_ipv4_hosts
 from tests.conftest import Run
 from tests.daemon.process import Daemon
@@ -40,7 +43,12 @@ def test_multiaddrs_arrive_as_they_were_announced(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_wildcard_expands_to_interface_addresses_without_loopback() -> None:
+def test_wildcard_expands_to_interface_addresses_without_loopback(monkeypatch: pytest.MonkeyPatch) -> None:
+    addresses = [ifaddr.IP(LOOPBACK, 8, "lo"), ifaddr.IP("192.0.2.7", 24, "eth0"), ifaddr.IP(("::1", 0, 0), 128, "lo")]
+    monkeypatch.setattr(ifaddr, "get_adapters", lambda: [ifaddr.Adapter("all", "all", addresses)])
+    assert local_ipv4_hosts(["0.0.0.0", "::"]) == ["192.0.2.7"]
     assert local_ipv4_hosts([LOOPBACK, "::1"]) == [LOOPBACK]
-    assert LOOPBACK not in local_ipv4_hosts(["0.0.0.0", "::"])
+
+
+def test_service_name_is_that_of_libp2p() -> None:
     assert SERVICE == "_p2p._udp.local."

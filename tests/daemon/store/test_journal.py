@@ -93,7 +93,7 @@ def test_large_changes_are_split_into_rows() -> None:
 
 
 ROWS = with_row_keys(
-    [*account_rows({KEYS[0]: Account(1, 2)}), *block_rows([journal_block(0, [(KEYS[0], KEYS[1])])])], 7
+    [*account_rows({KEYS[0]: Account(balance=1, sequence=2)}), *block_rows([journal_block(0, [(KEYS[0], KEYS[1])])])], 7
 )
 
 

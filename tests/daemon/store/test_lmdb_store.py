@@ -155,7 +155,7 @@ def test_row_of_the_wrong_size_is_reported_as_damage(store_directory: Path, data
 def test_flipped_bit_in_the_journal_is_reported_as_damage(tmp_path: Path) -> None:
     store = LmdbStore(tmp_path / "running", GENESIS)
     # This batch is too large to be deferred, so it goes to the journal's own table.
-    store.commit(Batch(accounts={sha256(b"%d" % n).digest(): Account(1, 1) for n in range(1_000)}))
+    store.commit(Batch(accounts={sha256(b"%d" % n).digest(): Account(balance=1, sequence=1) for n in range(1_000)}))
     shutil.copytree(tmp_path / "running", tmp_path, dirs_exist_ok=True)  # a copy whose journal has not been swept
     store.close()
     edit_row(tmp_path, "journal", flip_last_bit)

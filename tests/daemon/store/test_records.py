@@ -29,7 +29,7 @@ u16, u32, u64 = (st.integers(0, 2**bits - 1) for bits in (16, 32, 64))
 def test_rows_have_the_documented_bytes() -> None:
     record = IndexRecord.of(HEADER, 258, Status.BODY | Status.INVALID)
     assert records.index_rows([record]) == [(b"\0\0\1\2" + HEADER.hash, HEADER.raw + b"\x09")]
-    accounts = {KEY: Account(1, 2), KEY[::-1]: ABSENT}
+    accounts = {KEY: Account(balance=1, sequence=2), KEY[::-1]: ABSENT}
     assert encode_rows(accounts.items()) == KEY + struct.pack("<QQ", 1, 2) + KEY[::-1] + records.DELETED_ACCOUNT
     assert records.encode_reward(Reward(KEY, 3)) == KEY + struct.pack("<Q", 3)
     assert records.number_key(258) == b"\0\0\1\2"

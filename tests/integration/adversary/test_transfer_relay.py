@@ -23,7 +23,7 @@ _UNIQUE = itertools.count()
 def next_transfer(victim: Victim, ahead: int = 0) -> bytes:
     """Returns Alice's next transfer without submitting it. With `ahead`, it skips that many sequence numbers."""
     sequence = victim.daemon.rpc("getaccount", ALICE_ADDRESS)["pending_sequence"] + ahead
-    return ALICE.transfer(NETWORK.genesis_hash, sequence, ALICE.key, 0, 1000)
+    return ALICE.transfer(NETWORK.genesis_hash, sequence, ALICE.key, amount=0, fee=1000)
 
 
 def unfunded_transfer() -> bytes:

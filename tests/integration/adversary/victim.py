@@ -29,7 +29,8 @@ def large_blocks() -> list[Forged]:
     sequence = itertools.count()
     for number in range(BLOCKS):
         transfers = [
-            ALICE.transfer(NETWORK.genesis_hash, next(sequence), ALICE.key, 0, 1, bytes(512)) for _ in range(TRANSFERS)
+            ALICE.transfer(NETWORK.genesis_hash, next(sequence), ALICE.key, amount=0, fee=1, memo=bytes(512))
+            for _ in range(TRANSFERS)
         ]
         blocks.append(forge(NETWORK, f"large {number}", blocks[-1], transfers))
     return blocks[1:]

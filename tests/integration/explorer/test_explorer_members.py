@@ -12,13 +12,13 @@ from tests.daemon.process import Daemon
 from tests.integration.explorer.browser import DESKTOP, Browser, same_document
 
 
-def test_members_and_warnings_appear_without_a_reload(
+def test_explorer_lists_members_and_shows_a_warning_without_a_reload(
     chromium: Browser, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     spec = tmp_path / "office.toml"
     spec.write_text(packaged_text("dev").replace('name = "dev"', 'name = "office"'))
     shell = Shell(capsys, "--datadir", str(tmp_path / "admin"))
-    shell.ok("network", "close", "--network", str(spec))
+    shell.ok("network", "close", "--network", str(spec))  # only members may connect from now on
     with Daemon(tmp_path / "admin").wait_ready() as admin:
         invitation = shell.ok("network", "invite", "anna", "ben", "--host", admin.p2p).out.split()[0]
         Shell(capsys, "--datadir", str(tmp_path / "anna")).ok("network", "join", invitation)

@@ -16,7 +16,9 @@ from pychain.testing.chainspec.network import Network
 ALICE, BOB = signer("alice"), signer("bob")
 NETWORK = Network(allocations=((ALICE.key, 10**6), (BOB.key, 10**6)))
 TRANSFERS = [
-    ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, amount, 1) for sequence in range(4) for amount in (1, 2)
+    ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, amount=amount, fee=1)
+    for sequence in range(4)
+    for amount in (1, 2)
 ]
 
 

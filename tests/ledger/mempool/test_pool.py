@@ -114,7 +114,7 @@ def test_unfunded_account_cannot_send_a_transfer_that_costs_nothing() -> None:
 def test_unverified_transfers_count_as_pending() -> None:
     """Transfers whose signatures are still being verified use up the sender's sequences and balance."""
     pool, chain = make_pool(a=100)
-    chain.state[A] = Account(100, 3)
+    chain.state[A] = Account(balance=100, sequence=3)
     admit(pool, transfer(A, sequence=3, fee=10, amount=0))
     in_verification = {4: transfer(A, sequence=4, fee=0, amount=50), 5: transfer(A, sequence=5, fee=0, amount=20)}
     pool.check(transfer(A, sequence=6, fee=0, amount=20), unverified(*in_verification.values()))

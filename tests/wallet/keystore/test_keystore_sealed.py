@@ -38,12 +38,12 @@ CHEAP = KdfCost(argon2id.OPSLIMIT_MIN, argon2id.MEMLIMIT_MIN)
 """The lowest cost that libsodium allows, because these tests are about the format."""
 PASSWORD = "correct horse"
 PHRASE = BIP39[0][1]
-OPEN_WALLET = (
+UNLOCKED_WALLET = (
     wallet_of(PHRASE, "TREZOR", ["main", "savings"])
     .with_imported("from elsewhere", dev_key(0))
     .with_watched("cold", dev_key(1).public_key)
 )
-SEALED_WALLET = seal(OPEN_WALLET, PASSWORD, CHEAP)
+SEALED_WALLET = seal(UNLOCKED_WALLET, PASSWORD, CHEAP)
 FILE = encode(SEALED_WALLET)
 VERSION_1 = Path(__file__).with_name("version1.json").read_bytes()
 """A wallet file of format version 1, with dev keys 0 and 1 as `main` and `savings`, and with `PASSWORD`."""
@@ -103,18 +103,18 @@ def test_derived_imported_and_watched_accounts_round_trip() -> None:
 
 
 def test_next_account_follows_the_last_derived_account() -> None:
-    assert OPEN_WALLET.with_derived("third").accounts[-1].path == "m/44'/7371107'/2'"
+    assert UNLOCKED_WALLET.with_derived("third").accounts[-1].path == "m/44'/7371107'/2'"
     with pytest.raises(KeystoreError, match="has no mnemonic"):
         wallet_with_keys({"main": dev_key(0)}).with_derived("third")
 
 
 def test_duplicate_label_or_key_is_refused() -> None:
     with pytest.raises(KeystoreError, match="already has an account 'main'"):
-        OPEN_WALLET.with_derived("main")
+        UNLOCKED_WALLET.with_derived("main")
     with pytest.raises(KeystoreError, match="already in the wallet, as 'from elsewhere'"):
-        OPEN_WALLET.with_watched("twice", dev_key(0).public_key)
+        UNLOCKED_WALLET.with_watched("twice", dev_key(0).public_key)
     with pytest.raises(KeystoreError, match="already in the wallet, as 'cold'"):
-        OPEN_WALLET.with_imported("twice", dev_key(1))
+        UNLOCKED_WALLET.with_imported("twice", dev_key(1))
 
 
 def test_watch_only_wallet_is_unencrypted_and_needs_no_password() -> None:
@@ -162,24 +162,24 @@ def test_password_may_contain_undecodable_bytes() -> None:
 
 
 def test_file_has_no_plain_secret_and_a_fresh_salt() -> None:
-    again = seal(OPEN_WALLET, PASSWORD, CHEAP)
+    again = seal(UNLOCKED_WALLET, PASSWORD, CHEAP)
     assert again.box is not None
     assert SEALED_WALLET.box is not None
     assert again.box.salt != SEALED_WALLET.box.salt
     assert again.box.sealed != SEALED_WALLET.box.sealed
-    for secret in (*(seed.hex() for seed in seeds(OPEN_WALLET).values()), PASSWORD, "TREZOR", "abandon"):
+    for secret in (*(seed.hex() for seed in seeds(UNLOCKED_WALLET).values()), PASSWORD, "TREZOR", "abandon"):
         assert secret.encode() not in FILE
 
 
 def test_repr_and_str_show_no_secret() -> None:
-    for text in (repr(OPEN_WALLET), str(OPEN_WALLET), repr(SEALED_WALLET)):
-        for secret in (*(seed.hex() for seed in seeds(OPEN_WALLET).values()), "TREZOR", "abandon"):
+    for text in (repr(UNLOCKED_WALLET), str(UNLOCKED_WALLET), repr(SEALED_WALLET)):
+        for secret in (*(seed.hex() for seed in seeds(UNLOCKED_WALLET).values()), "TREZOR", "abandon"):
             assert secret not in text
 
 
 def test_sealing_without_a_password_or_accounts_is_refused() -> None:
     with pytest.raises(KeystoreError, match="password is empty"):
-        seal(OPEN_WALLET, "", CHEAP)
+        seal(UNLOCKED_WALLET, "", CHEAP)
     with pytest.raises(KeystoreError, match="at least one account"):
         seal(OpenWallet(), PASSWORD, CHEAP)
 
@@ -291,8 +291,8 @@ def test_box_with_malformed_secrets_is_refused(content: bytes, version: int) -> 
 
 
 def test_secrets_that_do_not_derive_the_accounts_are_detected() -> None:
-    """Even a box written by hand with the right password cannot make accounts show keys that are not theirs."""
-    wrong = replace(OPEN_WALLET, passphrase="other")
+    """Another BIP 39 passphrase derives other keys, so the file's accounts do not match its encrypted secrets."""
+    wrong = replace(UNLOCKED_WALLET, passphrase="other")
     with pytest.raises(KeystoreError, match="the file was changed"):
         seal(wrong, PASSWORD, CHEAP).unlock(PASSWORD)
 
