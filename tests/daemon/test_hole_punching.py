@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -85,15 +86,17 @@ def test_two_nodes_behind_nats_become_peers(hosts: Hosts, tmp_path: Path) -> Non
 @pytest.mark.long
 @pytest.mark.needs(*GO.needs)
 @pytest.mark.parametrize("version", [1, 2])
-def test_node_detects_whether_it_can_be_dialled(hosts: Hosts, tmp_path: Path, version: int) -> None:
-    """The node makes three AutoNAT requests, which takes over a minute. `version` is that of AutoNAT."""
-    public, home, _ = hosts
-    options = ["relay", "public", f"listen=/ip4/{public.address}/tcp/4001", *(["autonat2"] if version == 2 else [])]
-    with (
-        GO.start(*options, prefix=public.inside) as server,
-        start_node(home, tmp_path, bootstrap=[server.address]) as hidden,
-        start_node(public, tmp_path, bootstrap=[server.address]) as open_node,
-    ):
+def test_node_detects_whether_it_can_be_dialled(tmp_path: Path, version: int) -> None:
+    """The node makes three AutoNAT requests, which takes over a minute. `version` is that of AutoNAT.
+
+    The server has a host of its own, because go-libp2p refuses to dial its own IP address.
+    """
+    options = ["relay", "public", *(["autonat2"] if version == 2 else [])]
+    with nat.internet() as internet, ExitStack() as stack:
+        host = internet.public()
+        server = stack.enter_context(GO.start(*options, f"listen=/ip4/{host.address}/tcp/4001", prefix=host.inside))
+        hidden = stack.enter_context(start_node(internet.behind(), tmp_path, bootstrap=[server.address]))
+        open_node = stack.enter_context(start_node(internet.public(), tmp_path, bootstrap=[server.address]))
         assert wait_for_log(hidden, "(others cannot) connect to this node")
         assert wait_for_log(hidden, "through a relay: (.*)").startswith(server.address)
         assert wait_for_log(open_node, "(others can) connect to this node")

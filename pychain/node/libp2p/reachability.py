@@ -54,6 +54,8 @@ class _Server(Struct, eq=False):
     v2_link: AutonatV2Link
     next_ns: int | None = None
     """When to send it the next request, or None if it is not to be asked."""
+    has_refused: bool = False
+    """Whether it answered the last request without trying to dial."""
 
 
 class _DialBack(Struct, eq=False):
@@ -119,7 +121,7 @@ class ReachabilityProbe(Manager):
             for autonat_event in (server.v1_link.take(event) or []) + (server.v2_link.take(event) or []):
                 if isinstance(autonat_event, DialAsked):
                     self._on_dial_back_request(server, autonat_event, now)
-                elif autonat_event.reached is not None:
+                else:
                     self._on_dial_back_result(server, autonat_event.reached, now)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
@@ -164,11 +166,19 @@ class ReachabilityProbe(Manager):
             server.v1_link.ask(self._config.identity.peer_id, addresses)
         self._peers.send_channel_output(server.peer)
 
-    def _on_dial_back_result(self, server: _Server, reached: bool, now: Now) -> None:
-        """Record the result of a peer's dial-back, and report if it changes the verdict on our reachability."""
+    def _on_dial_back_result(self, server: _Server, reached: bool | None, now: Now) -> None:
+        """Record the result of a peer's dial-back, and report if it changes the verdict on our reachability.
+
+        reached: None if the peer did not try.
+        """
+        server.has_refused = reached is None
+        if reached is None:
+            return
+        # A peer that refuses may never vote, so the verdict does not wait for it.
+        voters = [each for each in self._servers.values() if each.next_ns is not None and not each.has_refused]
         # Peers are counted by network group, so that many peers in one network have only one vote.
-        others = {each.peer.address.source_group for each in self._servers.values() if each.next_ns is not None}
-        if self.votes.add(server.peer.address.source_group, reached, len(others)):
+        groups = {each.peer.address.source_group for each in voters}
+        if self.votes.add(server.peer.address.source_group, reached, len(groups)):
             self._on_verdict(reached, now)
             text = (
                 "others can connect to this node"
