@@ -32,7 +32,12 @@ def run_suite(
 
 @pytest.mark.wide
 def test_node_passes_selected_cases_over_http() -> None:
-    names = ("there_and_back", "too_early_and_later_accepted", "reconsidering_does_not_verify")
+    names = (
+        "there_and_back",
+        "too_early_and_later_accepted",
+        "reconsidering_does_not_verify",
+        "transaction_of_a_later_type",
+    )
     assert run_suite(*names) == (0, dict.fromkeys([case.name for case in CASES if case.name in names], "ok"))
 
 

@@ -101,11 +101,11 @@ def no_transactions_at_all(story: Story) -> None:
 @structure_case()
 def transaction_of_a_later_type(story: Story) -> None:
     """
-    genesis -> n1 -> n2 -> n3   a transaction of type 2, of type 255, none: needs-newer-version, all three
+    genesis -> n1 -> n2 -> n3   a transaction of type 3, of type 255, none: needs-newer-version, all three
             -> b1*              a block under the current rules, though its branch has less work
     """
     reward = wire.coinbase(height=1, recipient=MINER, amount=SUBSIDY)
-    n1 = story.block("n1", story.genesis, transactions=[reward, wire.later(kind=2, rest=bytes(MIN_LATER_BYTES - 3))])
+    n1 = story.block("n1", story.genesis, transactions=[reward, wire.later(kind=3, rest=bytes(MIN_LATER_BYTES - 3))])
     n2 = story.block(
         "n2",
         n1,

@@ -22,7 +22,11 @@ TIP_TIMEOUT_S = 5.0
 """How long the tip may take to change after `submitblock` has returned."""
 POLL_S = 0.02
 DEVELOPMENT = "\n[node]\ndev = true\n"
-"""Appended to the chain spec so that `pychain` allows `setmocktime`. It is not a consensus rule."""
+"""Appended to the chain spec so that `pychain` allows `setmocktime`.
+
+It also activates shared accounts at block 1 unless the spec has a height, so a block of a case must not rely on their
+absence.
+"""
 
 
 class Outcome(NamedTuple):
