@@ -108,11 +108,12 @@ class Gossip(Manager):
     # --- messages from peers
 
     def _on_inv(self, peer: Peer, inv: Inv, now: Now) -> None:
-        """Handle an `inv`: request headers if it names an unknown block, or pass its txids to transfer gossip."""
+        """Handle an `inv`: request headers if it names a block that we lack, or pass its txids to transfer gossip."""
         peer_id, hashes = peer.peer_id, inv.hashes
         if inv.kind is _BLOCK:
             self._relay.mark_known(peer_id, hashes)
-            if None in map(self._tree.get, hashes):
+            # This includes a block whose header we know, because only its headers make the peer a source of the body.
+            if any(entry is None or not entry.has_body for entry in map(self._tree.get, hashes)):
                 self._sync.ask_headers(peer_id, now)
         else:
             self._transfers.on_inv(peer, hashes, now)

@@ -128,6 +128,16 @@ def test_inv_of_a_known_block_triggers_no_request(harness: PeerHarness) -> None:
     assert peer.wanted(BLOCK) == []
 
 
+def test_inv_of_a_known_header_makes_the_peer_a_source_of_missing_blocks(harness: PeerHarness) -> None:
+    headers_only = harness.connect_peer()
+    headers_only.announce(*CHAIN[:3])
+    headers_only.leave()
+    peer = harness.connect_chain_peer(CHAIN[:3], ready=False)
+    peer.greet(work=0)  # the peer catches up only after its hello
+    peer.say("inv", BLOCK, [CHAIN[2].hash])
+    assert harness.node.queries.tip.hash == CHAIN[2].hash
+
+
 def test_block_is_requested_only_from_its_first_announcer(harness: PeerHarness) -> None:
     first, second = harness.connect_peer(), harness.connect_peer()
     first.announce(CHAIN[0])

@@ -43,6 +43,7 @@ PINNED = [
     pytest.param(413, "", marks=pytest.mark.wide),
     pytest.param(2367, "", marks=pytest.mark.wide),
     pytest.param(2485, "", marks=pytest.mark.wide),
+    pytest.param(354586472, "", marks=pytest.mark.wide),
 ]
 NEW_SEEDS = 4
 LONG_RUNS = 1_000
