@@ -14,7 +14,7 @@ import msgspec
 from pychain.base.errors import ConfigError
 from pychain.base.time import parse_duration
 from pychain.testing.report import Report
-from pychain.testing.schedule import MAX_STEPS, Schedule, Step, as_toml, check_schedule
+from pychain.testing.schedule import MAX_STEPS, Schedule, Step, as_toml, check_schedule, planned_links
 
 SEEDS = 4
 """The number of seeds tried after removing a node."""
@@ -68,18 +68,20 @@ def shrink(schedule: Schedule, fails: Fails) -> Schedule:
     """Returns the smallest schedule found for which `fails` is still true. It may have a different seed.
 
     If the given schedule heals its partitions, every candidate must too, because a network that stays partitioned fails
-    without any bug. Raises ConfigError if the given schedule does not fail.
+    without any bug. The same holds for a network that a killed or paused node would split.
+
+    Raises ConfigError if the given schedule does not fail.
     """
     if not fails(schedule):
         raise ConfigError("this schedule does not fail with this seed, or only by a step that never happens")
-    must_heal = _heals(schedule)
+    invariants = [holds for holds in (_heals, _survivors_are_linked) if holds(schedule)]
 
     def still_fails(candidate: Schedule) -> bool:
         try:
             check_schedule(candidate)
         except ConfigError:
             return False
-        return (_heals(candidate) or not must_heal) and fails(candidate)
+        return all(holds(candidate) for holds in invariants) and fails(candidate)
 
     # One reduction can make another possible, so repeat all three until none of them changes the schedule.
     while True:
@@ -95,10 +97,27 @@ def _heals(schedule: Schedule) -> bool:
 
     That requires a `heal` after the last timed partition, and no partition in a step with `height` or `every`.
     """
-    timed = [step for step in schedule.at if step.time is not None]
-    in_order = sorted(timed, key=lambda step: parse_duration(step.time or ""))
-    cuts = [step.partition is not None for step in in_order if step.heal or step.partition is not None]
+    cuts = [step.partition is not None for step in _timed_steps(schedule) if step.heal or step.partition is not None]
     return not (cuts and cuts[-1]) and not any(step.partition for step in schedule.at if step.time is None)
+
+
+def _survivors_are_linked(schedule: Schedule) -> bool:
+    """Returns True if the topology connects the nodes that certainly run at the end, without any of the others."""
+    running = set(range(schedule.nodes))
+    for step in _timed_steps(schedule):
+        running = (running | {*step.restart, *step.resume}) - {*step.kill, *step.pause}
+    running -= {index for step in schedule.at if step.time is None for index in (*step.kill, *step.pause)}
+    links = [set(link) for link in planned_links(schedule, schedule.seed) if running.issuperset(link)]
+    reached = set(sorted(running)[:1])
+    while more := {index for link in links if link & reached for index in link} - reached:
+        reached |= more
+    return reached == running
+
+
+def _timed_steps(schedule: Schedule) -> list[Step]:
+    """Returns the steps that have a `time`, in the order in which they happen."""
+    timed = [step for step in schedule.at if step.time is not None]
+    return sorted(timed, key=lambda step: parse_duration(step.time or ""))
 
 
 def as_test(schedule: Schedule, why: str) -> str:

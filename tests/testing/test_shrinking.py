@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pychain.testing.schedule import Schedule
+from pychain.testing.schedule import Schedule, Step
 from pychain.testing.session import run
 from pychain.testing.shrinking import Failing, as_test, shrink
 from tests.testing.planted import BUGS, random_schedule
@@ -42,6 +42,17 @@ def test_planted_bug_shrinks_to_a_small_failing_test(name: str, monkeypatch: pyt
         with pytest.raises(AssertionError):
             generated["test_the_schedule_holds"]()
     generated["test_the_schedule_holds"]()
+
+
+def test_shrinking_keeps_the_restart_that_reconnects_a_line() -> None:
+    """Without the restart, nodes 0 and 2 would stay apart, which fails without any bug."""
+    steps = [Step(time="1s", kill=[1]), Step(time="2s", restart=[1]), Step(time="3s", stop=True)]
+    line = Schedule(nodes=3, topology="line", transfers=0.0, at=steps)
+
+    def fails(schedule: Schedule) -> bool:
+        return (schedule.nodes, schedule.topology) == (3, "line") and steps[0] in schedule.at
+
+    assert shrink(line, fails).at == steps
 
 
 def test_random_schedules_pass_without_a_planted_bug() -> None:
