@@ -315,7 +315,7 @@ def test_reload_completes_a_link_after_a_failed_request(phone: Browser, shell: S
     (link,) = make_links(shell, phone.base, f"lost-{resource[:5]}")
     with phone.blocking(f"*/web/{resource}"):
         phone.pass_warning(link["link"])
-        phone.wait_for_text("reload the page")
+        phone.wait_for_text("The node does not answer. Check your connection, and reload the page.")
     phone.driver.refresh()
     phone.until(lambda: phone.texts("#wallet") == [link["name"]])
 
