@@ -112,7 +112,7 @@ class Gossip(Manager):
         peer_id, hashes = peer.peer_id, inv.hashes
         if inv.kind is _BLOCK:
             self._relay.mark_known(peer_id, hashes)
-            # This includes a block whose header we know, because only its headers make the peer a source of the body.
+            # We ask even if we know the header, because blocks are requested only from peers that have sent headers.
             if any(entry is None or not entry.has_body for entry in map(self._tree.get, hashes)):
                 self._sync.ask_headers(peer_id, now)
         else:
