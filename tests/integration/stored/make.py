@@ -21,7 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from http.client import HTTPException
 from pathlib import Path
-from shutil import copytree
+from shutil import copytree, ignore_patterns, rmtree
 from typing import Any
 
 from tests.daemon.process import TIMEOUT_S, DaemonApi, DaemonProcess
@@ -398,6 +398,114 @@ def write_closed_network(release: Release) -> dict[str, Any]:
     return answers
 
 
+SHOP = """\
+from pychain.apps import Address, Application, Table, Transaction, action
+
+
+class Shop(Application):
+    name = "shop"
+    prices: Table[str, int]
+    buyers: Table[str, Address]
+
+    @action
+    def price(self, tx: Transaction, key: str, value: int) -> None:
+        self.prices[key] = value + {markup}
+
+    @action
+    def sell(self, tx: Transaction, key: str, value: Address) -> None:
+        self.buyers[key] = value
+"""
+"""Its parameters have the names of an export's columns, so each table's export can be imported again."""
+PRICES = 'key,value\ntea,100\n"Käse, alt",250\n=1+1,-3\n'
+STORE_A_LINK = """
+globalThis.localStorage = { setItem: (name, text) => console.log(JSON.stringify({ [name]: text })) };
+const { readFileSync } = await import("node:fs");
+globalThis.fetch = async () => new Response(readFileSync(process.argv[2]));
+const keys = await import("./keys.js");
+keys.storePhrase(await keys.phraseFromText(process.argv[1]));
+"""
+
+
+def write_published_network(release: Release) -> dict[str, Any]:
+    """Write the formats that came with 0.5, and return the release's answers.
+
+    The administrator (`node`) has named accounts, a certificate, and two published versions of the shop. One keyed
+    payment is in its table of keys, and one only in its log. Anna's node ran the exported versions, and then one
+    file. The directory `conflict` is a copy of hers that has also met an outdated administrator.
+    """
+    datadir, anna = ("--datadir", "node"), ("--datadir", "anna")
+    (release.home / "node").mkdir(mode=0o700, parents=True)
+    (release.home / "office.toml").write_text(SPEC)
+    (release.home / "prices.csv").write_text(PRICES, "utf-8")
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "office.toml"\n', ""))
+    release.run_json("network", "close", "--network", "office.toml", *datadir)
+    release.run_json("wallet", "create", "--kdf", "interactive", *datadir)
+    own = release.run_json("wallet", "address", *datadir)["address"]
+
+    def publish(markup: int, *options: str) -> None:
+        (release.home / "shop.py").write_text(SHOP.format(markup=markup))
+        release.run_json("app", "publish", "shop.py", "--no-check", *options)
+
+    def pay(key: str) -> str:
+        txid: str = release.run_json("wallet", "send", "ben", "2", "--idempotency-key", key, *datadir)["txid"]
+        return txid
+
+    with release.node("node", "--published-apps") as node:
+        node.mine(5, own)
+        invitation = release.try_run("network", "invite", "anna", "--host", node.p2p, *datadir)
+        (release.home / "anna.txt").write_text(invitation or "")
+        release.run_json("network", "join", "--invitation-file", "anna.txt", *anna)
+        links = release.run_json("network", "link", "ben", "carla", "dan", "--url", "https://shop.example", *datadir)
+        release.run_json("network", "revoke", "dan", *datadir)
+        publish(0, *datadir)
+        copytree(release.home / "node", release.home / "outdated", ignore=ignore_patterns("state", "blocks", "apps"))
+        release.run_json("app", "import", "shop", "price", "prices.csv", *datadir)
+        release.run_json("app", "call", "shop", "sell", "key=tea", "value=ben", *datadir)
+        keyed = {"order-1": pay("order-1")}
+        node.mine(1, own)
+        publish(1, *datadir)
+        node.mine(2, own)
+        release.run_json("app", "call", "shop", "price", "key=rice", "value=40", *datadir)
+        node.mine(1, own)
+        for table in ("prices", "buyers"):
+            release.run_json("app", "table", "shop", table, "--csv", f"{table}-export.csv", *datadir)
+        release.run_json("app", "export", "shop", "versions", *datadir)
+        for files in ("versions", "shop.py"):
+            with release.node("anna", "--app", files) as member:
+                member.wait_until(lambda: member.rpc("getapp", "shop")["height"] == node.height)
+        calls = (("listnames",), *(("getapprows", "shop", table) for table in ("prices", "buyers")))
+        answers = {
+            "time": START + 100,
+            "asked": [[call, node.rpc(*call)] for call in calls],
+            "digest": node.rpc("getapp", "shop")["digest"],
+            "members": release.run_json("network", "members", *datadir),
+            "links": links["links"],
+            "browser": store_link(release, links["links"][0]["link"]),
+            "keyed": keyed,
+        }
+    copytree(release.home / "anna", release.home / "conflict")
+    with release.node("outdated") as outdated, release.node("conflict") as member:
+        publish(666, "--datadir", "outdated")
+        outdated.rpc("addnode", member.p2p, "add")
+        member.wait_until(lambda: "conflicting" in str(member.rpc("getblockchaininfo")["warnings"]))
+    rmtree(release.home / "outdated")
+    with release.node("node", "--published-apps", "--web", "--api-host", "0.0.0.0", "--no-api-open-reads") as node:
+        node.rpc("setmocktime", answers["time"])
+        keyed["order-2"] = pay("order-2")
+        node.kill()
+    return answers
+
+
+def store_link(release: Release, link: str) -> dict[str, str]:
+    """Returns what the release's JavaScript client writes to a browser's storage for a link. This needs Node.js."""
+    packages = Path(release.python("import pychain; print(pychain.__path__[0])").strip()).parent
+    words = str(packages / "mnemonic" / "wordlist" / "english.txt")
+    command = ["node", "--input-type=module", "-e", STORE_A_LINK, link, words]
+    client = next(packages.glob("pychain/api/**/keys.js")).parent
+    storage: dict[str, str] = json.loads(subprocess.check_output(command, cwd=client))
+    return storage
+
+
 def make(program: Path, target: Path) -> None:
     """Run the release `program`, and store its files and answers in the directory `target`."""
     with tempfile.TemporaryDirectory() as name:
@@ -427,6 +535,8 @@ def make(program: Path, target: Path) -> None:
             answers["multisig"] = write_multisig(Release(program, release.home / "multisig"))
         if release.try_run("network", "close", "--help") is not None:
             answers["closed"] = write_closed_network(Release(program, release.home / "closed"))
+        if release.try_run("app", "publish", "--help") is not None:
+            answers["published"] = write_published_network(Release(program, release.home / "published"))
         pack(release.home, target, answers)
 
 

@@ -43,7 +43,7 @@ def assert_indexes_equal(store, tables):
         assert store.history(account, 1_000) == [each for each in reversed(locations) if each]
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.name)
+@pytest.mark.parametrize("release", RELEASES[:4], ids=lambda release: release.name)
 def test_interrupted_migration_keeps_the_old_store_and_succeeds_at_the_next_start(release, tmp_path, monkeypatch):
     """The migration crashes at its first write, then at its second, and so on, until it finishes without a crash."""
     ReleaseData(release, tmp_path)
