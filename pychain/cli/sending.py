@@ -24,7 +24,8 @@ from pychain.cli.payments import DEFAULT_MAX_FEE, fetch_funded_account
 from pychain.client import Client, ClientError, InvalidPaymentError
 from pychain.client.answers import Answers
 from pychain.client.confirmations import fetch_status
-from pychain.client.orders import UNPROTECTED_KEY, ChainIdentity, Order, Sender, Terms, check_key, lookup_call
+from pychain.client.legacy_nodes import UNPROTECTED_KEY
+from pychain.client.orders import ChainIdentity, Order, Sender, Terms, check_key, lookup_call
 from pychain.client.outages import OUTAGE_WAIT_S, ChainState, OutageWait
 from pychain.client.payments import Habits, Payer, earlier_transfer
 from pychain.client.waiting import BlockingScheduler

@@ -7,7 +7,8 @@ from typing import Protocol, TypeVar
 
 import msgspec
 
-from pychain.client.errors import METHOD_NOT_FOUND, NOT_FOUND, ClientError, DroppedError, RefusedError
+from pychain.client.errors import NOT_FOUND, ClientError, DroppedError, RefusedError
+from pychain.client.legacy_nodes import WithFallbacks
 from pychain.client.results import Located
 from pychain.client.waiting import Caller, Deadline, TipWatcher
 
@@ -55,13 +56,8 @@ async def locate(node: Caller, txid: str) -> Located | None:
 
 
 async def fetch_status(node: Caller, txid: str) -> TransferStatus:
-    """Returns the status of a transfer. Nodes before 0.4 keep none, so it is `unknown` there."""
-    try:
-        return await node.call("gettransferstatus", txid, result=TransferStatus)
-    except RefusedError as error:
-        if error.code != METHOD_NOT_FOUND:
-            raise
-        return TransferStatus("unknown")
+    """Returns the status of a transfer."""
+    return await WithFallbacks(node).call("gettransferstatus", txid, result=TransferStatus)
 
 
 async def wait_for_confirmations(

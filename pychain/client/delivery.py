@@ -4,7 +4,7 @@ After an answer was lost, the same bytes are sent again under the same idempoten
 answers a known key with the first txid. So its refusal proves that no earlier attempt was accepted, and the payment may
 be signed again. A request that arrives late does no harm either, because it has the same key.
 
-A refusal proves nothing if the node has no keys, as before 0.5, or may have forgotten an automatic key. A transfer in
+A refusal proves nothing if the transfer had no key, or if the node may have forgotten an automatic key. A transfer in
 doubt then counts as delivered if the node has its txid, and is never signed again.
 """
 
@@ -23,7 +23,6 @@ from pychain.chain.transaction import Transfer
 from pychain.client.confirmations import locate
 from pychain.client.errors import (
     ALREADY_MINED,
-    METHOD_NOT_FOUND,
     ClientError,
     NotConnectedError,
     RefusedError,
@@ -31,6 +30,7 @@ from pychain.client.errors import (
     UnreachableError,
     is_transient,
 )
+from pychain.client.legacy_nodes import SEQUENCE_TAKEN_IN_0_3, WithFallbacks
 from pychain.client.orders import lookup_call
 from pychain.client.results import Account
 from pychain.client.waiting import Caller, Deadline
@@ -39,8 +39,7 @@ NO_ROOM = ("too-many-pending", "mempool-full")
 WAS_DROPPED = "txn-dropped"
 _ALREADY_KNOWN = "txn-already-known"
 _KEY_FORGOTTEN = "idempotency-key-forgotten"
-_SEQUENCE_TAKEN = ("sequence-pending", "bad-tx-sequence-used", _ALREADY_KNOWN)
-_SEQUENCE_TAKEN_BEFORE_0_4 = ("txn-already-in-mempool", "insufficient-fee", "conflict")
+_SEQUENCE_TAKEN = ("sequence-pending", "bad-tx-sequence-used", _ALREADY_KNOWN, *SEQUENCE_TAKEN_IN_0_3)
 
 _TXID = "[0-9a-f]{64}"
 
@@ -83,7 +82,7 @@ class Delivery:
     """The transfers of one call: those that the node has accepted, and those that it may have."""
 
     def __init__(self, node: Caller, deadline: Deadline) -> None:
-        self._node, self._deadline = node, deadline
+        self._node, self._deadline = WithFallbacks(node), deadline
         self.txids: list[str] = []
         """The txid of each payment that the node has accepted, in order."""
         self._in_doubt: dict[int, dict[str, Transfer]] = {}
@@ -141,16 +140,14 @@ class Delivery:
             self._in_doubt.setdefault(position, {})[hash_hex(transfer.txid)] = transfer
 
     async def _submit_one(self, submission: Submission) -> None:
-        if not submission.may_replace:
-            params = [submission.transfers[0].raw.hex(), *_fee_limit(submission)]
-            keyed = [*submission.keys, submission.is_automatic, submission.refuses_dropped] if submission.keys else []
-            try:
-                self.accept(await self._call_for_txid("sendnewtransaction", *params, *keyed))
-                return
-            except RefusedError as error:
-                if error.code != METHOD_NOT_FOUND:  # which nodes before 0.4 answer
-                    raise
-        self.accept(await self._send_raw(submission))
+        send = self._send_raw if submission.may_replace else self._send_new
+        self.accept(await send(submission))
+
+    async def _send_new(self, submission: Submission) -> str:
+        """Submit the first transfer with `sendnewtransaction`, which refuses a sequence that is pending."""
+        params = [submission.transfers[0].raw.hex(), *_fee_limit(submission)]
+        keyed = [*submission.keys, submission.is_automatic, submission.refuses_dropped] if submission.keys else []
+        return await self._call_for_txid("sendnewtransaction", *params, *keyed)
 
     async def _send_raw(self, submission: Submission) -> str:
         """Submit the first transfer with `sendrawtransaction`, which also accepts one that is pending."""
@@ -225,7 +222,7 @@ class Delivery:
 
 def is_sequence_taken(refusal: RefusedError) -> bool:
     """Returns True if a transfer was refused because another transfer has its sequence."""
-    return refusal.code == ALREADY_MINED or refusal.reason in _SEQUENCE_TAKEN + _SEQUENCE_TAKEN_BEFORE_0_4
+    return refusal.code == ALREADY_MINED or refusal.reason in _SEQUENCE_TAKEN
 
 
 def _fee_limit(submission: Submission) -> list[object]:

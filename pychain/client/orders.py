@@ -17,9 +17,6 @@ from pychain.client.answers import Call
 from pychain.client.errors import InvalidPaymentError
 
 MAX_KEY_CHARACTERS = 255
-UNPROTECTED_KEY = f"pychain-0-{0:032x}"
-"""The key in the error of a call whose node may have its transfer, but has no keys. It is too old for any node, so a
-repeated call is refused even if the node was upgraded in between."""
 _AUTOMATIC_KEY = re.compile(r"pychain-([0-9]{1,12})-[0-9a-f]{32}")
 
 

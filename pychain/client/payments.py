@@ -21,9 +21,9 @@ from pychain.chain.signing import Signer, fee_for
 from pychain.chain.transaction import TRANSFER_BYTES, Transfer
 from pychain.client.answers import Answers, Call
 from pychain.client.delivery import NO_ROOM, WAS_DROPPED, Delivery, Submission, is_sequence_taken
-from pychain.client.errors import METHOD_NOT_FOUND, ClientError, RefusedError
+from pychain.client.errors import ClientError, RefusedError
+from pychain.client.legacy_nodes import UNPROTECTED_KEY, explaining_missing_keys
 from pychain.client.orders import (
-    UNPROTECTED_KEY,
     ChainIdentity,
     Sender,
     Terms,
@@ -297,12 +297,8 @@ class _Sending:
 
 def earlier_transfer(answers: Answers) -> KeyedTransfer | None:
     """Returns the result of `lookup_call`. Raises ClientError if the node cannot know whether the key was used."""
-    try:
+    with explaining_missing_keys():
         earlier: KeyedTransfer | None = answers.get("getkeyedtransfer", KeyedTransfer | None)
-    except RefusedError as error:
-        if error.code != METHOD_NOT_FOUND:
-            raise
-        raise RefusedError(error.code, "idempotency keys need a node of version 0.5, so nothing was sent") from None
     return earlier
 
 
