@@ -60,6 +60,21 @@ def network_accounts(context: Context) -> dict[str, str]:
     return {name: encode_address(context.spec.hrp, key) for name, key in accounts.items()}
 
 
+def mark_revoked(name: str) -> str:
+    """Returns the name under which a revoked account is shown."""
+    return f"{name} (revoked)"
+
+
+def revoked_accounts(context: Context) -> dict[str, str]:
+    """Returns the address of each revoked account of a closed network, by its marked name. Raises DamagedFileError."""
+    if not is_closed(context.datadir):
+        return {}
+    from pychain.daemon.closed.files import read_manifest
+
+    accounts = read_manifest(context.datadir).revoked_accounts
+    return {mark_revoked(name): encode_address(context.spec.hrp, key) for name, key in accounts.items()}
+
+
 class AddressBook:
     """Looks up names. It reads the files once, at the first text that could be a name."""
 
@@ -101,7 +116,8 @@ def names_by_address(context: Context) -> dict[str, str]:
     If the address book cannot be read, it prints the error and returns an empty map.
     """
     try:
-        named, network = named_accounts(context), network_accounts(context)
+        # A key that was revoked and named again gets its current name, which comes last.
+        named, network = named_accounts(context), revoked_accounts(context) | network_accounts(context)
     except PychainError as error:  # the caller's output is still useful without names
         print_error(str(error))
         return {}

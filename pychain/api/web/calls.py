@@ -80,7 +80,12 @@ def _check_sender(context: Context, key: bytes) -> None:
 def unknown_sender(context: Context, key: bytes) -> RpcError:
     """Returns the error for a key that has no name."""
     address = encode_address(context.spec.hrp, key)
-    if context.queries.member is None:
+    manifest = context.queries.manifest
+    # The key may be on a lost phone, so this message must not offer the command that would let it in again.
+    if manifest is not None and (name := manifest.former_names.get(key)) is not None:
+        text = f"the account '{name}' was revoked, so {address} has no name any more. Ask the organiser for a new card"
+        return RpcError(Code.VERIFY_REJECTED, f"unknown-sender: {text}")
+    if manifest is None:
         advice = "Only a closed network has named accounts, so this node needs an API password"
     else:
         advice = f"The administrator adds it with `pychain network name NAME {address}`"

@@ -164,6 +164,12 @@ def name_account(context: Context, name: str, address: str) -> None:
         if (other := admin.manifest.name_of(key)) is not None:
             raise PychainError(f"{address} has the name '{other}' already")
         reach = admin.send(admin.sign(Change(accounts={name: key})), warns=False)
+    if former := [each for each, revoked_key in admin.manifest.revoked_accounts.items() if revoked_key == key]:
+        text = (
+            f"this key was revoked as {', '.join(former)}, and whoever has it can log in again. If it is on a lost "
+            f"card or phone, run `pychain network revoke {name}`"
+        )
+        warn(context.add_options_to_hints(text))
     report(context, context.datadir, context.spec, f"{address} is now called '{name}'. {reach.sentence}")
 
 

@@ -32,7 +32,7 @@ from pychain.system.reading import prefix_errors, read_text
 def revoke(context: Context, members: tuple[str, ...]) -> None:
     """Remove each MEMBER from the network permanently. The node must run, because it passes the change on.
 
-    A named account of that name is removed too.
+    A named account of that name can no longer use a browser. Tables and pages show it as "NAME (revoked)".
 
     \b
         pychain network revoke anna --network office
@@ -54,6 +54,10 @@ def revoke(context: Context, members: tuple[str, ...]) -> None:
             f"this directory has no record of inviting '{name}', as happens after a restore. The name is revoked all "
             "the same, so check its spelling"
         )
+    keys = {admin.manifest.accounts.get(name) for name in members}
+    for name, key in admin.manifest.accounts.items():
+        if key in keys and name not in members:
+            warn(f"a revoked key also has the name '{name}', so it can still log in. Revoke that name too")
     text = f"Revoked {', '.join(members)}. {reach.sentence}"
     report(context, context.datadir, context.spec, text, reach.members)
 

@@ -13,8 +13,9 @@ import click
 from msgspec import Struct
 
 from pychain.base.errors import DecodeError, PychainError
+from pychain.chain.address import encode_address
 from pychain.cli.context import Context
-from pychain.cli.output import warn
+from pychain.cli.output import note, warn
 from pychain.daemon.closed import NETWORK_KEY_FILE, holds_network_key, is_closed
 from pychain.daemon.closed.files import read_invited, read_membership, read_own_network_key
 from pychain.p2p.membership.certificates import ADMIN, NetworkKey, is_member_name
@@ -73,6 +74,7 @@ class Administration:
         """
         body, signature = signed.message.body.hex(), signed.message.signature.hex()
         self.context.query_node(lambda node: node.call("submitmanifest", body, signature))
+        warn_of_dropped_names(self.context, self.manifest, self.manifest.with_manifest(signed), "the manifest is full")
         deadline = time.monotonic() + CONFIRMATION_TIMEOUT_S
         while True:
             peers = self.connected_members()
@@ -91,6 +93,19 @@ class Administration:
     def connected_members(self) -> list[ConnectedMember]:
         peers = self.context.query_node(lambda node: node.call("getpeerinfo", result=list[ConnectedMember]))
         return [peer for peer in peers if peer.member is not None]
+
+
+def warn_of_dropped_names(context: Context, before: ManifestSet, after: ManifestSet, reason: str) -> None:
+    """Print the revoked accounts that `after` has lost, because nothing else records whose addresses they were."""
+    dropped = [
+        f"  {name}  {encode_address(context.spec.hrp, key)}"
+        for name, key in {**before.accounts, **before.revoked_accounts}.items()
+        if name not in after.accounts and name not in after.revoked_accounts
+    ]
+    if dropped:
+        warn(f"{reason}, so these revoked accounts lose their names in tables and on pages. Keep this list:")
+        for line in dropped:
+            note(line)
 
 
 def check_names(ctx: click.Context, parameter: click.Parameter, names: tuple[str, ...]) -> tuple[str, ...]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from hashlib import sha256
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json, warn
+from pychain.cli.recipients import mark_revoked
 from pychain.client.endpoint import p2p_port_of
 from pychain.daemon.closed import holds_network_key, is_closed
 from pychain.daemon.closed.files import read_invited, read_manifest, read_membership
@@ -45,6 +47,7 @@ class Description(Struct, kw_only=True):
 
     spec: the path of the directory's `spec.toml`, or None if it has none.
     invited: includes the revoked names. It is empty except in the administrator's directory.
+    revoked_accounts: the revoked names whose addresses the manifest still has.
     apps: the published applications, without those that were unpublished.
     address: the `HOST:PORT` that `invite` would use, or None if this machine has no network address.
     reached: how many members have confirmed the change of `revoke`, `publish` or `resolve`.
@@ -61,6 +64,7 @@ class Description(Struct, kw_only=True):
     revoked: list[str] = []
     invited: list[str] = []
     accounts: list[NamedAccount] = []
+    revoked_accounts: list[NamedAccount] = []
     apps: list[PublishedApp] = []
     address: str | None
     reached: int | UnsetType = UNSET
@@ -90,7 +94,7 @@ def show(context: Context) -> None:
         "member": found.member,
         "network key": found.network_key,
         "manifest": found.serial,
-        "invited": ", ".join(found.invited),
+        "invited": ", ".join(name for name in found.invited if name not in found.revoked),
         "revoked": ", ".join(found.revoked),
         "address": found.address,
         "faucet": _faucet_address(context),
@@ -109,7 +113,8 @@ def _faucet_address(context: Context) -> str | None:
 
 def describe_lists(manifest: ManifestSet, spec: ChainSpec) -> list[tuple[str, str]]:
     """Returns a label and a text for each named account, and for each version of a published application."""
-    accounts = [("account", f"{each.name} {each.address}") for each in _accounts(manifest, spec)]
+    named = {**manifest.accounts, **{mark_revoked(name): key for name, key in manifest.revoked_accounts.items()}}
+    accounts = [("account", f"{each.name} {each.address}") for each in _accounts(named, spec)]
     return accounts + [
         ("application", f"{app.name} from block {version.height}, SHA-256 {version.file_sha256}")
         for app in _apps(manifest)
@@ -117,8 +122,8 @@ def describe_lists(manifest: ManifestSet, spec: ChainSpec) -> list[tuple[str, st
     ]
 
 
-def _accounts(manifest: ManifestSet, spec: ChainSpec) -> list[NamedAccount]:
-    return [NamedAccount(name, encode_address(spec.hrp, key)) for name, key in manifest.accounts.items()]
+def _accounts(keys: Mapping[str, bytes], spec: ChainSpec) -> list[NamedAccount]:
+    return [NamedAccount(name, encode_address(spec.hrp, key)) for name, key in keys.items()]
 
 
 def _apps(manifest: ManifestSet) -> list[PublishedApp]:
@@ -155,7 +160,8 @@ def describe(datadir: Path, spec: ChainSpec) -> Description:
         found.serial = manifest.serial
         found.revoked = sorted(manifest.revoked)
         found.invited = sorted(manifest.revoked.union(read_invited(datadir))) if holds_network_key(datadir) else []
-        found.accounts = _accounts(manifest, spec)
+        found.accounts = _accounts(manifest.accounts, spec)
+        found.revoked_accounts = _accounts(manifest.revoked_accounts, spec)
         found.apps = _apps(manifest)
     return found
 

@@ -118,6 +118,17 @@ class ManifestSet(Struct, frozen=True, dict=True):
         return {key: name for name, key in reversed([*self.accounts.items()])}
 
     @cached_property
+    def revoked_accounts(self) -> Mapping[str, bytes]:
+        """The public key of each revoked account that a manifest still has, sorted by name."""
+        held = {part: key for each in reversed(self.all) for part, key in each.parts.values.items()}
+        return {name: key for name, key in entries_of(ACCOUNT, held).items() if name in self.revoked}
+
+    @cached_property
+    def former_names(self) -> Mapping[bytes, str]:
+        """The revoked name of each key that has no current name."""
+        return {key: name for name, key in self.revoked_accounts.items() if key not in self._names}
+
+    @cached_property
     def apps(self) -> Mapping[str, AppVersions]:
         """The versions of each published application, sorted by name."""
         return entries_of(APP, self.values)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 from msgspec import Struct
@@ -60,7 +61,20 @@ def sign_change(key: NetworkKey, current: ManifestSet, wall_s: int, change: Chan
     """Sign the manifest that follows `current`. Raises DecodeError if it would exceed a limit.
 
     It replaces all manifests of `current`, unless a part is contested and `change` has no value for it.
+    The keys of revoked accounts stay, so that their rows keep a name. They are dropped if the change needs their bytes.
     """
+    revoked = current.revoked.union(change.revoked)
+    accounts = {**current.accounts, **current.revoked_accounts}
+    if kept := {ACCOUNT + name: account for name, account in accounts.items() if name in revoked}:
+        with suppress(ManifestError):
+            return _sign(key, current, wall_s, change, kept)
+    return _sign(key, current, wall_s, change, {})
+
+
+def _sign(
+    key: NetworkKey, current: ManifestSet, wall_s: int, change: Change, revoked_parts: Mapping[str, bytes]
+) -> VerifiedManifest:
+    """Like `sign_change`. `revoked_parts` has the revoked accounts that stay, which need no history."""
     serial, changed = next_serial(wall_s, current.newest), change.values
     revoked = current.revoked.union(change.revoked)
     removed = {ACCOUNT + name for name in sorted(revoked)}
@@ -75,7 +89,7 @@ def sign_change(key: NetworkKey, current: ManifestSet, wall_s: int, change: Chan
             values[part] = value
     if change.accounts and (count := len(entries_of(ACCOUNT, values))) > MAX_ACCOUNTS:
         raise ManifestError(f"there would be {count} named accounts, and at most {MAX_ACCOUNTS} are allowed")
-    extras = encode_extras(serial, values, histories)
+    extras = encode_extras(serial, {**values, **revoked_parts}, histories)
     signed = sign_manifest(key, current.network.genesis, wall_s, values[SPEC], revoked, current.newest, extras)
     size = len(signed.message.body)
     if (change.accounts or any(change.apps.values())) and size > MAX_BODY_WITH_LISTS:
@@ -95,7 +109,10 @@ def sign_revocation(key: NetworkKey, current: ManifestSet, wall_s: int, names: C
 
 
 def sign_with_new_key(key: NetworkKey, current: ManifestSet, wall_s: int, spec_text: str) -> VerifiedManifest:
-    """Sign the first manifest of a new network key. It has no revocations and no histories, and keeps the extras."""
+    """Sign the first manifest of a new network key. It has no revocations and no histories, and keeps the extras.
+
+    Revoked accounts are dropped, because they would be valid again without their revocations.
+    """
     extras = encode_extras(next_serial(wall_s, current.newest), current.values, histories={})
     return sign_manifest(key, current.network.genesis, wall_s, spec_text, (), current.newest, extras)
 

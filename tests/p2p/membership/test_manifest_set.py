@@ -12,6 +12,7 @@ import pytest
 
 from pychain.chain.spec import packaged_text, parse_spec
 from pychain.daemon.closed.files import manifest_file, read_manifest, write_files
+from pychain.p2p.limits import MAX_MANIFEST_BODY
 from pychain.p2p.membership.certificates import NetworkKey
 from pychain.p2p.membership.legacy_exchange import SerialExchange
 from pychain.p2p.membership.manifest import ManifestError, VerifiedManifest, sign_manifest
@@ -220,14 +221,37 @@ def test_malformed_extras_count_as_empty(extras: dict[str, object]) -> None:
     assert [next(iter(extras)) in problem for problem in node.newest.parts.problems] == [True]
 
 
-def test_revoked_account_is_ignored_and_then_deleted() -> None:
-    revoked = revoke_as_0_4(
-        sign(FIRST_MANIFEST, 2000, Change(accounts={"anna": ACCOUNT_1, "ben": ACCOUNT_2})), 2001, "anna"
-    )
-    node = manifest_set(revoked)
-    assert (node.accounts, node.name_of(ACCOUNT_1)) == ({"ben": ACCOUNT_2}, None)
-    for following in (sign(node, 0, Change()), sign_with_new_key(NetworkKey(ACCOUNT_1, ACCOUNT_2), node, 0, BASE_SPEC)):
-        assert msgspec.msgpack.decode(following.message.body)[3]["accounts"] == {"ben": ACCOUNT_2}
+@pytest.mark.parametrize("is_0_4", [False, True])
+def test_revoked_account_keeps_its_key_in_the_manifest_until_the_network_key_changes(is_0_4: bool) -> None:
+    named = sign(FIRST_MANIFEST, 2000, Change(accounts={"anna": ACCOUNT_1, "ben": ACCOUNT_2}))
+    revoked = revoke_as_0_4(named, 2001, "anna") if is_0_4 else sign(named, 2001, Change(revoked=["anna"]))
+    node = manifest_set(named, revoked, sign(revoked, 0, Change(apps={"land": LAND_VERSIONS})))
+    assert (node.accounts, node.name_of(ACCOUNT_1), node.has_conflict) == ({"ben": ACCOUNT_2}, None, False)
+    assert (node.revoked_accounts, node.former_names) == ({"anna": ACCOUNT_1}, {ACCOUNT_1: "anna"})
+
+    renamed = node.with_manifest(sign(node, 0, Change(accounts={"anna2": ACCOUNT_1})))
+    assert (renamed.name_of(ACCOUNT_1), renamed.former_names) == ("anna2", {})
+    following = sign_with_new_key(NetworkKey(ACCOUNT_1, ACCOUNT_2), node, 0, BASE_SPEC)
+    assert msgspec.msgpack.decode(following.message.body)[3]["accounts"] == {"ben": ACCOUNT_2}
+
+
+def test_revoked_account_keeps_its_key_if_a_copy_that_never_knew_it_has_revoked_it() -> None:
+    named = sign(FIRST_MANIFEST, 3000, Change(accounts={"anna": ACCOUNT_1}))
+    both = manifest_set(sign(FIRST_MANIFEST, 2000, Change(revoked=["anna"])), named)
+    assert both.with_manifest(sign_merge(both)).revoked_accounts == {"anna": ACCOUNT_1}
+
+
+def test_revoked_accounts_take_no_room_from_other_changes() -> None:
+    accounts = {f"{number:032}": number.to_bytes(32) for number in range(MAX_ACCOUNTS)}
+    revoked = sign(sign(FIRST_MANIFEST, 0, Change(accounts=accounts)), 0, Change(revoked=list(accounts)))
+    again = manifest_set(sign(revoked, 0, Change(accounts={name[1:]: key for name, key in accounts.items()})))
+    assert (len(again.accounts), again.revoked_accounts) == (MAX_ACCOUNTS, accounts)
+
+    large_file = Random(1).randbytes(MAX_BODY_WITH_LISTS - len(revoked.message.body))
+    large_spec = BASE_SPEC + "#" * (MAX_MANIFEST_BODY - len(revoked.message.body))
+    for change in (Change(apps={"land": ((1, large_file),)}), Change(spec_text=f"{large_spec}#")):
+        node = manifest_set(revoked, sign(revoked, 0, change))
+        assert (node.revoked, node.revoked_accounts, node.has_conflict) == (set(accounts), {}, False)
 
 
 def test_lists_leave_room_for_revocations() -> None:
