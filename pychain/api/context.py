@@ -22,6 +22,7 @@ from pychain.api.services.projection import Projection
 from pychain.api.services.records import Records
 from pychain.api.services.richest import RichestAccounts
 from pychain.api.services.search import AbbreviationSearch
+from pychain.api.services.waiting_transfers import WaitingTransfers
 from pychain.api.views.stratum import StratumInfo, stratum_info
 
 if TYPE_CHECKING:
@@ -60,6 +61,7 @@ class Context:
         self.block_summaries = BlockSummaryCache(backend)
         self.block_index = BlockIndex(backend)
         self.automine = Automine(backend)
+        self._waiting_transfers = WaitingTransfers(backend)
         self.apps: Sequence[RunningApp] = ()
         """The node's applications. The runtime sets them before it serves the API."""
         self.app_warnings: Callable[[], list[str]] = list
@@ -84,6 +86,7 @@ class Context:
         return [
             *self.queries.warnings(),
             *too_fast,
+            *self._waiting_transfers.warnings(),
             *self.process.warnings,
             *[line for app in self.apps for line in app.warnings()],
             *self.app_warnings(),

@@ -1,0 +1,42 @@
+"""Detects that transfers are waiting and no block comes, which usually means that nobody mines."""
+
+from __future__ import annotations
+
+from pychain.api.backend import Backend
+from pychain.base.time import seconds
+from pychain.node.events import NewTip
+
+BLOCK_TIMES = 10
+"""With working miners, about one block in 22,000 takes this many block times."""
+
+
+class WaitingTransfers:
+    """Keeps the time of the last block's arrival, because the time in its header comes from the miner's clock."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._queries = backend.queries
+        self._clock = backend.clock
+        # A simulated node gets its API only with the first request, so it may have had blocks before now.
+        now = backend.clock.now()
+        age_s = max(0, now.wall_s - backend.queries.tip.header.time)
+        self._tip_ns = max(backend.process.started_ns, now.mono_ns - seconds(age_s))
+        backend.listen(self._on_tip, NewTip)
+
+    def _on_tip(self, event: object) -> None:
+        self._tip_ns = self._clock.mono_ns()
+
+    def warnings(self) -> list[str]:
+        """Returns a warning if a transfer has waited too long without any block, except on development networks."""
+        spec, now = self._queries.spec, self._clock.now()
+        limit_s = BLOCK_TIMES * spec.spacing_s
+        if spec.dev or now.mono_ns - self._tip_ns < seconds(limit_s):
+            return []
+        oldest = next(iter(self._queries.mempool.entries()), None)
+        if oldest is None or now.wall_s - oldest.since < limit_s:
+            return []
+        if self._queries.mining_to is None:
+            advice = "Perhaps nobody mines: start this node or one of its peers with --mine"
+        else:
+            advice = "This node is set to mine. If that is not enough, start further nodes with --mine"
+        # The pages for browsers recognise this warning by its first three words.
+        return [f"transfers are waiting, and no block has come for over {limit_s} s. {advice}"]
