@@ -30,8 +30,9 @@ from api import CALL, run_wrk, write_wrk_script
 from daemons import run_node
 from processes import exact_cpu_seconds
 
-from pychain.api.apps.jobs import Connect, Found, RunView
 from pychain.apps.calls import encode_call
+from pychain.apps.jobs import Connect, Found, RunView
+from pychain.apps.version_lists import read_versions
 from pychain.base.codec import compact_size
 from pychain.chain.address import encode_address
 from pychain.chain.block import decode_block
@@ -39,7 +40,6 @@ from pychain.chain.spec import packaged_spec
 from pychain.chain.transaction import SIGNATURE_BYTES, Transfer, new_coinbase, new_transfer, transfer_body
 from pychain.client import BlockingClient, endpoint_of
 from pychain.daemon.apps.host import ChildHost
-from pychain.daemon.apps.lists import read_versions
 from pychain.devnet.keys import node_address
 from pychain.wallet import dev_key
 

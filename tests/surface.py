@@ -35,8 +35,8 @@ from pychain.api.events.views import KINDS, VIEWS, ResetEvent
 from pychain.api.method import Method
 from pychain.api.methods.control import GROUPS
 from pychain.api.metrics import families
-from pychain.api.reference.schema import Row, meaning, rows, type_text
-from pychain.api.site import RESOURCES
+from pychain.api.reference.type_descriptions import Row, meaning, rows, type_text
+from pychain.api.route_table import RESOURCES
 from pychain.chain.spec import _SpecFile
 from pychain.cli.devnet import ALIASES
 from pychain.cli.main import cli

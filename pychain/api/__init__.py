@@ -3,5 +3,5 @@
 - `backend` is the interface to the node and its runtime, and `context` holds the state that is kept between calls.
 - `method` turns typed functions into JSON-RPC methods. `methods` holds these functions, and `views` their results.
 - `jsonrpc` serves calls, `rest` serves read-only resources, and `events` serves the event stream.
-- `site` lists the HTTP routes that a runtime mounts.
+- `route_table` lists the HTTP routes that a runtime mounts.
 """

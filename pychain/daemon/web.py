@@ -18,7 +18,7 @@ from pychain.api.http.limiter import RateLimiter
 from pychain.api.http.message import App, Audience, Files, RouteDef
 from pychain.api.http.router import Router
 from pychain.api.http.server import MAX_CONNECTIONS, HttpServer
-from pychain.api.site import EXPLORER, FILES, routes
+from pychain.api.route_table import EXPLORER, FILES, routes
 from pychain.daemon.api_ports import ApiPorts
 from pychain.daemon.settings import COOKIE_USER, Settings
 from pychain.daemon.web_settings import WebSettings

@@ -27,7 +27,7 @@ from pychain.api.events.stream import EventStream
 from pychain.api.http.assets import load_files
 from pychain.api.http.message import Request, Response, RouteDef
 from pychain.api.jsonrpc import OPERATOR
-from pychain.api.site import FILES
+from pychain.api.route_table import FILES
 from pychain.base.errors import PychainError
 from pychain.base.time import seconds
 from pychain.node.events import Event

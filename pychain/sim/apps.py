@@ -6,10 +6,10 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from pychain.api.apps.application import Applications
-from pychain.api.apps.history import last_heads
-from pychain.api.apps.jobs import Connect, Discarded, Failure, Found, Moved, Read, Rewind
 from pychain.api.apps.worker import Worker, describe
 from pychain.api.backend import Backend
+from pychain.apps.history import last_heads
+from pychain.apps.jobs import Connect, Discarded, Failure, Found, Moved, Read, Rewind
 from pychain.apps.storage import MemoryStorage
 from pychain.apps.versions import LoadedList, Version, VersionedExecutor
 from pychain.node.events import Notice

@@ -10,7 +10,7 @@ from pychain.api.dev.faults import CutAnswer, CutError
 from pychain.api.events.stream import EventStream
 from pychain.api.http.message import Outcome, Request, Response, RouteDef, Sink
 from pychain.api.http.routes import NOT_JSON, Routes, has_acceptable_content_type, too_large
-from pychain.api.site import routes
+from pychain.api.route_table import routes
 from pychain.node.events import Event
 from pychain.sim.backend import HostBackend
 from pychain.sim.coroutines import Future

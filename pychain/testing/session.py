@@ -223,7 +223,7 @@ def _check_apps(paths: Sequence[str], spec: ChainSpec) -> _AppFiles:
     """Load the applications once, so that a mistake in a file raises the same ConfigError in both worlds."""
     if not paths:
         return ()
-    from pychain.daemon.apps.files import load_files
+    from pychain.apps.version_loader import load_files
 
     load_files(paths, spec.hrp)
     return tuple([(path, _read_app_versions(path)) for path in paths])
@@ -231,7 +231,7 @@ def _check_apps(paths: Sequence[str], spec: ChainSpec) -> _AppFiles:
 
 def _read_app_versions(path: str) -> object:
     """Returns a value that changes with an application's file or version directory, and None if that is unreadable."""
-    from pychain.daemon.apps.lists import read_versions
+    from pychain.apps.version_lists import read_versions
 
     try:
         return read_versions(path).versions

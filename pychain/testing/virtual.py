@@ -360,7 +360,7 @@ class VirtualNetwork(Runtime):
 
 def _install_apps(simulation: World, paths: Sequence[str]) -> None:
     """Make every host load these applications at each start."""
-    from pychain.daemon.apps.files import load_files  # imported late, because most tests run no application
+    from pychain.apps.version_loader import load_files  # imported late, because most tests run no application
     from pychain.sim.apps import HostApps
 
     for host in simulation.hosts.values():

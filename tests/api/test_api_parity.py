@@ -17,7 +17,7 @@ import pytest
 
 from pychain.api.errors import RpcError
 from pychain.api.methods.control import GROUPS
-from pychain.api.site import RESOURCES
+from pychain.api.route_table import RESOURCES
 from pychain.sim.host import Host
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer

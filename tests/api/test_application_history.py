@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from pychain.api.apps.history import History
-from pychain.api.apps.jobs import Discarded
+from pychain.apps.history import History
+from pychain.apps.jobs import Discarded
 from pychain.apps.storage import Head
 
 DISCARDED_HEADS = [Head(height, b"block %d" % height, b"digest %d" % height) for height in (3, 2, 1)]

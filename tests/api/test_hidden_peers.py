@@ -11,7 +11,7 @@ from typing import Any, cast
 import pytest
 
 from pychain.api.privacy import without_peers
-from pychain.api.site import RESOURCES
+from pychain.api.route_table import RESOURCES
 from pychain.wallet.keys import dev_key
 from tests.api.node import address
 from tests.api.visitor import BrowserClient, ClosedNetworkNode

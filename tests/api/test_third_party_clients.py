@@ -23,7 +23,7 @@ from schemathesis.schemas import APIOperation
 from pychain import __version__
 from pychain.api.methods.network import version_number
 from pychain.api.reference.openapi import document
-from pychain.api.site import RESOURCES
+from pychain.api.route_table import RESOURCES
 from pychain.wallet.keys import dev_key
 from tests.api.node import SPEC, ApiError, ApiNode, address
 from tests.daemon.process import TIMEOUT_S

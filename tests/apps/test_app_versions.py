@@ -10,10 +10,10 @@ import pytest
 
 from pychain.apps.loader import AppFile, load_application
 from pychain.apps.upgrades import add_defaults
+from pychain.apps.version_lists import VersionList, published_list, read_versions
+from pychain.apps.version_loader import load_files, load_versions
 from pychain.apps.versions import LoadedList
 from pychain.base.errors import ConfigError
-from pychain.daemon.apps.files import load_files, load_versions
-from pychain.daemon.apps.lists import VersionList, published_list, read_versions
 from tests.apps.chain import HRP, Chain, marked_line, sample
 
 load = partial(load_application, hrp=HRP)

@@ -32,7 +32,8 @@ PACKAGES = (
 WITH_IO = (
     "cli", "testing", "devnet", "daemon", "libp2p_host", "client", "system",
     "api.http.connection", "api.http.guard", "api.http.limiter", "api.http.render", "api.http.router",
-    "api.http.server", "apps.loader", "sim.sweep", "stamps.fetch", "wallet.keystore",
+    "api.http.server", "sim.sweep", "stamps.fetch", "wallet.keystore",
+    "apps.checking", "apps.copies", "apps.loader", "apps.sqlite_storage", "apps.version_lists", "apps.version_loader",
     "mining.formatting", "mining.job", "mining.pool", "mining.report", "mining.threads",
 )  # fmt: skip
 """The packages and modules that may use the operating system. All other code is the core."""

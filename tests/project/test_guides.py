@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from pychain import __version__
-from pychain.api import jsonrpc, site
+from pychain.api import jsonrpc, route_table
 from pychain.api.events import broadcast, ring
 from pychain.api.events.views import KINDS
 from pychain.api.http import connection, server
@@ -362,7 +362,7 @@ def test_http_guide_limits_match_the_code() -> None:
     for bound in (server.MAX_CONNECTIONS, broadcast.MAX_LISTENERS, jsonrpc.MAX_BATCH_CALLS):
         assert f"{bound:,}" in text
     assert f"{connection.MAX_HEAD_BYTES // 1024} KiB" in text
-    assert f"{site.MIN_BODY_BYTES // 2**20} MiB" in text
+    assert f"{route_table.MIN_BODY_BYTES // 2**20} MiB" in text
     assert f"{jsonrpc.MAX_BATCH_ANSWER_BYTES // 10**6} MB" in text
     assert f"{server.REQUEST_TIMEOUT_S} s; an idle connection stays for {server.KEEP_ALIVE_S} s" in text
     kept = [f"{ring.KEPT[kind]:,}" for kind in KINDS]

@@ -9,12 +9,12 @@ from random import Random
 from typing import Any
 
 from pychain.apps.storage import MemoryStorage
+from pychain.apps.version_lists import write_versions
+from pychain.apps.version_loader import load_files
 from pychain.apps.versions import VersionedExecutor
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import packaged_spec
-from pychain.daemon.apps.files import load_files
-from pychain.daemon.apps.lists import write_versions
 from pychain.daemon.new_network import new_network
 
 FILES = Path(__file__).parents[1] / "apps" / "files"

@@ -9,7 +9,6 @@ from typing import Any
 import msgspec
 
 from pychain.api.apps.follower import Follower, Log
-from pychain.api.apps.jobs import DryRun, Failure, GetReceipt, GetRows, ListReceipts, Read, RunView, WorkerHost
 from pychain.api.backend import Backend, NodeEndedError
 from pychain.api.errors import Code, RpcError, not_found, out_of_range
 from pychain.api.views.applications import (
@@ -21,11 +20,12 @@ from pychain.api.views.applications import (
     AppVersion,
     AppViewResult,
     explain_differing,
-    explain_previous,
 )
 from pychain.apps.calls import encode_call, parse_arguments
 from pychain.apps.errors import ArgumentError, BadCallError
 from pychain.apps.executor import MAX_DRY_RUN_PENDING
+from pychain.apps.history import explain_previous
+from pychain.apps.jobs import DryRun, Failure, GetReceipt, GetRows, ListReceipts, Read, RunView, WorkerHost
 from pychain.apps.versions import index_at
 from pychain.chain.hashes import hash_hex
 from pychain.node.events import Event, NewTip, Notice

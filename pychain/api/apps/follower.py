@@ -19,13 +19,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Literal, NamedTuple
 
-from pychain.api.apps.history import History
-from pychain.api.apps.jobs import Connect, Failure, Found, Moved, Read, Rewind, WorkerEndedError, WorkerHost
 from pychain.api.backend import Backend
 from pychain.api.consistency import must_wait_for_commit, wait_until_consistent
 from pychain.api.errors import Code, RpcError
 from pychain.api.runtime import Signal, Task
 from pychain.api.views.applications import AppState
+from pychain.apps.history import History
+from pychain.apps.jobs import Connect, Failure, Found, Moved, Read, Rewind, WorkerEndedError, WorkerHost
 from pychain.chain.hashes import HASH_BYTES
 
 READ_WAIT_S = 10.0

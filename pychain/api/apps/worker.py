@@ -9,7 +9,10 @@ from typing import Any
 import msgspec
 from msgspec import Raw
 
-from pychain.api.apps.jobs import (
+from pychain.api.views.applications import AppReceipt, AppReceipts, AppRow, AppRows, AppViewResult
+from pychain.apps.errors import ArgumentError, MachineError, UnknownNameError, ViewFailedError, ViewRefusedError
+from pychain.apps.executor import first_head
+from pychain.apps.jobs import (
     Connect,
     Description,
     Discarded,
@@ -24,9 +27,6 @@ from pychain.api.apps.jobs import (
     Rewind,
     RunView,
 )
-from pychain.api.views.applications import AppReceipt, AppReceipts, AppRow, AppRows, AppViewResult
-from pychain.apps.errors import ArgumentError, MachineError, UnknownNameError, ViewFailedError, ViewRefusedError
-from pychain.apps.executor import first_head
 from pychain.apps.keys import table_of
 from pychain.apps.storage import Head, Receipt
 from pychain.apps.versions import LoadedList, VersionedExecutor

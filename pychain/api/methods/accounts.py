@@ -14,8 +14,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError
+from pychain.api.lookups import key_of, payable_key
 from pychain.api.method import Group
-from pychain.api.methods.lookups import key_of, payable_key
 from pychain.api.render import encode_in_thread, encode_items_in_thread
 from pychain.api.services.statehash import state_hash
 from pychain.api.types import Address, Amount, Count, HashHex, Height

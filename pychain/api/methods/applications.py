@@ -8,8 +8,8 @@ from msgspec import Meta
 
 from pychain.api.context import Context
 from pychain.api.errors import Code, not_found
+from pychain.api.lookups import key_of
 from pychain.api.method import Group
-from pychain.api.methods.lookups import key_of
 from pychain.api.types import Address, HashHex
 from pychain.api.views.applications import AppDetails, AppReceipt, AppReceipts, AppRows, AppSummary, AppViewResult
 from pychain.base.text import MAX_NAME

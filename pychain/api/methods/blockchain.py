@@ -9,8 +9,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, out_of_range, raise_if_refused
+from pychain.api.lookups import load_block, require_block
 from pychain.api.method import Group
-from pychain.api.methods.lookups import load_block, require_block
 from pychain.api.render import encode_in_thread
 from pychain.api.services.blockstats import BlockStats, block_stats
 from pychain.api.services.verify import MAX_LEVEL, check_chain

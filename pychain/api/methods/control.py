@@ -75,7 +75,7 @@ async def discover(context: Context) -> dict[str, Any]:
 
 def openrpc(dev: bool) -> dict[str, Any]:
     """Build the OpenRPC document, with the development methods if `dev` is True. Takes about 20 ms, so use a thread."""
-    from pychain.api.reference.schemas import openrpc_document  # Imported late, to start faster.
+    from pychain.api.reference.json_schemas import openrpc_document  # Imported late, to start faster.
 
     return openrpc_document(method_table(GROUPS, dev=dev))
 

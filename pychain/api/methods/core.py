@@ -13,10 +13,10 @@ from msgspec import UNSET, Meta, UnsetType, field, structs
 
 from pychain.api.context import Context
 from pychain.api.errors import RpcError
+from pychain.api.lookups import require_block
 from pychain.api.method import Group, Method, method_table
 from pychain.api.methods import blockchain, control, mempool, network
 from pychain.api.methods.blockchain import ChainInfo
-from pychain.api.methods.lookups import require_block
 from pychain.api.methods.mempool import Acceptance, TestedTransfers
 from pychain.api.methods.network import NetworkInfo
 from pychain.api.services.feelimit import DEFAULT_MAX_FEE_RATE, MaxFeeRate

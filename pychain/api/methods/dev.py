@@ -12,13 +12,13 @@ from pychain.api.context import Context
 from pychain.api.dev.faults import Fates, Misbehaviour, Share
 from pychain.api.dev.reorg import MAX_DEPTH, reorganise
 from pychain.api.errors import Code, RpcError, out_of_range
+from pychain.api.lookups import from_hex, payable_key, require_transfer
 from pychain.api.method import Group
 from pychain.api.methods.applications import UNKNOWN_APP, AppName, Arguments, require_app
-from pychain.api.methods.lookups import from_hex, payable_key, require_transfer
 from pychain.api.methods.mempool import droptransaction
 from pychain.api.methods.mining import BAD_ADDRESS, generatetoaddress
-from pychain.api.methods.submissions import KeyText, prepare, submit_one
 from pychain.api.services.keyed_calls import MISMATCH, TOO_MANY
+from pychain.api.submissions import KeyText, prepare, submit_one
 from pychain.api.types import Address, Amount, ClockTime, HashHex, Hex
 from pychain.base.units import COIN, format_coins
 from pychain.chain.address import encode_address

@@ -10,12 +10,12 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field
 from pychain.api.consistency import wait_until_consistent
 from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, not_found, out_of_range
+from pychain.api.lookups import from_hex, key_of, load_block, require_block
 from pychain.api.method import Batching, Group
-from pychain.api.methods.lookups import from_hex, key_of, load_block, require_block
-from pychain.api.methods.submissions import KeyText, Prepared, prepare, recipient_refusal, submit, submit_one
 from pychain.api.render import encode_items_in_thread
 from pychain.api.services.feelimit import DEFAULT_MAX_FEE_RATE, EXCEEDED, MaxFeeRate, check_fee_rate
 from pychain.api.services.records import Dropped
+from pychain.api.submissions import KeyText, Prepared, prepare, recipient_refusal, submit, submit_one
 from pychain.api.types import Address, Amount, Bytes, Count, FeeRate, HashHex, Hex, Ignored, UnixTime
 from pychain.api.views.transactions import (
     CoinbaseView,

@@ -9,8 +9,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, raise_if_refused
+from pychain.api.lookups import from_hex, payable_key, require_transfer
 from pychain.api.method import Group
-from pychain.api.methods.lookups import from_hex, payable_key, require_transfer
 from pychain.api.render import encode_in_thread
 from pychain.api.services.generate import search_block
 from pychain.api.services.proposal import check_proposal

@@ -11,7 +11,7 @@ import msgspec
 
 from pychain.api.errors import Code
 from pychain.api.method import Group, Method, Parameter
-from pychain.api.reference.schema import Row, meaning, rows, type_text
+from pychain.api.reference.type_descriptions import Row, meaning, rows, type_text
 
 _INTRODUCTION = """# The node's API
 

@@ -10,7 +10,7 @@ from pychain.api.endpoint import JSON_MEDIA, ROOT, Endpoint, ProblemView, Resour
 from pychain.api.events.ring import RESET
 from pychain.api.events.views import KINDS, VIEWS, ResetEvent
 from pychain.api.method import Parameter
-from pychain.api.reference.schemas import parameter_schema, schemas_of
+from pychain.api.reference.json_schemas import parameter_schema, schemas_of
 from pychain.api.types import LARGE_AMOUNTS
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex

@@ -9,8 +9,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType, structs
 from pychain.api.context import Context
 from pychain.api.endpoint import BYTES_MEDIA, Resources
 from pychain.api.errors import not_found
+from pychain.api.lookups import load_block
 from pychain.api.methods.blockchain import BLOCK_UNKNOWN
-from pychain.api.methods.lookups import load_block
 from pychain.api.render import encode_in_thread
 from pychain.api.types import (
     Address,

@@ -11,9 +11,9 @@ from msgspec import UNSET, Meta, Struct, UnsetType, structs
 from pychain.api.context import Context
 from pychain.api.endpoint import BYTES_MEDIA, Resources
 from pychain.api.errors import Code, not_found
+from pychain.api.lookups import key_of
 from pychain.api.methods import accounts, mempool
 from pychain.api.methods.accounts import MAX_HISTORY, NO_ADDRESS, AccountView
-from pychain.api.methods.lookups import key_of
 from pychain.api.methods.mempool import NOT_PENDING, MempoolInfo
 from pychain.api.services.projection import Projected
 from pychain.api.services.records import Dropped

@@ -7,7 +7,6 @@ from typing import Annotated, Any, Literal
 from msgspec import Meta, Struct
 
 from pychain.api.types import Address, Count, HashHex, Height
-from pychain.base.text import shell_path
 
 AppState = Literal["ready", "syncing", "stalled"]
 Digest = Annotated[str, Meta(description="a hash of all changes to the application's tables, 64 hex digits")]
@@ -47,15 +46,6 @@ def explain_differing(peers: int) -> str:
         f"{'1 peer has' if peers == 1 else f'{peers} peers have'} a different digest at the same block. Compare "
         "`file_sha256`, `versions` and the versions of Python and pychain on these nodes; pychain 0.4 used the local "
         "time zone. If all are equal, `pychain app check` may find a data file or an environment variable in the code"
-    )
-
-
-def explain_previous(path: str) -> str:
-    """Returns the warning for an application whose `previous` is this path."""
-    word = shell_path(path)
-    return (
-        f"the results of its previous files are gone. `pychain app diff {word}` shows what is gone, `--app {word}` "
-        "brings it back, and deleting that directory accepts the change"
     )
 
 

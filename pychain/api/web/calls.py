@@ -9,12 +9,12 @@ from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError
 from pychain.api.http.message import Audience, RouteDef
 from pychain.api.jsonrpc import JsonRpc
+from pychain.api.lookups import from_hex, key_of
 from pychain.api.method import Group, method_table
 from pychain.api.methods import applications
 from pychain.api.methods.applications import AppName, Arguments
-from pychain.api.methods.lookups import from_hex, key_of
-from pychain.api.methods.submissions import KeyText, prepare, submit_one
 from pychain.api.services.feelimit import DEFAULT_MAX_FEE_RATE, MaxFeeRate
+from pychain.api.submissions import KeyText, prepare, submit_one
 from pychain.api.types import Address, HashHex, Hex
 from pychain.api.views.applications import AppReceipt
 from pychain.chain.address import encode_address

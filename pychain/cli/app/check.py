@@ -31,13 +31,13 @@ def check(context: Context, file: str, seed: int) -> None:
         pychain app check registry/registry.py
         pychain app check registry/registry.py --seed 7 --json
     """
-    from pychain.cli.app.checking.search import Search
-    from pychain.daemon.apps.lists import read_versions
+    from pychain.apps.checking.search import Search
+    from pychain.apps.version_lists import read_versions
 
     source = read_versions(file)
     search = Search(source.last, seed)
     if source.name is not None:
-        from pychain.cli.app.loading import load_in_child
+        from pychain.daemon.apps.loading import load_in_child
 
         load_in_child(source, search.hrp)
     search.run()

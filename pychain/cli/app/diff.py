@@ -15,8 +15,8 @@ from pychain.cli.failures import FAILED
 from pychain.cli.output import note, print_json, print_table, progress
 
 if TYPE_CHECKING:
-    from pychain.cli.app.comparison import Differences
-    from pychain.daemon.apps.lists import VersionList
+    from pychain.apps.version_lists import VersionList
+    from pychain.daemon.apps.comparison import Differences
 
 HEIGHT = click.IntRange(1, 2**63 - 1)
 """The type of an option that gives a version's activation height."""
@@ -40,8 +40,8 @@ def diff(context: Context, path: str, height: int | None) -> None:
     """
     import asyncio
 
-    from pychain.cli.app.loading import load_in_child
-    from pychain.daemon.apps.lists import read_versions
+    from pychain.apps.version_lists import read_versions
+    from pychain.daemon.apps.loading import load_in_child
 
     new = read_versions(path)
     if height is not None and new.name is not None:
@@ -63,7 +63,7 @@ def diff(context: Context, path: str, height: int | None) -> None:
 
 def _read_running_list(context: Context, name: str) -> VersionList:
     """Returns the node's copy of the list that it runs. Raises ConfigError if it does not run this application."""
-    from pychain.daemon.apps.copies import read_running
+    from pychain.apps.copies import read_running
 
     details = context.query_node(lambda node: fetch_details(node, name))
     copy = read_running(context.datadir, name)
@@ -82,7 +82,7 @@ async def _replay(context: Context, old: VersionList, new: VersionList) -> Diffe
     from pathlib import Path
     from tempfile import TemporaryDirectory
 
-    from pychain.cli.app.comparison import compare_lists
+    from pychain.daemon.apps.comparison import compare_lists
     from pychain.daemon.apps.host import ChildHost
     from pychain.daemon.chain_export import open_chain
 

@@ -83,7 +83,7 @@ def export(context: Context, name: str, directory: Path) -> None:
     """
     import shutil
 
-    from pychain.daemon.apps.lists import write_versions
+    from pychain.apps.version_lists import write_versions
 
     contents = find_published(context, name)
     try:

@@ -12,15 +12,15 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
+from pychain.apps.checking.search import Search
 from pychain.apps.loader import AppFile
+from pychain.apps.version_lists import VersionList, published_list
 from pychain.apps.versions import MAX_VERSIONS
 from pychain.base.errors import ConfigError, PychainError
 from pychain.base.text import shell_path
-from pychain.cli.app.checking.search import Search
-from pychain.cli.app.loading import load_in_child
 from pychain.cli.network.administration import Administration
 from pychain.cli.output import note, warn
-from pychain.daemon.apps.lists import VersionList, published_list
+from pychain.daemon.apps.loading import load_in_child
 from pychain.p2p.limits import MAX_APPS
 from pychain.p2p.membership.signing import Change
 

@@ -89,7 +89,8 @@ def _explain_starting(context: Context) -> str:
 
 def warn_about(context: Context, app: dict[str, Any]) -> None:
     """Print a warning for each problem in an application's state."""
-    from pychain.api.views.applications import explain_differing, explain_previous
+    from pychain.api.views.applications import explain_differing
+    from pychain.apps.history import explain_previous
 
     problems = (
         app["error"],

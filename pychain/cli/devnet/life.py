@@ -180,7 +180,7 @@ def _app_options(spec: ChainSpec, paths: tuple[str, ...]) -> tuple[str, ...]:
     """Returns the --app options for the nodes. Raises ConfigError, before any node starts, if a file does not load."""
     if not paths:
         return ()
-    from pychain.daemon.apps.files import load_files  # imported late, because most devnets run no application
+    from pychain.apps.version_loader import load_files  # imported late, because most devnets run no application
 
     load_files(paths, spec.hrp)
     return tuple(chain.from_iterable(("--app", os.path.abspath(each)) for each in paths))

@@ -23,14 +23,15 @@ from typing import NoReturn
 
 from msgspec import msgpack
 
-from pychain.api.apps.jobs import Connect, Discarded, DryRun, Failure, Message, Read, Rewind, RunView
 from pychain.api.apps.worker import Worker, describe
+from pychain.apps.copies import DIRECTORY, keep_previous, store_running
 from pychain.apps.definition import Definition
+from pychain.apps.jobs import Connect, Discarded, DryRun, Failure, Message, Read, Rewind, RunView
 from pychain.apps.loader import AppFile, load_application
+from pychain.apps.sqlite_storage import SqliteStorage, open_storage
+from pychain.apps.version_loader import load_versions
 from pychain.apps.versions import LoadedList, VersionedExecutor
 from pychain.base.errors import ConfigError
-from pychain.daemon.apps.copies import DIRECTORY, keep_previous, store_running
-from pychain.daemon.apps.files import load_versions
 from pychain.daemon.apps.link import (
     CALL_CPU_S,
     CPU_KILL,
@@ -46,7 +47,6 @@ from pychain.daemon.apps.link import (
     Results,
     frame,
 )
-from pychain.daemon.apps.storage import SqliteStorage, open_storage
 from pychain.system.processes import limit_memory
 
 MEMORY_BYTES = 2**30

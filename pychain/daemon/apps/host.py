@@ -20,14 +20,15 @@ from msgspec import DecodeError, msgpack
 from msgspec.structs import replace
 
 from pychain.api.apps.follower import MAX_DEATHS
-from pychain.api.apps.jobs import Connect, Description, Failure, Found, Message, Moved, Read, Rewind, WorkerEndedError
+from pychain.apps.copies import PreviousDirectory, find_previous
 from pychain.apps.executor import first_head
+from pychain.apps.jobs import Connect, Description, Failure, Found, Message, Moved, Read, Rewind, WorkerEndedError
+from pychain.apps.version_lists import VersionList
 from pychain.base.errors import ConfigError, format_os_error
 from pychain.base.rate import Rate, TokenBucket
 from pychain.base.text import escape_controls
 from pychain.base.time import NS
 from pychain.chain.hashes import hash_hex
-from pychain.daemon.apps.copies import PreviousDirectory, find_previous
 from pychain.daemon.apps.link import (
     CALL_CPU_S,
     CPU_KILL,
@@ -44,7 +45,6 @@ from pychain.daemon.apps.link import (
     Results,
     frame,
 )
-from pychain.daemon.apps.lists import VersionList
 from pychain.p2p.messages import printable
 from pychain.system.plugins.settings import FIXED_VARIABLES
 

@@ -11,10 +11,10 @@ from pathlib import Path
 from pychain.api.apps.application import Applications, RunningApp
 from pychain.api.backend import Backend
 from pychain.api.runtime import Task
+from pychain.apps.version_lists import VersionList, read_versions
+from pychain.apps.version_loader import check_distinct
 from pychain.base.errors import ConfigError
-from pychain.daemon.apps.files import check_distinct
 from pychain.daemon.apps.host import ChildHost
-from pychain.daemon.apps.lists import VersionList, read_versions
 from pychain.daemon.apps.published import PublishedApps
 from pychain.daemon.log import log_event
 from pychain.p2p.membership.manifest_set import ManifestSet

@@ -18,9 +18,9 @@ from typing import Any
 
 import pytest
 
+from pychain.apps.version_lists import read_versions
 from pychain.base.errors import ConfigError
-from pychain.cli.app.loading import load_in_child
-from pychain.daemon.apps.lists import read_versions
+from pychain.daemon.apps.loading import load_in_child
 from pychain.devnet.keys import node_address
 from tests.apps.chain import sample
 from tests.apps.test_app_settings import BODY, EXPECTED, TOP

@@ -25,8 +25,8 @@ from zlib import crc32
 
 from msgspec import DecodeError, Raw, msgpack
 
-from pychain.api.apps.history import last_heads
-from pychain.api.apps.jobs import Discarded
+from pychain.apps.history import last_heads
+from pychain.apps.jobs import Discarded
 from pychain.apps.storage import BlockChanges, Head, Receipt
 from pychain.apps.versions import Version
 from pychain.chain.hashes import HASH_BYTES

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Raw, Struct
 
 from pychain.api.apps.follower import BATCH_BLOCKS, BATCH_BYTES
-from pychain.api.apps.jobs import Connect, Found, GetRows, ListReceipts, Moved, Read, Rewind, WorkerEndedError
+from pychain.apps.jobs import Connect, Found, GetRows, ListReceipts, Moved, Read, Rewind, WorkerEndedError
 from pychain.apps.versions import index_at
 from pychain.base.errors import PychainError
 from pychain.chain.block import decode_block

@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager
 from random import Random
 from typing import Literal, NamedTuple
 
+from pychain.apps.checking.steps import Constants, Role, Step, StepSource
 from pychain.apps.definition import Definition, Method
 from pychain.apps.errors import MachineError, ViewFailedError, ViewRefusedError
 from pychain.apps.executor import Executor
@@ -16,7 +17,6 @@ from pychain.chain.block import new_block
 from pychain.chain.hashes import ZERO_HASH, hash_hex
 from pychain.chain.header import new_header
 from pychain.chain.transaction import SIGNATURE_BYTES, new_coinbase, new_transfer, transfer_body
-from pychain.cli.app.checking.steps import Constants, Role, Step, StepSource
 
 _CHAINS = 4
 """Each chain begins with empty tables, because many actions succeed only once for a value from a small pool."""

@@ -9,9 +9,9 @@ from pychain.apps.declared import DeclarationError
 from pychain.apps.definition import Definition
 from pychain.apps.loader import AppFile, load_application
 from pychain.apps.upgrades import check_tables
+from pychain.apps.version_lists import VersionList, read_versions
 from pychain.apps.versions import LoadedList
 from pychain.base.errors import ConfigError
-from pychain.daemon.apps.lists import VersionList, read_versions
 
 
 def check_distinct(named: Iterable[tuple[str, str]]) -> None:

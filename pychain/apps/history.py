@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from pychain.api.apps.jobs import Discarded, PreviousList
-from pychain.api.views.applications import explain_previous
+from pychain.apps.jobs import Discarded, PreviousList
 from pychain.apps.storage import Head, Storage
+from pychain.base.text import shell_path
 
 COMPARED_BLOCKS = 100
 """How many digests of discarded tables are kept, because a reorganisation may remove their last blocks meanwhile."""
@@ -21,6 +21,15 @@ _OTHER_FILES = (
 _OTHER_RUNTIME = (
     "old blocks have other results since Python or pychain was upgraded; compare the digest with those of other nodes"
 )
+
+
+def explain_previous(path: str) -> str:
+    """Returns the warning for an application whose `previous` is this path."""
+    word = shell_path(path)
+    return (
+        f"the results of its previous files are gone. `pychain app diff {word}` shows what is gone, `--app {word}` "
+        "brings it back, and deleting that directory accepts the change"
+    )
 
 
 def last_heads(storage: Storage) -> list[Head]:

@@ -13,12 +13,12 @@ import signal
 import sys
 from typing import BinaryIO, NamedTuple
 
+from pychain.apps.checking.reach import DataFile, Observer, Reached
+from pychain.apps.checking.steps import Constants, Step
+from pychain.apps.checking.trial import Executed, Problem, Trial
 from pychain.apps.definition import Definition
 from pychain.apps.loader import AppFile, load_application
 from pychain.base.errors import ConfigError
-from pychain.cli.app.checking.reach import DataFile, Observer, Reached
-from pychain.cli.app.checking.steps import Constants, Step
-from pychain.cli.app.checking.trial import Executed, Problem, Trial
 from pychain.system.processes import limit_memory
 
 CPU_SECONDS = 2

@@ -13,14 +13,14 @@ from collections.abc import Iterator
 from contextlib import suppress
 from random import Random
 
+from pychain.apps.checking import worker
+from pychain.apps.checking.machine import find_machine_uses
+from pychain.apps.checking.reach import DataFile, Reached, find_unreached
+from pychain.apps.checking.steps import Step, find_constants
+from pychain.apps.checking.trial import Executed, Problem
+from pychain.apps.checking.worker import CPU_SECONDS, WAIT_SECONDS, Job, Loaded, Report
 from pychain.apps.loader import AppFile
 from pychain.base.errors import ConfigError
-from pychain.cli.app.checking import worker
-from pychain.cli.app.checking.machine import find_machine_uses
-from pychain.cli.app.checking.reach import DataFile, Reached, find_unreached
-from pychain.cli.app.checking.steps import Step, find_constants
-from pychain.cli.app.checking.trial import Executed, Problem
-from pychain.cli.app.checking.worker import CPU_SECONDS, WAIT_SECONDS, Job, Loaded, Report
 from pychain.system.plugins.files import parse_source
 from pychain.system.processes import bare_environment
 

@@ -10,11 +10,11 @@ from random import Random
 import pytest
 from msgspec import msgpack
 
-from pychain.api.apps.history import last_heads
-from pychain.api.apps.jobs import Discarded
+from pychain.apps.history import last_heads
+from pychain.apps.jobs import Discarded
+from pychain.apps.sqlite_storage import MAX_LOG_BYTES, open_storage
 from pychain.apps.storage import BlockChanges, Head, MemoryStorage, Receipt, Storage
 from pychain.apps.versions import Version
-from pychain.daemon.apps.storage import MAX_LOG_BYTES, open_storage
 
 GENESIS = bytes(32)
 FIRST, SECOND = ([Version(1, "app.py", digit * 64)] for digit in "12")

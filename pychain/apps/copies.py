@@ -18,11 +18,11 @@ from typing import Final
 
 import msgspec
 
-from pychain.api.apps.jobs import Discarded
+from pychain.apps.jobs import Discarded
 from pychain.apps.storage import Head
+from pychain.apps.version_lists import VersionList, read_versions, write_versions
 from pychain.base.errors import ConfigError, DecodeError, format_os_error
 from pychain.base.formats import decode_document, encode_document
-from pychain.daemon.apps.lists import VersionList, read_versions, write_versions
 from pychain.system.files import atomic_replace, make_directory, sync_directory
 from pychain.system.reading import expand_home, read_bytes
 

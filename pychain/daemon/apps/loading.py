@@ -6,10 +6,10 @@ import asyncio
 from contextlib import closing
 from pathlib import Path
 
-from pychain.api.apps.jobs import Description
+from pychain.apps.jobs import Description
+from pychain.apps.version_lists import VersionList
 from pychain.chain.hashes import ZERO_HASH
 from pychain.daemon.apps.host import ChildHost
-from pychain.daemon.apps.lists import VersionList
 
 
 def load_in_child(source: VersionList, hrp: str) -> Description:
