@@ -359,9 +359,13 @@ class Queries:
         """Returns the latest digest of each connected peer that runs the application with this name."""
         return [] if self._app_digests is None else self._app_digests.received(name)
 
-    def points(self, peer_id: int, now: Now) -> int:
-        """A peer's misbehaviour points."""
+    def misbehaviour_points(self, peer_id: int, now: Now) -> int:
+        """Returns a peer's misbehaviour points."""
         return self._misbehaviour.points(peer_id, now)
+
+    def points(self, peer_id: int, now: Now) -> int:
+        """The old name of `misbehaviour_points`."""
+        return self.misbehaviour_points(peer_id, now)
 
     def offences(self, peer_id: int) -> tuple[Offence, ...]:
         """Returns the kinds of offence for which a peer has received misbehaviour points."""

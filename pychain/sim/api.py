@@ -214,7 +214,7 @@ class HostApi:
             self._lives += 1
             entropy = SeededEntropy(self._world.seed, f"{self._host.name}/api/{self._lives}")
             backend = HostBackend(self._host, self._timers, entropy)
-            self._server = Server(backend, _explorer_routes(), self._host.events_of_life)
+            self._server = Server(backend, _explorer_routes(), self._host.events_since_start)
         return self._server
 
     # --- called by the world

@@ -262,7 +262,7 @@ class Host:
         """True if this host uses the world's rulebook, and False if it has other rules, as before an upgrade."""
         return self._config.rulebook is self._world.rulebook
 
-    def go_by(self, rulebook: Rulebook) -> None:
+    def set_rulebook(self, rulebook: Rulebook) -> None:
         """Switch to other consensus rules, as in a software upgrade. The node uses them from its next start."""
         self._config = replace(self._config, rulebook=rulebook)
 
@@ -309,7 +309,7 @@ class Host:
         return self._mined_ns + (0 if self.template is None else self._world.heap.now_ns)
 
     @property
-    def events_of_life(self) -> list[Event]:
+    def events_since_start(self) -> list[Event]:
         """The entries of `events` that were published since the node's last start."""
         return self.events[self._events_before :]
 
@@ -432,7 +432,7 @@ class Host:
             self.later(self.read_ns, lambda: self.feed(BodyDamaged(block_hash)))
             raise
 
-    def came(self, peer_id: int, count: int) -> None:
+    def count_padding(self, peer_id: int, count: int) -> None:
         """Add `count` bytes of block padding to the receive statistics of a peer.
 
         The node never reads padding. It must still count it, or it would time out a peer that is sending a large block.
@@ -441,6 +441,11 @@ class Host:
             if peer.peer_id == peer_id:
                 peer.received.bytes += count
                 peer.last_received_ns = self._world.heap.now_ns
+
+    # Earlier releases had these names.
+    came = count_padding
+    go_by = set_rulebook
+    events_of_life = events_since_start
 
     # --- the loop
 

@@ -392,7 +392,7 @@ class World:
         """Send the block padding that precedes `data`, and return the bytes to send in place of `data`."""
         rewritten, padding = bulk.pad_frames(data, connection.host, connection.other)
         if padding:
-            connection.stream.fill(padding, partial(connection.other.came, connection.other_peer))
+            connection.stream.fill(padding, partial(connection.other.count_padding, connection.other_peer))
             if self.tap is not None:
                 self.tap.sent(connection.other, NO_END, padding)
         # The node expects an acknowledgement for every byte that it wrote, including those that were removed.

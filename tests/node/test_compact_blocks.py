@@ -58,7 +58,7 @@ def tip(harness: PeerHarness) -> bytes:
 
 
 def misbehaviour_score(harness: PeerHarness, peer: Puppet) -> int:
-    return harness.node.queries.points(peer.peer, harness.now)
+    return harness.node.queries.misbehaviour_points(peer.peer, harness.now)
 
 
 def test_block_is_rebuilt_from_the_mempool(harness: PeerHarness) -> None:

@@ -59,7 +59,7 @@ def deliver_block(harness: PeerHarness, block: Forged, delivery: str) -> ChainPu
 
 def assert_not_penalised(harness: PeerHarness, peer: Puppet) -> None:
     assert peer.closed is None
-    assert harness.node.queries.points(peer.peer, harness.now) == 0
+    assert harness.node.queries.misbehaviour_points(peer.peer, harness.now) == 0
 
 
 def refusals(harness: PeerHarness) -> list[BlockRefused]:

@@ -66,7 +66,7 @@ def tip(harness: PeerHarness) -> bytes:
 
 
 def misbehaviour_score(harness: PeerHarness, peer: Puppet) -> int:
-    return harness.node.queries.points(peer.peer, harness.now)
+    return harness.node.queries.misbehaviour_points(peer.peer, harness.now)
 
 
 def is_invalid(harness: PeerHarness, block: Forged) -> bool:

@@ -41,7 +41,7 @@ def batched_messages(name: str, kind: int, hashes: list[bytes]) -> bytes:
 
 
 def misbehaviour_score(harness: PeerHarness, peer: Puppet) -> int:
-    return harness.node.queries.points(peer.peer, harness.now)
+    return harness.node.queries.misbehaviour_points(peer.peer, harness.now)
 
 
 # --- rates

@@ -37,7 +37,7 @@ def is_indexed(harness: PeerHarness, block: Forged) -> bool:
 
 
 def misbehaviour_score(harness: PeerHarness, peer: Puppet) -> int:
-    return harness.node.queries.points(peer.peer, harness.now)
+    return harness.node.queries.misbehaviour_points(peer.peer, harness.now)
 
 
 def refusals(harness: PeerHarness) -> list[str]:

@@ -51,7 +51,7 @@ def mempool(harness: PeerHarness) -> list[bytes]:
 
 
 def misbehaviour_score(harness: PeerHarness, peer: Puppet) -> int:
-    return harness.node.queries.points(peer.peer, harness.now)
+    return harness.node.queries.misbehaviour_points(peer.peer, harness.now)
 
 
 def announced_to(peer: Puppet) -> list[bytes]:

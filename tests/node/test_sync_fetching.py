@@ -273,7 +273,7 @@ def test_invalidateblock_does_not_lose_peers(harness: PeerHarness) -> None:
     harness.wait(120)
     for peer in peers:
         assert peer.closed is None
-        assert harness.node.queries.points(peer.peer, harness.now) == 0
+        assert harness.node.queries.misbehaviour_points(peer.peer, harness.now) == 0
         assert len(peer.all("get_headers")) < 5
     assert harness.request(ReconsiderBlock(CHAIN[9].hash)) is None
     assert tip(harness) == CHAIN[19].hash

@@ -23,24 +23,24 @@ def test_event_and_answer_histories_are_bounded() -> None:
         host.ask(PingPeers())
         assert len(host.events) <= 2 * MAX_EVENTS
         assert len(host.answers) <= MAX_EVENTS
-        kept = [event.text for event in host.events_of_life[-MAX_EVENTS:] if isinstance(event, Notice)]
+        kept = [event.text for event in host.events_since_start[-MAX_EVENTS:] if isinstance(event, Notice)]
         assert kept[-1] == str(number)
     assert len(kept) == MAX_EVENTS
 
 
-def test_events_of_life_holds_only_events_since_the_last_start() -> None:
-    """`events_of_life` stays correct when the bounded history drops its oldest events after a restart."""
+def test_events_since_start_holds_only_events_since_the_last_start() -> None:
+    """`events_since_start` stays correct when the bounded history drops its oldest events after a restart."""
     world, (host, _) = line_world(seed=1, count=2)
     world.start()
     for _ in range(2 * MAX_EVENTS - 1):
         host._effect_handlers[Publish](Publish(Notice("info", "earlier")))
     host.crash()
     host.start()
-    startup_events = len(host.events_of_life)
+    startup_events = len(host.events_since_start)
     for number in range(MAX_EVENTS - startup_events):
         host._effect_handlers[Publish](Publish(Notice("info", "later")))
-        assert len(host.events_of_life) == startup_events + number + 1
-    assert Notice("info", "earlier") not in host.events_of_life
+        assert len(host.events_since_start) == startup_events + number + 1
+    assert Notice("info", "earlier") not in host.events_since_start
 
 
 def test_template_changes_do_not_affect_the_mining_rate() -> None:

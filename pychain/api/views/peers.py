@@ -109,7 +109,7 @@ def peer_view(peer: Peer, queries: Queries, now: Now) -> PeerView:
         bytesrecv=peer.received.bytes,
         messagessent=_by_message(peer.sent),
         messagesrecv=_by_message(peer.received),
-        misbehaviour=queries.points(peer.peer_id, now),
+        misbehaviour=queries.misbehaviour_points(peer.peer_id, now),
     )
     trip = peer.round_trip
     if trip.last_ns is not None and trip.least_ns is not None:

@@ -113,7 +113,7 @@ def _upgrade_host(stage: Stage, host: Host) -> None:
     """Stop a node, switch it to the world's consensus rules, and start it again."""
     host.stop()
     stage.until(lambda: not host.is_running, 60)
-    host.go_by(stage.world.rulebook)
+    host.set_rulebook(stage.world.rulebook)
     host.start()
 
 

@@ -141,7 +141,7 @@ class Layout:
         if not fork.follows:
             return [*self.hosts, joiner]
         for host in self._old:
-            host.go_by(stage.world.rulebook)
+            host.set_rulebook(stage.world.rulebook)
             host.start()
         return [*self.hosts, *self._old, joiner]
 
