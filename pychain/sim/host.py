@@ -442,10 +442,20 @@ class Host:
                 peer.received.bytes += count
                 peer.last_received_ns = self._world.heap.now_ns
 
-    # Earlier releases had these names.
-    came = count_padding
-    go_by = set_rulebook
-    events_of_life = events_since_start
+    # --- names of earlier releases
+
+    def came(self, peer_id: int, count: int) -> None:
+        """The old name of `count_padding`."""
+        self.count_padding(peer_id, count)
+
+    def go_by(self, rulebook: Rulebook) -> None:
+        """The old name of `set_rulebook`."""
+        self.set_rulebook(rulebook)
+
+    @property
+    def events_of_life(self) -> list[Event]:
+        """The old name of `events_since_start`."""
+        return self.events_since_start
 
     # --- the loop
 
