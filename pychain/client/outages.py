@@ -1,4 +1,4 @@
-"""Waiting for a node that has lost its peers, or has not compared its chain with theirs yet.
+"""Waiting for a node that has lost its peers, or does not have their chain and pending transfers yet.
 
 Such a node may be behind without knowing it. It would give a payment a sequence that is used, and would not know the
 block of a cursor. The wait is short and happens once, because a node that stays cut off must remain usable.

@@ -60,6 +60,8 @@ from pychain.p2p.transfers.fast_links import FastLinks
 from pychain.p2p.transfers.fee_filter import FeeFilterManager
 from pychain.p2p.transfers.gossip import TransferGossip
 from pychain.p2p.transfers.local_announcer import LocalAnnouncer
+from pychain.p2p.transfers.mempool_download import MempoolDownload
+from pychain.p2p.transfers.mempool_upload import MempoolUpload
 from pychain.p2p.transfers.recovery import TransferRecovery, hello_value
 from pychain.p2p.transfers.requests import RequestTracker
 from pychain.p2p.upgrade_signalling import UpgradeSignalling, encode_upgrades
@@ -188,6 +190,8 @@ class Parts:
         self.local_announcer = LocalAnnouncer(peers, announcer, links, self._random(), hides_origins=hides)
         self.recovery = TransferRecovery(peers, ledger, self.tracker.count_tracked)
         self.tracker.on_missed = self.recovery.on_missed
+        self.mempool_download = MempoolDownload(ledger, self.tracker, self.recovery)
+        self.mempool_upload = MempoolUpload(ledger, announcer, self.local_announcer)
         self.handshake.ours.named |= hello_value() | links.hello_value()
         self.transfer_gossip = TransferGossip(
             ledger, peers, self.misbehaviour, announcer, links, self.local_announcer, self.tracker, self.recovery
@@ -200,6 +204,8 @@ class Parts:
         self.tips = tips = TipAnnouncer(ledger, peers, self.relay)
         self.sync = SyncManager(peers, ledger, spec.spacing_s, spec.largest_block_bytes, tips.poll)
         self.sync.outage.expects_peers = self._has_addresses_to_dial
+        self.sync.outage.download = self.mempool_download
+        self.mempool_download.on_done = self.sync.outage.update
         self.compact = CompactBlocks(ledger, peers, self.misbehaviour, self.relay, self.sync, tips, self._entropy)
         self.serving = Serving(ledger, peers, self.compact.compact, self.compact.pushed_block, self.transfer_announcer)
         self.gossip = Gossip(
@@ -321,6 +327,8 @@ class Parts:
             self.tips,
             self.gossip,
             self.transfer_gossip,
+            self.mempool_download,
+            self.mempool_upload,
             self.clocks,
             self.network_warnings,
             self.upgrade_signalling,

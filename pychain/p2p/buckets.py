@@ -46,6 +46,7 @@ MESSAGE_RATES: Final[dict[int, Rate]] = {
     MessageType.CLOCK: limits.CLOCK_RATE,
     MessageType.MEMBER_REPORTS: limits.MEMBER_REPORTS_RATE,
     MessageType.FAST_LINK: limits.FAST_LINK_RATE,
+    MessageType.MEMPOOL_END: limits.GET_MEMPOOL_RATE,
 }
 """The rate limit of each message type.
 

@@ -278,7 +278,16 @@ GET_MEMPOOL_DELAY_NS: Final = seconds(2)
 """Time from a missed transaction to our `get_mempool`. A gap in an account's sequences often closes by itself."""
 
 GET_MEMPOOL_INTERVAL_NS: Final = seconds(10)
-"""The minimum time between two `get_mempool` messages to one peer."""
+"""The minimum time between two `get_mempool` messages to one peer, except at the end of an outage."""
+
+MEMPOOL_WAIT_NS: Final = seconds(5)
+"""How long an outage waits for a peer's mempool. It is half of the time for which clients wait for an outage."""
+
+MAX_MEMPOOL_WAIT_NS: Final = seconds(30)
+"""The limit of that wait while a large mempool keeps arriving, because a hostile peer can announce without end."""
+
+MAX_MEMPOOL_ATTEMPTS: Final = 3
+"""The most `get_mempool` messages to one peer during that wait. It is far below the burst of `GET_MEMPOOL_RATE`."""
 
 OVERLOOKED_S: Final = 20
 """If a block has room for a transaction that is older than this, the miner probably lacks it, and the mempool is
@@ -534,7 +543,8 @@ MANIFEST_RATE: Final = Rate(tokens=20, period_ns=seconds(1), burst=200)
 """Each costs a signature check. An honest peer sends one for each change that the administrator makes."""
 
 GET_MEMPOOL_RATE: Final = Rate(tokens=1, period_ns=seconds(5), burst=20)
-"""An honest peer sends at most one in `GET_MEMPOOL_INTERVAL_NS`. `REPLAY_RATE` bounds the work for them."""
+"""An honest peer sends one in `GET_MEMPOOL_INTERVAL_NS`, and a few more after an outage. `REPLAY_RATE` bounds the work
+for them. The rate also applies to the answer, `mempool_end`."""
 
 INV_ACK_RATE: Final = Rate(tokens=100, period_ns=seconds(1), burst=200)
 """An honest peer sends one for a thousand announced transactions."""

@@ -83,6 +83,7 @@ class MessageType(IntEnum):
     CLOCK = 24
     MEMBER_REPORTS = 25
     FAST_LINK = 26
+    MEMPOOL_END = 27
 
 
 class Kind(IntEnum):
@@ -290,6 +291,15 @@ class Manifest(Fields, frozen=True):
 class GetMempool(Fields, frozen=True):
     """Asks the receiver to announce all transactions of its mempool again (BIP 35's mempool)."""
 
+    nonce: U64 = 0
+    """Unless it is 0, the receiver returns it in `mempool_end`. Older versions omit and ignore the field."""
+
+
+class MempoolEnd(Fields, frozen=True):
+    """Follows the last announcement that answers the `get_mempool` with this nonce."""
+
+    nonce: U64
+
 
 class InvAck(Fields, frozen=True):
     """Acknowledges announcements of transactions, which makes room for more."""
@@ -369,6 +379,7 @@ Message: TypeAlias = (
     | Clock
     | MemberReports
     | FastLink
+    | MempoolEnd
 )
 
 _CLASSES: Final[dict[int, type[Fields]]] = {
@@ -398,6 +409,7 @@ _CLASSES: Final[dict[int, type[Fields]]] = {
     MessageType.CLOCK: Clock,
     MessageType.MEMBER_REPORTS: MemberReports,
     MessageType.FAST_LINK: FastLink,
+    MessageType.MEMPOOL_END: MempoolEnd,
 }
 _RELAYED: Final = (Inv, Want, Txs, Headers)
 """The message types that a shared codec caches. Many nodes send identical ones, and none is as large as a block."""

@@ -49,6 +49,7 @@ TYPES = {
     "clock": 24,
     "member_reports": 25,
     "fast_link": 26,
+    "mempool_end": 27,
 }
 NAMES = {number: name for name, number in TYPES.items()}
 TRANSACTION, BLOCK, COMPACT_BLOCK = 1, 2, 3

@@ -347,7 +347,7 @@ def test_expiry_after_a_sleep_waits_until_the_node_has_caught_up(is_monotonic_cl
     chain = woken_after_four_days(is_monotonic_clock_stopped, FUNDING, never_mined)
     assert chain.queries.peer_outage() is not None
     chain.harness.connect_chain_peer([forge(NETWORK, "mined meanwhile", ROOT, [FUNDING])])
-    chain.harness.wait(1)
+    chain.harness.wait(6)
     assert (chain.drop_events(), chain.queries.peer_outage()) == ([(never_mined, "expired")], None)
 
 

@@ -270,5 +270,6 @@ WELL_FORMED: dict[str, bytes] = {
     "clock": puppet.message("clock", 1_800_000_000, False),
     "member_reports": puppet.message("member_reports", []),
     "fast_link": puppet.message("fast_link"),
+    "mempool_end": puppet.message("mempool_end", 1),
     "observed": puppet.message("observed", "/ip4/192.0.2.1/tcp/1"),
 }

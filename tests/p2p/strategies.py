@@ -69,7 +69,8 @@ every_message: st.SearchStrategy[Message] = st.one_of(
     st.builds(messages.BlockTxs, block=hash32, transactions=st.lists(raws, max_size=3).map(tuple)),
     st.builds(messages.PushBlocks, on=st.booleans()),
     st.builds(messages.Manifest, body=st.binary(max_size=64), signature=st.binary(min_size=64, max_size=64)),
-    st.builds(messages.GetMempool),
+    st.builds(messages.GetMempool, nonce=st.integers(0, 2**64 - 1)),
+    st.builds(messages.MempoolEnd, nonce=st.integers(0, 2**64 - 1)),
     st.builds(
         messages.AppDigests,
         apps=st.lists(st.builds(messages.AppDigest, st.text(max_size=32), hash32, hash32), max_size=3).map(tuple),

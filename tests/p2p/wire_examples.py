@@ -50,11 +50,12 @@ EXAMPLES: Final[dict[str, Message]] = {
     "observed": messages.Observed("/ip4/192.0.2.1/tcp/50000"),
     "app_digests": messages.AppDigests((messages.AppDigest("ballot", OBJECT, bytes(range(0x60, 0x80))),)),
     "manifest": messages.Manifest(bytes.fromhex("9307a090"), bytes(64)),
-    "get_mempool": messages.GetMempool(),
+    "get_mempool": messages.GetMempool(1),
     "inv_ack": messages.InvAck(3000),
     "clock": messages.Clock(1_800_000_000, is_mocked=False),
     "member_reports": messages.MemberReports(
         (messages.MemberReport("anna", 3, True, "/pychain:0.5.0/", 300, -2, 1_800_000_000, OBJECT, OBJECT, ()),)
     ),
     "fast_link": messages.FastLink(),
+    "mempool_end": messages.MempoolEnd(1),
 }

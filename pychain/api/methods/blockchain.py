@@ -28,7 +28,7 @@ from pychain.api.types import (
     Work,
 )
 from pychain.api.views.blocks import BlockView, HeaderView, block_view, header_view
-from pychain.api.views.peers import SyncProblemCode
+from pychain.api.views.peers import OutageName, SyncProblemCode
 from pychain.api.views.targets import bits_hex, difficulty, target_hex, work_hex
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
@@ -66,13 +66,7 @@ class ChainInfo(Struct, kw_only=True):
         int | None,
         Meta(description="the height below which blocks have been pruned, or null if the node keeps all blocks"),
     ]
-    peer_outage: Annotated[
-        str | None,
-        Meta(
-            description="a text that names the outage, while the node has lost its peers or has not caught up with "
-            "them since its start; otherwise null, also on a node that runs alone"
-        ),
-    ]
+    peer_outage: OutageName
     sync_problem: SyncProblemCode
     warnings: Warnings
 

@@ -18,7 +18,7 @@ from pychain.api.methods.network import NamedAccount, NetworkInfo
 from pychain.api.privacy import without_peers
 from pychain.api.types import Address, Count, Difficulty, HashHex, Height, Share, UnixTime, Work
 from pychain.api.views.members import MembersView
-from pychain.api.views.peers import PeerView, SyncProblemCode
+from pychain.api.views.peers import OutageName, PeerView, SyncProblemCode
 from pychain.api.views.stratum import StratumInfo
 from pychain.api.views.targets import difficulty, work_hex
 from pychain.base.time import NS
@@ -80,6 +80,7 @@ class Status(Struct, kw_only=True):
     spacing: Annotated[int, Meta(description="the network's target seconds between blocks")]
     networkhashps: float
     sync: SyncView
+    peer_outage: OutageName
     peers: Connections
     mempool: MempoolInfo
     mining: bool
@@ -127,6 +128,7 @@ def status(context: Context) -> Status:
             verifying=sync.verifying,
             problem=queries.sync_problem(),
         ),
+        peer_outage=queries.peer_outage(),
         peers=Connections(inbound=network_info.connections_in, outbound=network_info.connections_out),
         mempool=mempool.getmempoolinfo(context),
         mining=mining_info.mining,

@@ -18,6 +18,13 @@ from pychain.p2p.states import PeerState
 PeerId = Annotated[int, Meta(ge=0, description="the connection's number, never reused")]
 AddressNetwork = Literal["ipv4", "ipv6", "onion", "dns"]
 LastTime = Annotated[int, Meta(ge=0, description="Unix time in seconds, 0 for never")]
+OutageName = Annotated[
+    str | None,
+    Meta(
+        description="a text that names the outage, while the node has lost its peers or does not have their chain and "
+        "pending transfers yet; otherwise null, also on a node that runs alone"
+    ),
+]
 SyncProblemCode = Annotated[
     SyncProblem | None,
     Meta(description="why the node may lack the network's chain although it is not syncing. `warnings` explains it"),

@@ -21,7 +21,7 @@ Invariants:
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Sequence
 
 from pychain.base.deadlines import Deadlines
 from pychain.base.rolling import RollingSet
@@ -85,6 +85,8 @@ class TransferIntake:
         self._arrived = Arrivals()
         self._submitted: deque[Submission] = deque()
         self._checks = SignatureChecks(outbox)
+        self.unverified: Collection[bytes] = self._checks.by_txid
+        """The txids whose signatures are being checked."""
         self._held = HeldTransfers(mempool, accounts, outbox, outcomes)
         self._changes = MempoolChanges(mempool, self._held, outbox, outcomes)
         self._follower = TipFollower(tree, store, accounts, mempool, self._held, self._changes)
@@ -451,6 +453,11 @@ class TransferIntake:
     def matches_tip(self) -> bool:
         """Whether the mempool matches the tip, and no transfer waits to return to it or to be offered again."""
         return self._follower.matches_tip
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the mempool matches the tip, and no saved or held transfer is on its way into it."""
+        return self.matches_tip and not self._held.has_unblocked and not self._has_returning_transfers()
 
     # --- dropping
 

@@ -22,6 +22,7 @@ into one packet is pushed whole, which saves the `want` and its answer.
 
 A replay announces the transactions before `position` again, whether or not the peer is thought to have them. It starts
 after the same random delay and never passes `position`, so it reveals no transaction earlier than normal relay.
+A replay with an end mark covers the whole log, so it waits for the timer of the inbound links, which any peer can use.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ from pychain.base.time import Now
 from pychain.ledger.mempool.pending import Pending, fee_rate
 from pychain.p2p import limits
 from pychain.p2p.manager import Handler, Manager
-from pychain.p2p.messages import FeeFilter, Fields, GetMempool, Inv, InvAck, Kind, Txs
+from pychain.p2p.messages import FeeFilter, Fields, Inv, InvAck, Kind, MempoolEnd, Txs
 from pychain.p2p.peer import Peer
 from pychain.p2p.transfers.announcement_log import AnnouncementLog, Holders
 from pychain.p2p.transfers.inv_window import InvWindow
@@ -71,6 +72,7 @@ class _Receiver:
     __slots__ = (
         "bit",
         "delay_ns",
+        "end_nonce",
         "fee_filter",
         "is_inbound",
         "peer_id",
@@ -102,18 +104,20 @@ class _Receiver:
         self.replayed = self.replay_end = 0
         self.wants_replay = False
         """Whether a replay should start, after any replay that is running."""
+        self.end_nonce = 0
+        """The nonce of the `mempool_end` that follows the running replay, or 0 if none does."""
         self.urgent: dict[bytes, None] = {}
         """The txids to announce to this peer without a random delay."""
 
     @property
     def has_backlog(self) -> bool:
-        return self.position < self.released or self.replayed < self.replay_end or bool(self.urgent)
+        return self.position < self.released or self.replayed < self.replay_end or bool(self.urgent or self.end_nonce)
 
 
 class TransferAnnouncer(Manager):
     """Announces the mempool's transactions to peers with `inv` messages, or pushes them with `txs`."""
 
-    talks = frozenset((FeeFilter, GetMempool, InvAck))
+    talks = frozenset((FeeFilter, InvAck))
     polls_to_talk = True
 
     def __init__(
@@ -147,6 +151,8 @@ class TransferAnnouncer(Manager):
         """The receivers whose links are not slow."""
         self._groups: dict[int, dict[int, _Receiver]] = {}
         """The receivers of each timer, by timer key. No group is empty."""
+        self._end_nonces: dict[int, int] = {}
+        """The nonces of the replays with an end mark that wait for the inbound timer, by peer id."""
         self._slow_end = 0
         """The end of the log when the slow timer was started. That timer releases nothing newer."""
         self._push_bucket = TokenBucket(limits.PUSH_AT_ONCE_RATE, 0)
@@ -159,7 +165,7 @@ class TransferAnnouncer(Manager):
         """When to try to send, for the peers that have a backlog. The peer that has waited longest is the first."""
 
     def handlers(self) -> Mapping[type[Fields], Handler]:
-        return {FeeFilter: self.on_fee_filter, GetMempool: self.on_get_mempool, InvAck: self.on_inv_ack}
+        return {FeeFilter: self.on_fee_filter, InvAck: self.on_inv_ack}
 
     # --- peers
 
@@ -177,6 +183,7 @@ class TransferAnnouncer(Manager):
     def peer_closed(self, peer: Peer, now: Now) -> None:
         receiver = self._receivers.pop(peer.peer_id, None)
         if receiver is not None:
+            self._end_nonces.pop(peer.peer_id, None)
             self._leave_group(receiver)
             self._holders.free_bit(receiver.bit)
             self._send_ns.pop(peer.peer_id, None)
@@ -209,16 +216,14 @@ class TransferAnnouncer(Manager):
         del group[receiver.peer_id]
         if not group:
             del self._groups[receiver.timer]
-            self._release_ns.pop(receiver.timer, None)
+            if not (receiver.timer == _INBOUND and self._end_nonces):
+                self._release_ns.pop(receiver.timer, None)
 
     def on_fee_filter(self, peer: Peer, message: FeeFilter, now: Now) -> None:
         """Store the fee rate below which the peer wants no announcements."""
         receiver = self._receivers.get(peer.peer_id)
         if receiver is not None:
             receiver.fee_filter = message.fee_per_kb
-
-    def on_get_mempool(self, peer: Peer, message: GetMempool, now: Now) -> None:
-        self.replay(peer.peer_id, now)
 
     def on_inv_ack(self, peer: Peer, message: InvAck, now: Now) -> None:
         """Apply a peer's acknowledgement to its window, and resume announcing if it has a backlog."""
@@ -295,6 +300,22 @@ class TransferAnnouncer(Manager):
             receiver.wants_replay = True
             self._start_delay(receiver, now)
 
+    def replay_with_end(self, peer_id: int, nonce: int, now: Now, *, at_once: bool) -> None:
+        """Announce the whole mempool to a peer and then send `mempool_end`, at once or after a random delay."""
+        receiver = self._receivers.get(peer_id)
+        if receiver is None or receiver.fee_filter == limits.NO_TRANSACTIONS:
+            return
+        if at_once:
+            receiver.position = receiver.released = receiver.replay_end = self._log.end
+            receiver.replayed, receiver.wants_replay, receiver.end_nonce = 0, False, nonce
+            self._send_soon(receiver, now)
+            return
+        self._end_nonces[peer_id] = nonce
+        if _INBOUND not in self._release_ns:
+            delay_ns = self._draw_delay(round(limits.TRICKLE_INBOUND_NS * self._trickle))
+            self._release_ns[_INBOUND] = now.mono_ns + delay_ns
+            self.wake(now.mono_ns + delay_ns)
+
     def replay_to_all(self, now: Now) -> None:
         for peer_id in self._receivers:
             self.replay(peer_id, now)
@@ -347,8 +368,10 @@ class TransferAnnouncer(Manager):
             if at_ns <= mono_ns:
                 del self._release_ns[timer]
                 end = self._slow_end if timer == _SLOW else self._log.end
-                for receiver in self._groups[timer].values():
+                for receiver in self._groups.get(timer, {}).values():
                     self._release(receiver, end, mono_ns)
+                while timer == _INBOUND and self._end_nonces:
+                    self.replay_with_end(*self._end_nonces.popitem(), now, at_once=True)
                 if end < self._log.end:
                     self._start_slow_delay(now)
         budget = _BATCHES_PER_TURN
@@ -399,6 +422,9 @@ class TransferAnnouncer(Manager):
             # While the peer requests many transactions, pushed ones would overtake them and become orphans.
             if len(txids) > limits.MAX_PUSHED:
                 receiver.pushes_from_ns = max(receiver.pushes_from_ns, now.mono_ns + limits.TX_TIMEOUT_NS)
+        if receiver.end_nonce and receiver.replayed >= receiver.replay_end:
+            self._wire.send(receiver.peer_id, MempoolEnd(receiver.end_nonce))
+            receiver.end_nonce = 0
         if receiver.position < receiver.released or receiver.urgent:
             return now.mono_ns
         if receiver.replayed < receiver.replay_end:

@@ -87,6 +87,20 @@ class LocalAnnouncer(Manager):
         if peer_id != self._first and any(txid in self.held for txid in txids):
             self._release(now)
 
+    def limit_hold(self, peer_id: int, now: Now, *, is_trusted: bool) -> int:
+        """Shorten the hold of the transfers that are held now, for a peer that needs all our pending transfers.
+
+        Returns the time by which they are released. It does not depend on whether there are any.
+        """
+        if is_trusted or self._first_peer(now) in (None, peer_id):
+            self._release(now)
+            return now.mono_ns
+        at_ns = now.mono_ns + HEAD_START_NS
+        if self._release_ns is not None and at_ns < self._release_ns:
+            self._release_ns = at_ns
+            self.wake(at_ns)
+        return at_ns
+
     def _release(self, now: Now) -> None:
         """Announce all held transfers to all peers, through normal relay."""
         # The first peer gets later transfers without a delay, so the gathered ones must not fall behind them.

@@ -43,6 +43,8 @@ class _Source(Struct):
     acknowledged: int = 0
     has_missed: bool = False
     """Whether a transaction from this peer was ignored or lost since our last `get_mempool`."""
+    misses: int = 0
+    """How often that has happened on this connection."""
     next_request_ns: int = 0
 
 
@@ -64,6 +66,8 @@ class TransferRecovery(Manager):
         self._unacknowledged: dict[int, _Source] = {}
         """The sources that have announced enough for an acknowledgement."""
         self._timers: Timers[int] = Timers()
+        self.acknowledgements = 0
+        """The number of `inv_ack` messages that were sent to all peers."""
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         if supports_recovery(peer) and peer.role.relays:
@@ -96,6 +100,7 @@ class TransferRecovery(Manager):
             if done - source.acknowledged >= limits.ACKNOWLEDGED_AT_ONCE:
                 source.acknowledged = done
                 self._wire.send(peer_id, InvAck(done))
+                self.acknowledgements += 1
                 if source.announced - done < limits.ACKNOWLEDGED_AT_ONCE:
                     del self._unacknowledged[peer_id]
 
@@ -106,8 +111,22 @@ class TransferRecovery(Manager):
         source = self._sources.get(peer_id)
         if source is not None:
             source.has_missed = True
+            source.misses += 1
             self._schedule_get_mempool(peer_id, source, now)
             self.acknowledge()
+
+    def count_misses(self, peer_id: int) -> int:
+        """Returns how often something from this peer was ignored or lost."""
+        source = self._sources.get(peer_id)
+        return 0 if source is None else source.misses
+
+    def request_mempool(self, peer_id: int, nonce: int, now: Now) -> None:
+        """Send `get_mempool` to a peer now, if it supports that message and relays transactions."""
+        source = self._sources.get(peer_id)
+        if source is not None:
+            source.has_missed = False
+            source.next_request_ns = now.mono_ns + limits.GET_MEMPOOL_INTERVAL_NS
+            self._wire.send(peer_id, GetMempool(nonce))
 
     def on_gap(self, peer_id: int, now: Now) -> None:
         """Schedule a `get_mempool` to a peer whose transfer is waiting for an earlier one of the same account.
@@ -137,9 +156,7 @@ class TransferRecovery(Manager):
             if has_gap:
                 transfers.forget_rejections()  # the missing transfer may be among them
             if has_gap or source.has_missed:
-                source.has_missed = False
-                source.next_request_ns = now.mono_ns + limits.GET_MEMPOOL_INTERVAL_NS
-                self._wire.send(peer_id, GetMempool())
+                self.request_mempool(peer_id, 0, now)
 
     def deadline(self) -> int | None:
         return self._timers.deadline()

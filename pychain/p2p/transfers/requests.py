@@ -130,6 +130,14 @@ class RequestTracker(Manager):
         announcer = self._announcers.get(peer_id)
         return 0 if announcer is None else len(announcer.announced)
 
+    def tracked_txids(self, peer_id: int) -> list[bytes]:
+        """Returns the txids that `count_tracked` counts."""
+        return list(self._announcers[peer_id].announced)
+
+    def is_tracked(self, txid: bytes) -> bool:
+        """Whether a transaction was announced, and is neither received nor given up."""
+        return txid in self._wanted
+
     def peer_ready(self, peer: Peer, now: Now) -> None:
         self._announcers[peer.peer_id] = _Announcer(not peer.inbound, self._random.u64(), now)
 

@@ -318,6 +318,28 @@ def test_payment_waits_while_the_node_is_behind(page: Browser, payee: str) -> No
     assert run_script(page, script, payee) == [*["status"] * 4, "account", "send"]
 
 
+def test_payment_waits_once_for_each_outage(page: Browser, payee: str) -> None:
+    """The status responses get the outages of a list. At `late`, the clock moves past the ten seconds of the wait."""
+    script = """
+        const node = await connect({ key: await devKey(6) }), realFetch = fetch, realNow = Date.now, rounds = [];
+        for (const outages of [["a", "a", null], ["b", "late"], ["b"], ["c", null]]) {
+          window.fetch = async (url, options) => {
+            const answer = await realFetch(url, options);
+            if (!url.pathname.endsWith("/status")) return answer;
+            let name = outages.shift();
+            if (name === "late") [name, Date.now] = ["b", () => realNow() + 11_000];
+            rounds.push(name);
+            return new Response((await answer.text()).replace('outage":null', `outage":${JSON.stringify(name)}`));
+          };
+          await node.pay(args[0], 1);
+          rounds.push("paid");
+        }
+        return rounds;
+    """
+    rounds = ["a", "a", None, "paid", "b", "b", "paid", "b", "paid", "c", None, "paid"]
+    assert run_script(page, script, payee) == rounds
+
+
 @pytest.mark.parametrize("lost_answers", [0, 1])
 def test_payment_equal_to_a_dropped_one_gets_another_txid(
     page: Browser, proxy: LossyProxy, node: ApiNode, payee: str, lost_answers: int

@@ -14,7 +14,7 @@ from pychain.base.entropy import Random
 from pychain.base.time import NS, Now
 from pychain.p2p import limits
 from pychain.p2p.buckets import Buckets
-from pychain.p2p.messages import FeeFilter, GetMempool, InvAck
+from pychain.p2p.messages import FeeFilter, InvAck
 from pychain.p2p.transfers.announcement_log import AnnouncementLog
 from pychain.p2p.transfers.announcer import TransferAnnouncer
 from pychain.p2p.transfers.recovery import hello_value
@@ -67,7 +67,7 @@ class AnnouncerHarness:
         self.announcer.on_inv_ack(self.wire.peers[peer_id], InvAck(count), self.now)
 
     def request_mempool(self, peer_id):
-        self.announcer.on_get_mempool(self.wire.peers[peer_id], GetMempool(), self.now)
+        self.announcer.replay(peer_id, self.now)
 
     def announced_to(self, peer_id):
         return [txid for _, receiver, inv in self.sent_invs if receiver == peer_id for txid in inv.hashes]

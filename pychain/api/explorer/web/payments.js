@@ -21,6 +21,8 @@ const SIGNING_DOMAIN = utf8("pychain/transfer/v1");
 const IDEMPOTENCY_KEY_BYTES = 16;
 /** An answer that takes longer than this counts as lost. */
 const ATTEMPT_MS = 10_000;
+/** The wait is short and happens once for each outage, because a node that stays cut off must remain usable. */
+const OUTAGE_WAIT_S = 10;
 const ALREADY_KNOWN = "txn-already-known";
 const SEQUENCE_TAKEN = ["sequence-pending", "bad-tx-sequence-used", ALREADY_KNOWN];
 const SEQUENCE_GAP = "bad-tx-sequence-gap";
@@ -35,6 +37,8 @@ export function feeFor(memoBytes, status) {
 export class Payer {
   #session;
   #queue = Promise.resolve();
+  /** The name of the node's latest outage, and the time to wait for its end. All payments share it. */
+  #outage = { name: null, wait: null };
 
   constructor(session) {
     this.#session = session;
@@ -74,15 +78,23 @@ export class Payer {
     }
   }
 
-  /** Returns a status in which the node is not behind. Before that, it would report an outdated sequence. */
+  /** Returns a status in which the node has caught up with its peers. Before that, it may report an outdated sequence. */
   async #waitForSync(status, deadline) {
-    while (status.sync.behind) {
+    while (status.sync.behind || this.#shouldWaitFor(status.peer_outage)) {
       if (!(await deadline.pause())) {
+        if (!status.sync.behind) break;
         throw new NodeError(NOT_READY, `the node is still syncing, at block ${status.sync.blocks} of ${status.sync.headers}; try again later`);
       }
       status = await deadline.repeat(() => this.#session.get("status"));
     }
     return status;
+  }
+
+  /** Returns true if the node has an outage with this name, and the time to wait for it is not over. */
+  #shouldWaitFor(name) {
+    if (typeof name !== "string") return false;
+    if (name !== this.#outage.name) this.#outage = { name, wait: new Deadline(OUTAGE_WAIT_S) };
+    return !this.#outage.wait.isOver;
   }
 
   async #sign({ recipient, amount, memo }, sequence, fee, genesis) {
