@@ -103,7 +103,8 @@ class Ledger:
         self.bodies = Bodies(tree, overlay, outbox, outcomes)
         self.finality = Finality(tree, overlay, outbox)
         self.activation = Activation(tree, overlay, self.bodies, self.finality, outcomes)
-        self.mempool = Mempool(mempool or MempoolLimits(), overlay, partial(next_block_refusal, tree))
+        refusal = partial(next_block_refusal, tree)
+        self.mempool = Mempool(mempool or MempoolLimits(), overlay, refusal, expires_by_wall_clock=rulebook.spec.dev)
         self.transfers = TransferIntake(tree, self.mempool, overlay, store, outbox, outcomes, deadlines, read, verified)
         self.commits = Commits(tree, overlay, outbox)
         self.is_withheld = False
@@ -183,6 +184,7 @@ class Ledger:
             self.activation.work()
             self.stored_rules.legacy.on_outcomes(self.outcomes, now)
         if self.transfers.has_work:
+            self.mempool.running.read(now)
             self.transfers.work(now, self.activation.idle, self.commits.idle)
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:

@@ -98,16 +98,26 @@ class _Rows:
 
 
 class MemoryLog:
-    """A `TransferLog` that loses nothing in a crash, as the file does when only the process is killed."""
+    """A `TransferLog` that loses nothing in a crash, like a file when only the process is killed, until `cut_power`."""
 
     def __init__(self, segments: Mapping[int, bytes]) -> None:
         self._segments = {number: bytearray(data) for number, data in segments.items()}
+        self._synced = {number: len(data) for number, data in segments.items()}
+        """The length of each segment at the last sync."""
 
     def segments(self) -> dict[int, bytes]:
         return {number: bytes(self._segments[number]) for number in sorted(self._segments)}
 
     def append(self, segment: int, data: bytes) -> None:
         self._segments.setdefault(segment, bytearray()).extend(data)
+
+    def sync(self) -> None:
+        self._synced = {number: len(data) for number, data in self._segments.items()}
+
+    def cut_power(self) -> None:
+        """Lose everything that was appended since the last sync."""
+        for number, data in self._segments.items():
+            del data[self._synced.get(number, 0) :]
 
     def discard(self, before: int) -> None:
         self._segments = {number: data for number, data in self._segments.items() if number >= before}
@@ -238,6 +248,7 @@ class MemoryStore:
         if self._failure is not None:
             self._started.clear()
             raise self._failure
+        self.transfer_log.sync()
         batch = self._started.popleft()
         for record in batch.forgotten:
             self._bodies.pop(record.hash, None)

@@ -124,7 +124,7 @@ class Candidate(Struct, gc=False):
 
     is_local: whether it was submitted to this node, now or earlier.
     is_saved: whether it comes from the mempool that was saved on the disk.
-    orphan_since: the wall second at which it began to wait outside the mempool, None if it has not.
+    orphan_since: when it began to wait outside the mempool (`Mempool.expiry_clock`), or None if it has not.
     queue_index, losses: arguments of `Mempool.is_check_current`.
     """
 

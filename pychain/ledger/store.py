@@ -138,8 +138,8 @@ class TransferLog(Protocol):
     """A write-ahead log for the transfers that were submitted to a node, in numbered segments.
 
     A commit waits for the disk, which is too slow for each call of the API. An append does not wait. It survives the
-    end of the process once it has returned, and a power cut a second later. One thread uses the log, and failures raise
-    StoreError.
+    end of the process once it has returned, and a power cut a second later, or after `sync`. The store syncs the log
+    before each commit. Apart from that, one thread uses the log. Failures raise StoreError.
     """
 
     def segments(self) -> Mapping[int, bytes]:
@@ -148,6 +148,10 @@ class TransferLog(Protocol):
 
     def append(self, segment: int, data: bytes) -> None:
         """Append to a segment, which is created if it is new."""
+        ...
+
+    def sync(self) -> None:
+        """Wait until everything that was appended or read survives a power cut."""
         ...
 
     def discard(self, before: int) -> None:

@@ -9,6 +9,10 @@ unmined transfers are deferred, and the intake finds out from the chain what bec
 
 An entry of the log is its length (4 bytes, big-endian) and a table (`p2p.saved`) with a list of changes. An
 idempotency key is part of its transfer's change, so a crash keeps both or neither.
+
+A transfer must not survive a power cut elsewhere while its key is lost here. So the store syncs the log before each
+commit, which may have the transfer in a block or in the saved mempool. A key that a caller has chosen is synced at
+once, because peers and miners get its transfer in the same turn. All transfers of a turn share that sync.
 """
 
 from __future__ import annotations
@@ -24,6 +28,7 @@ from pychain.base.errors import DecodeError
 from pychain.base.time import Now
 from pychain.chain.block import decode_block
 from pychain.chain.transaction import Transfer, decode_transfer
+from pychain.ledger.idempotency_key import KeyPool
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mempool.local import DroppedTransfer, MinedIn
 from pychain.ledger.mempool.pending import Pending
@@ -48,12 +53,14 @@ class _Change(Struct, array_like=True, omit_defaults=True, gc=False):
     reason.
 
     keys: in the log, the records of the idempotency keys under which it was accepted. Version 0.4 ignores them.
+    running_s: the node's running time at the submission. Version 0.5 did not store it.
     """
 
     raw: bytes
     time: int
     reason: str = ""
     keys: tuple[bytes, ...] = ()
+    running_s: U32 = 0
 
 
 class _Checkpoint(Struct, array_like=True, frozen=True):
@@ -61,11 +68,13 @@ class _Checkpoint(Struct, array_like=True, frozen=True):
 
     segment: the first log segment that the snapshot does not include.
     mined: the block hash, height and positions of the mined local transfers.
+    running_s: a reading of the node's running time.
     """
 
     segment: U64
     changes: list[_Change]
     mined: list[tuple[Hash, U32, list[U32]]]
+    running_s: U32 = 0
 
 
 _CHECKPOINT: Final = msgpack.Decoder(_Checkpoint)
@@ -82,6 +91,9 @@ class LocalTable:
         self._keys = keys
         self._local = ledger.transfers.local
         self._log = ledger.store.transfer_log
+        self._running = ledger.mempool.running
+        self._running_s = 0
+        """The running time that the next checkpoint stores."""
         self._segment = 0
         """The segment that is being appended to."""
         self._log_bytes = 0
@@ -96,7 +108,7 @@ class LocalTable:
         local = self._local
         changes = [*map(_encode_change, local.dropped.values()), *map(_encode_change, local.unmined.values())]
         mined = [(block_hash, each.height, each.positions.tolist()) for block_hash, each in local.mined.items()]
-        return saved.dump(_MAGIC, _Checkpoint(self._segment, changes, mined))
+        return saved.dump(_MAGIC, _Checkpoint(self._segment, changes, mined, self._running_s))
 
     def load(self, data: bytes) -> None:
         """Load a checkpoint, or the txids of format 1. Raises DecodeError if it is damaged."""
@@ -109,6 +121,13 @@ class LocalTable:
         for block_hash, height, positions in checkpoint.mined:
             self._local.mined[block_hash] = MinedIn(height, array("I", positions))
         self._segment = max(self._segment, checkpoint.segment)
+        self._running_s = max(self._running_s, checkpoint.running_s)
+        self._running.restore(checkpoint.running_s)
+
+    def record_running_time(self, now: Now) -> None:
+        """Have the next checkpoint store the running time, unless nothing has an age that depends on it."""
+        if self._local.unmined or any(queue.records for queue in self._keys.queues):
+            self._running_s = self._running.read(now)
 
     @property
     def needs_checkpoint(self) -> bool:
@@ -138,12 +157,17 @@ class LocalTable:
             self._append(self._pop_changes())
 
     def write_log_with_keys(self, accepted: Iterable[Candidate], now: Now) -> None:
-        """Append the changes since the last call, together with the idempotency keys of the accepted transfers."""
+        """Append the changes since the last call, together with the idempotency keys of the accepted transfers.
+
+        If a caller has chosen one of the keys, this waits for the disk. Raises StoreError if the disk fails.
+        """
         records: dict[bytes, tuple[bytes, ...]] = {}
+        running_s, needs_sync = self._running.seconds, False
         for candidate in accepted:
             if candidate.submission is not None and (key := candidate.submission.key) is not None:
                 raw = candidate.transfer.raw
-                records[raw] = (*records.get(raw, ()), new_record(key, candidate.transfer, now.wall_s))
+                records[raw] = (*records.get(raw, ()), new_record(key, candidate.transfer, running_s, now.wall_s))
+                needs_sync = needs_sync or key.pool is KeyPool.CALLER
         if not records:
             self.write_log()
             return
@@ -151,8 +175,10 @@ class LocalTable:
         for change in filter(None, changes):
             change.keys = records.pop(change.raw, ())
         # A pending transfer that was submitted again has not changed, but its key needs a change to be part of.
-        changes += [_Change(raw, now.wall_s, keys=keys) for raw, keys in records.items()]
+        changes += [_Change(raw, now.wall_s, keys=keys, running_s=running_s) for raw, keys in records.items()]
         self._append(changes)
+        if needs_sync:
+            self._log.sync()
         # The keys answer calls only now, so that a failed write cannot have confirmed a payment.
         for change in filter(None, changes):
             for record in change.keys:
@@ -178,6 +204,9 @@ class LocalTable:
             if number >= self._segment:
                 self._segment = number + 1  # never append behind an entry that may be cut off
                 warnings += self._replay(segment)
+        # A process that was killed may have written keys without syncing them, and their transfers are announced now.
+        self._log.sync()
+        self._running.read(now)
         # Loading recorded these changes as new, but they are on disk already.
         self._local.unlogged.clear()
         self._find_mined_among_dropped()
@@ -231,14 +260,15 @@ class LocalTable:
             self._local.drop(transfer, change.reason, change.time)
         else:
             self._local.untrack(transfer.txid)  # the logged time is the newer one
-            self._local.track(transfer, change.time)
+            self._running.restore(change.running_s)
+            self._local.track(transfer, change.time, change.running_s)
             self._local.defer(transfer)
 
 
 def _encode_change(change: Pending | DroppedTransfer) -> _Change:
     """Convert a pending or dropped local transfer to its stored form."""
     if isinstance(change, Pending):
-        return _Change(change.transfer.raw, change.since)
+        return _Change(change.transfer.raw, change.since, running_s=change.running_s)
     return _Change(change.transfer.raw, change.time, change.reason)
 
 

@@ -17,7 +17,8 @@ Invariants:
   store and entropy give the same effects, which is what makes simulations repeatable.
 - The order of the calls in a turn decides the order of the effects, so changing it changes simulation digests.
 - Every request gets exactly one `Reply`, also while the node is stopping.
-- A submitted transfer is in the write-ahead log before it is acknowledged or announced.
+- A submitted transfer is in the write-ahead log before it is acknowledged or announced. If its caller has chosen
+  an idempotency key, the log is synced too.
 - After `Stopped`, the node only refuses requests.
 """
 
@@ -238,7 +239,7 @@ class Node:
         self._ledger.activation.abandon()
         self._parts.outbox.emit(StopMining())
         self._disconnect_peers()
-        self._parts.tables.save()
+        self._parts.tables.save(now)
 
     def _fail(self, reason: str) -> None:
         """Stop after a local fault that the node cannot recover from; the durable tip is intact."""

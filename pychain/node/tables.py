@@ -84,7 +84,7 @@ class Tables:
         """
         self._ledger = ledger
         self._pool = {_MEMPOOL: PendingTable(ledger.transfers)}
-        self.keys = IdempotencyKeys()
+        self.keys = IdempotencyKeys(ledger.mempool.running)
         self._key_table = KeyTable(ledger, self.keys)
         self.local = LocalTable(ledger, self.keys)
         self._frequently_saved = tables
@@ -98,7 +98,7 @@ class Tables:
         self._saved_this_turn = True
         """Whether the timer has saved in this turn, which then does not count as activity."""
         self._next_full_save_ns = 0
-        """When addresses are saved too."""
+        """When addresses and the running time are saved too."""
         self._wake = ledger.deadlines.add(self)
 
     def load(self, now: Now) -> list[str]:
@@ -142,6 +142,7 @@ class Tables:
             is_full = now.mono_ns >= self._next_full_save_ns
             if is_full:
                 self._next_full_save_ns = now.mono_ns + ADDRESSES_INTERVAL_NS
+                self.local.record_running_time(now)
             self._save(self._tables if is_full else self._frequently_saved)
             if self._ledger.mempool.bytes <= MAX_POOL_BYTES_PER_TURN:
                 self._save(self._pool)
@@ -162,10 +163,11 @@ class Tables:
     def deadline(self) -> int | None:
         return self._next_save_ns
 
-    def save(self) -> None:
+    def save(self, now: Now) -> None:
         """Put every table that changed since it was last saved into the next commit."""
         self._save(self._tables)
         self._save(self._pool)
+        self.local.record_running_time(now)
         self._save_local()
 
     def on_committed(self) -> None:

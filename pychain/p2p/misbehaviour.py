@@ -191,10 +191,12 @@ class Misbehaviour(Manager):
 
         Raises `AddressError` if there are already `MAX_BANS` bans.
         """
-        # Drop the expired bans, so that they do not count towards the limit.
-        self._bans = {known.network: known for known in self.bans(now)}
+        # An expired ban is removed only when its room is needed, because the clock may be wrong.
         if network not in self._bans and len(self._bans) >= limits.MAX_BANS:
-            raise AddressError(f"there are {limits.MAX_BANS} bans already: remove one first")
+            earliest = min(self._bans.values(), key=lambda known: known.until)
+            if now.wall_s < earliest.until:
+                raise AddressError(f"there are {limits.MAX_BANS} bans already: remove one first")
+            del self._bans[earliest.network]
         self._bans[network] = Ban(network, now.wall_s, until_s)
 
     def unban(self, network: IPNetwork) -> bool:

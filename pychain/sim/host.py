@@ -592,8 +592,14 @@ class Host:
         if self._mining is None or self.template is None:
             return None
         self._search = None
-        self.ask(GetTemplate(), self._on_template)
-        return self._solve(self._mining)
+        request = self.ask(GetTemplate(), self._on_template)
+        # Selecting from a large mempool takes several turns, which need no virtual time.
+        while request in self._replies and not self.is_paused and self._is_due():
+            self.feed(_TICK)
+        return None if self._mining is None else self._solve(self._mining)
+
+    def _is_due(self) -> bool:
+        return self._deadline is not None and self._deadline <= self._world.heap.now_ns
 
     def _start_mining(self, effect: StartMining) -> None:
         """Mine on a template, and draw the time at which the block is found.

@@ -1,24 +1,41 @@
-"""The node keeps an idempotency key exactly as long as promised, and never without its transfer."""
+"""The node keeps an idempotency key as long as promised, whatever its clock shows, and as long as its transfer."""
 
 from __future__ import annotations
 
 import pytest
 
+from pychain.base.running_time import RunningTime
+from pychain.base.time import NS, Now
 from pychain.chain.transaction import decode_transfer
 from pychain.ledger.idempotency_key import IdempotencyKey, KeyPool
 from pychain.ledger.store import StoreError
 from pychain.node import idempotency, key_table
-from pychain.node.effects import Commit
+from pychain.node.effects import Commit, VerifyTransfers
 from pychain.node.idempotency import CALLER_KEY_S, IdempotencyKeys, new_record
-from pychain.node.requests import ForgetUnusedKeys, SubmitTransfer
+from pychain.node.inputs import Stop
+from pychain.node.requests import ForgetUnusedKeys, SubmitTransfer, SubmitTransfers
 from pychain.p2p import saved
 from tests.node.test_local_transfers import COLD, OTHER, NodeWithChain, pay, txid
 
 TRANSFER, OTHER_TRANSFER = decode_transfer(pay(COLD, 0)), decode_transfer(pay(OTHER, 0))
+DAY_S = 86_400
 
 
 def key(name: object, pool: KeyPool = KeyPool.CALLER, sender: bytes = COLD.key) -> IdempotencyKey:
     return IdempotencyKey.of(str(name), pool, sender)
+
+
+def after(seconds: int) -> Now:
+    return Now(seconds * NS, 0)
+
+
+def has_room(chain: NodeWithChain, limit: int) -> bool:
+    return chain.queries.idempotency_keys.has_room(1, limit, Now(chain.harness.mono_ns, chain.harness.wall_s))
+
+
+def cut_power(chain: NodeWithChain) -> None:
+    chain.harness.store.transfer_log.cut_power()
+    chain.restart()
 
 
 def submit_with_keys(chain: NodeWithChain, sequences: range, pool: KeyPool = KeyPool.CALLER) -> None:
@@ -120,25 +137,139 @@ def test_damaged_page_loses_only_its_own_keys(body: object) -> None:
 
 
 def test_callers_key_is_kept_for_72_hours_and_then_makes_room() -> None:
-    keys = IdempotencyKeys()
-    keys.add(new_record(key("old"), TRANSFER, 0))
-    keys.add(new_record(key("new"), TRANSFER, CALLER_KEY_S))
+    running = RunningTime()
+    keys = IdempotencyKeys(running)
+    keys.add(new_record(key("old"), TRANSFER, running.read(after(0)), 0))
+    keys.add(new_record(key("new"), TRANSFER, running.read(after(CALLER_KEY_S)), 0))
     assert keys.find(key("old")) is not None
     # The arguments are the number of new keys, the limit, and the time.
-    assert [keys.has_room(1, 2, CALLER_KEY_S + extra_s) for extra_s in (0, 1)] == [False, True]
-    assert not keys.has_room(2, 2, CALLER_KEY_S + 1)
-    keys.add(new_record(key("newest"), TRANSFER, CALLER_KEY_S + 1))
+    assert [keys.has_room(1, 2, after(CALLER_KEY_S + extra_s)) for extra_s in (0, 1)] == [False, True]
+    assert not keys.has_room(2, 2, after(CALLER_KEY_S + 1))
+    keys.add(new_record(key("newest"), TRANSFER, running.seconds, 0))
     assert (keys.find(key("old")), keys.find(key("new")) is not None) == (None, True)
 
 
 def test_web_keys_are_counted_by_sender_and_apart_from_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(idempotency, "MAX_WEB_KEYS_PER_SENDER", 2)
     monkeypatch.setattr(idempotency, "MAX_AUTOMATIC_KEYS", 3)
-    keys = IdempotencyKeys()
-    keys.add(new_record(key(0, KeyPool.WEB, OTHER.key), OTHER_TRANSFER, 0))
+    keys = IdempotencyKeys(RunningTime())
+    keys.add(new_record(key(0, KeyPool.WEB, OTHER.key), OTHER_TRANSFER, 1, 0))
     for number in range(5):
-        keys.add(new_record(key(number, KeyPool.WEB), TRANSFER, 0))
+        keys.add(new_record(key(number, KeyPool.WEB), TRANSFER, 1, 0))
     assert keys.find(key(0, KeyPool.WEB, OTHER.key)).txid == OTHER_TRANSFER.txid
     assert [keys.find(key(number, KeyPool.WEB)) is not None for number in range(3)] == [True, True, False]
     assert keys.is_short_of_room(KeyPool.WEB, COLD.key)
-    assert (keys.find(key(0)), keys.has_room(1, 1, 0)) == (None, True)
+    assert (keys.find(key(0)), keys.has_room(1, 1, after(0))) == (None, True)
+
+
+# --- a transfer never outlives its key
+
+
+@pytest.mark.parametrize("pool", KeyPool)
+@pytest.mark.parametrize("shutdown", ["stop", "crash after a save"])
+def test_submission_is_not_saved_during_its_signature_check(pool: KeyPool, shutdown: str) -> None:
+    chain = NodeWithChain()
+    chain.harness.held_back = (VerifyTransfers,)
+    chain.harness.start_request(SubmitTransfer(pay(COLD, 0), True, key(0, pool)))
+    chain.harness.feed(Stop()) if shutdown == "stop" else chain.harness.wait(61)
+    chain.restart()
+    assert (sequences_with_keys(chain, 1), chain.mempool()) == ([], [])
+
+
+@pytest.mark.parametrize(("pool", "kept"), [(KeyPool.CALLER, [0]), (KeyPool.AUTOMATIC, []), (KeyPool.WEB, [])])
+def test_only_a_callers_key_is_synced_in_the_turn_that_accepts_its_transfer(pool: KeyPool, kept: list[int]) -> None:
+    chain = NodeWithChain()
+    submit_with_keys(chain, range(1), pool)
+    cut_power(chain)
+    assert (len(chain.queries.idempotency_keys.queues[pool].records), len(chain.mempool())) == (len(kept), len(kept))
+
+
+@pytest.mark.parametrize("pool", KeyPool)
+def test_key_of_a_mined_transfer_survives_a_power_cut(pool: KeyPool) -> None:
+    chain = NodeWithChain()
+    submit_with_keys(chain, range(1), pool)
+    chain.mine(pay(COLD, 0))
+    cut_power(chain)
+    assert chain.queries.idempotency_keys.find(key(0, pool)).txid == TRANSFER.txid
+
+
+def test_key_that_a_killed_process_has_not_synced_is_synced_at_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    chain = NodeWithChain()
+    with monkeypatch.context() as patch:
+        patch.setattr(chain.harness.store.transfer_log, "sync", lambda: None)
+        submit_with_keys(chain, range(1))
+    chain.harness.store.crash()
+    monkeypatch.setattr(chain.harness.store, "start", lambda batch: pytest.fail("a commit would sync the log too"))
+    chain.restart()
+    cut_power(chain)
+    assert sequences_with_keys(chain, 1) == [0]
+
+
+def test_transfers_of_one_request_share_a_sync(monkeypatch: pytest.MonkeyPatch) -> None:
+    chain, syncs = NodeWithChain(), []
+    monkeypatch.setattr(chain.harness.store.transfer_log, "sync", lambda: syncs.append(None))
+    chain.harness.request(SubmitTransfers(tuple(SubmitTransfer(pay(COLD, n), True, key(n)) for n in range(50)), True))
+    assert (len(chain.mempool()), len(syncs)) == (50, 1)
+
+
+def test_transfer_is_neither_confirmed_nor_announced_if_its_sync_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail() -> None:
+        raise StoreError("the disk is broken")
+
+    chain = NodeWithChain()
+    peer = chain.harness.connect_peer()
+    chain.harness.wait(30)
+    monkeypatch.setattr(chain.harness.store.transfer_log, "sync", fail)
+    assert chain.harness.request(SubmitTransfer(pay(COLD, 0), True, key(0))).code == "stopping"
+    assert (sequences_with_keys(chain, 1), peer.all("inv"), peer.all("txs")) == ([], [], [])
+
+
+# --- wrong clocks
+
+
+@pytest.mark.parametrize("pool", [KeyPool.CALLER, KeyPool.AUTOMATIC])
+@pytest.mark.parametrize("restart", [None, "crash", "stop"])
+@pytest.mark.parametrize("offsets_s", [(0, 365 * DAY_S, 0), (-30 * DAY_S, 0, 0), (0, -30 * DAY_S, 30 * DAY_S)])
+def test_wrong_clock_forgets_no_key(pool: KeyPool, restart: str | None, offsets_s: tuple[int, ...]) -> None:
+    chain = NodeWithChain()
+    true_s = chain.harness.wall_s
+    for sequence, offset_s in enumerate(offsets_s):
+        chain.harness.wall_s = true_s + offset_s
+        if restart:
+            chain.restart(restart)
+        submit_with_keys(chain, range(sequence, sequence + 1), pool)
+        chain.harness.wait(61)
+        assert not has_room(chain, limit=1) or pool is not KeyPool.CALLER
+    assert sequences_with_keys(chain, 3) == [0, 1, 2]
+    assert chain.queries.idempotency_keys.find(key(1)).time in range(true_s + offsets_s[1], true_s + offsets_s[1] + 2)
+
+
+@pytest.mark.parametrize("restart", [None, "crash", "stop"])
+def test_key_from_the_future_expires_after_72_hours_of_running(restart: str | None) -> None:
+    chain = NodeWithChain()
+    chain.harness.wall_s += 365 * DAY_S
+    submit_with_keys(chain, range(1))
+    chain.harness.wall_s -= 365 * DAY_S
+    chain.mine(pay(COLD, 0))
+    for hours, is_expired in ((36, False), (35, False), (2, True)):
+        chain.harness.move_clock(chain.harness.wall_s + hours * 3600)
+        if restart:
+            chain.restart(restart)
+        assert has_room(chain, limit=1) == is_expired
+    submit_with_keys(chain, range(1, 2))
+    assert sequences_with_keys(chain, 2) == [1]
+
+
+def test_keys_of_version_05_are_kept_for_72_hours_after_the_upgrade_and_take_no_room() -> None:
+    running = RunningTime()
+    keys = IdempotencyKeys(running)
+    running.read(after(0))
+    for name, wall_s in (("future", 2**32 - 1), ("past", 1)):
+        keys.add(new_record(key(name), TRANSFER, 1, 0)[:-8] + wall_s.to_bytes(8, "big"))
+    assert keys.has_room(1, 1, after(0))
+    keys.add(new_record(key("new"), TRANSFER, running.read(after(CALLER_KEY_S - 1)), 0))
+    assert (keys.find(key("future")).time, keys.find(key("past")).time) == (2**32 - 1, 1)
+    assert not keys.has_room(1, 1, after(CALLER_KEY_S - 1))
+    keys.add(new_record(key("newer"), TRANSFER, running.read(after(CALLER_KEY_S)), 0))
+    assert (keys.find(key("future")), keys.find(key("past"))) == (None, None)
+    assert not keys.has_room(1, 2, after(CALLER_KEY_S))

@@ -9,6 +9,7 @@ from random import Random
 import pytest
 
 from pychain.base.errors import DecodeError
+from pychain.base.time import NS
 from pychain.ledger.mempool import MempoolLimits
 from pychain.ledger.store import Batch, StoreError
 from pychain.node import local_table
@@ -298,11 +299,30 @@ def test_deferred_transfer_expires_after_72_hours(restart):
 
 
 def restarted_after_four_days(*raws):
+    """Returns a node whose transfers had become too old when it was stopped, without a turn to expire them."""
     chain = NodeWithChain()
     chain.submit(*raws)
     chain.harness.wall_s += 96 * HOUR_S
-    chain.restart()
+    chain.harness.mono_ns += 96 * HOUR_S * NS
+    chain.restart("stop")
     return chain
+
+
+@restarts
+@pytest.mark.parametrize("offset_s", [-96 * HOUR_S, 96 * HOUR_S])
+def test_wrong_clock_neither_expires_a_transfer_nor_keeps_it_longer(restart, offset_s):
+    chain, relayed = NodeWithChain(), pay(OTHER, 0)
+    chain.submit(FUNDING)
+    chain.harness.connect_peer().say("txs", [relayed])
+    chain.harness.wait(SAVE_WAIT_S)
+    chain.harness.wall_s += offset_s
+    for hours, pending in ((1, [FUNDING, relayed]), (70, [FUNDING, relayed]), (2, [relayed] if restart else [])):
+        if restart:  # this begins the time of a peer's transfer anew
+            chain.restart(restart)
+        chain.harness.move_clock(chain.harness.wall_s + hours * HOUR_S)
+        chain.harness.wait(1_000)
+        assert sorted(chain.mempool()) == sorted(pending)
+    assert chain.drop_reason(FUNDING) == "expired"
 
 
 def test_expiry_after_a_start_waits_ten_minutes_for_a_peer():
@@ -348,7 +368,8 @@ def test_expiry_after_a_sleep_waits_until_the_node_has_caught_up(is_monotonic_cl
     assert chain.queries.peer_outage() is not None
     chain.harness.connect_chain_peer([forge(NETWORK, "mined meanwhile", ROOT, [FUNDING])])
     chain.harness.wait(6)
-    assert (chain.drop_events(), chain.queries.peer_outage()) == ([(never_mined, "expired")], None)
+    assert chain.drop_events() == ([] if is_monotonic_clock_stopped else [(never_mined, "expired")])
+    assert chain.queries.peer_outage() is None
 
 
 def test_expiry_after_a_sleep_waits_ten_minutes_for_a_peer():

@@ -141,6 +141,12 @@ def test_ban_covers_its_subnet_until_it_expires(misbehaviour: Misbehaviour) -> N
     assert misbehaviour.bans(at(100)) == []
 
 
+def test_ban_outlasts_a_clock_that_was_ahead(misbehaviour: Misbehaviour) -> None:
+    misbehaviour.ban(parse_network(HOST), START_S + 100, at(0))
+    misbehaviour.ban(parse_network("192.0.2.1"), START_S + 10**7, at(10**6))
+    assert misbehaviour.is_banned(NetAddress(HOST, 1), at(1))
+
+
 def test_unban_needs_the_exact_subnet(misbehaviour: Misbehaviour) -> None:
     misbehaviour.ban(parse_network(HOST), START_S + 100, at(0))
     assert not misbehaviour.unban(parse_network("198.51.100.0/24"))

@@ -51,7 +51,7 @@ class KeyedCalls:
 
     def require_unused(self, age_s: int) -> None:
         """Raises RpcError unless an unknown automatic key of this age has certainly not been used."""
-        if self._keys.may_have_forgotten(age_s, self._backend.clock.now().wall_s):
+        if self._keys.may_have_forgotten(age_s, self._backend.clock.now()):
             text = "the node cannot know whether this automatic key was used, so nothing was sent"
             advice = "Look up the txids of the first call's error, and pay with a new key if the node has none of them"
             raise RpcError(Code.VERIFY_REJECTED, f"{FORGOTTEN}: {text}. {advice}")
@@ -60,9 +60,9 @@ class KeyedCalls:
         """Mark a new key as in use until `release`. Raises RpcError if the node has no room for it."""
         if key.pool is KeyPool.CALLER:
             limit = self._backend.queries.mempool.limits.max_idempotency_keys
-            if not self._keys.has_room(self._reserved + 1, limit, self._backend.clock.now().wall_s):
-                text = f"the node keeps {limit:,} keys of the last 72 hours. Wait, or raise max_idempotency_keys"
-                raise RpcError(Code.VERIFY_REJECTED, f"{TOO_MANY}: {text}")
+            if not self._keys.has_room(self._reserved + 1, limit, self._backend.clock.now()):
+                text = f"the node keeps {limit:,} keys of the last 72 hours in which it ran"
+                raise RpcError(Code.VERIFY_REJECTED, f"{TOO_MANY}: {text}. Wait, or raise max_idempotency_keys")
             self._reserved += 1
         self._running[key.digest] = self._backend.signal()
 

@@ -313,6 +313,8 @@ class LmdbStore:
     def _commit(self, batch: Batch) -> None:
         """Write one batch: first the bodies, then the LMDB transaction, then the memtable."""
         changes = prepare_changes(batch, self._counters)
+        # The batch may have local transfers, which must not become durable before their idempotency keys.
+        self.transfer_log.sync()
         # The bodies are synced first, so that no crash can leave an index entry without its body.
         appended = self._files.append(self._end, batch.bodies)
         # The commit point.

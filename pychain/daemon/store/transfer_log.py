@@ -1,6 +1,6 @@
 """The write-ahead log of locally submitted transfers, with one file per segment (see `ledger.store.TransferLog`).
 
-An append survives a crash of the process at once, and a power failure after about `SYNC_DELAY_S`.
+An append survives a crash of the process at once, and a power failure after `sync`, or about `SYNC_DELAY_S` later.
 """
 
 from __future__ import annotations
@@ -32,15 +32,26 @@ class FileLog:
         """The number and the file descriptor of the segment that was last appended to."""
         self._lock = threading.Lock()
         self._unsynced: dict[int, None] = {}
-        """The segments that `_timer` will sync. Guarded by `_lock`."""
+        """The segments that the next sync covers. Guarded by `_lock`."""
+        self._is_timer_due = False
+        """Whether `_timer` has yet to begin its sync. Guarded by `_lock`."""
         self._timer: threading.Timer | None = None
+        self._sync_lock = threading.Lock()
+        """Held during a whole sync, so that a second one cannot return while the first still waits for the disk."""
+        self._listed: int | None = None
+        """The last segment whose directory entry was synced. Guarded by `_sync_lock`."""
+        self._sync_error: OSError | None = None
+        """The error of a failed sync. It is final, because the system may have discarded the data."""
 
     def segments(self) -> dict[int, bytes]:
         """Returns the contents of all segments by number. Raises StoreError if one cannot be read."""
         try:
-            return {number: self._path(number).read_bytes() for number in self._numbers()}
+            segments = {number: self._path(number).read_bytes() for number in self._numbers()}
         except OSError as error:
             raise self._failure("read", error) from error
+        with self._lock:  # the process that wrote them may have been killed before its sync
+            self._unsynced.update(dict.fromkeys(segments))
+        return segments
 
     def append(self, segment: int, data: bytes) -> None:
         """Append bytes to a segment, and schedule a sync. Raises StoreError if the write fails."""
@@ -54,11 +65,18 @@ class FileLog:
         except OSError as error:
             raise self._failure("write", error) from error
         with self._lock:
-            # Only the first append since the last sync starts a timer. Later appends share that sync.
-            if not self._unsynced:
-                self._timer = threading.Timer(SYNC_DELAY_S, self._sync)
+            # Only the first append since the timer's last sync starts a timer. Later appends share that sync.
+            if not self._is_timer_due:
+                self._is_timer_due = True
+                self._timer = threading.Timer(SYNC_DELAY_S, self._on_timer)
                 self._timer.start()
             self._unsynced[segment] = None
+
+    def sync(self) -> None:
+        """Wait until all appends are durable. Any thread may call it. Raises StoreError if a sync has ever failed."""
+        self._sync()
+        if self._sync_error is not None:
+            raise self._failure("sync", self._sync_error) from self._sync_error
 
     def discard(self, before: int) -> None:
         """Delete the segments with numbers below `before`. Raises StoreError if that fails."""
@@ -79,15 +97,32 @@ class FileLog:
         self._sync()
         self._close_file()
 
-    def _sync(self) -> None:
-        """Sync the segments that were written since the last sync. Errors are ignored."""
+    def _on_timer(self) -> None:
         with self._lock:
-            segments, self._unsynced = self._unsynced, {}
-        for segment in segments:
-            # The segment may have been discarded. A failing disk stops the node at its next commit.
-            with suppress(OSError), self._path(segment).open("rb") as file:
-                sync_file(file.fileno())
-                sync_directory(self._directory)
+            self._is_timer_due = False
+        self._sync()
+
+    def _sync(self) -> None:
+        """Sync the segments that were written since the last sync. An error is kept for `sync`."""
+        with self._sync_lock:
+            with self._lock:
+                segments, self._unsynced = self._unsynced, {}
+            try:
+                for segment in segments:
+                    with suppress(FileNotFoundError):  # the segment was discarded
+                        self._sync_segment(segment)
+            except OSError as error:
+                self._sync_error = error
+
+    def _sync_segment(self, segment: int) -> None:
+        descriptor = os.open(self._path(segment), os.O_RDONLY)
+        try:
+            sync_file(descriptor)
+        finally:
+            os.close(descriptor)
+        if segment != self._listed:
+            sync_directory(self._directory)
+            self._listed = segment
 
     def _close_file(self) -> None:
         if self._open is not None:

@@ -1,5 +1,8 @@
 """Expiry: drops the transfers that were not mined in time.
 
+Their age is measured in the node's running time, so a wrong wall clock drops nothing. Only on a development network
+does the wall clock count, because tests set it to make transfers expire.
+
 A transfer may have been mined while the node was down, or while its machine slept. To report it as expired would invite
 a second payment, so afterwards nothing expires until the node knows the network's chain.
 """
@@ -73,6 +76,7 @@ class Expiry:
 
     def poll(self, now: Now) -> None:
         """Drop a bounded number of expired transfers."""
+        self._mempool.running.read(now)
         if now.mono_ns >= self._next_ns:
             if self._has_slept(now) and self.on_wake(now):
                 self._is_suspended, self._has_caught_up, self._grace_end_ns = True, False, None

@@ -42,7 +42,7 @@ class HeldTransfers:
         self._mempool = mempool
         self._outbox = outbox
         self._outcomes = outcomes
-        self.local = LocalTransfers()
+        self.local = LocalTransfers(mempool.running)
         self.pending = PendingReader(mempool, self.local)
         self._orphans = OrphanPool(self._mempool.limits.max_pending_per_account)
         self._offers: dict[bytes, None] = {}
@@ -229,7 +229,7 @@ class HeldTransfers:
             self.schedule_offer(transfer.sender)
         elif not self.is_dropped(transfer.txid):
             self._outbox.publish(TransferDropped(transfer, why.value))
-            self.add_orphan(Orphan(transfer, None, why, wall_s))
+            self.add_orphan(Orphan(transfer, None, why, self._mempool.expiry_clock(wall_s)))
 
     # --- giving up
 
@@ -282,11 +282,13 @@ class HeldTransfers:
 
     def expire(self, wall_s: int) -> bool:
         """Drop a bounded number of expired transfers. Returns True if no expired transfers remain."""
-        before_s = wall_s - self._mempool.limits.expiry_s
-        self._orphans.expire(before_s)
+        mempool = self._mempool
+        self._orphans.expire(mempool.expiry_clock(wall_s) - mempool.limits.expiry_s)
         self._funding.forget_released()
         # The mempool's own expiry is not enough, because it starts again when a transfer returns or the node restarts.
-        expired = takewhile(lambda pending: pending.since < before_s, self.local.unmined.values())
+        # The transfers are in the order of their running times, but a wall clock may have been set back between them.
+        select = filter if mempool.expires_by_wall_clock else takewhile
+        expired = select(lambda pending: mempool.is_expired(pending, wall_s), self.local.unmined.values())
         oldest = [pending.transfer for pending, _ in zip(expired, range(DROPPED_PER_TURN), strict=False)]
         # Withdrawing a transfer also drops the later ones of its account, so each account's lowest one is enough.
         lowest = {each.sender: each for each in sorted(oldest, key=lambda each: each.sequence, reverse=True)}

@@ -158,9 +158,10 @@ class TransferIntake:
     def raws_in_transit(self) -> list[bytes]:
         """Returns the raw transfers that are on their way into the mempool, so that they can be saved with it.
 
-        They were loaded from disk, come from disconnected blocks, wait to return, or are being verified.
+        They were loaded from disk, come from disconnected blocks, wait to return, or are being verified. Submissions
+        are left out, because they would return without their idempotency keys.
         """
-        transfers = [candidate.transfer for candidate in self._checks.candidates()]
+        transfers = [candidate.transfer for candidate in self._checks.candidates() if candidate.submission is None]
         transfers += self._held.orphans_without_peer()
         return [*self._arrived.without_peer(), *self._follower.disconnected_raws(), *[each.raw for each in transfers]]
 
@@ -322,7 +323,7 @@ class TransferIntake:
         # A submitted transfer never waits: its sender gets the reason, and must be able to rely on the refusal.
         waits = policy.is_temporary and candidate.submission is None
         if waits:
-            since = now.wall_s if candidate.orphan_since is None else candidate.orphan_since
+            since = self.mempool.expiry_clock(now.wall_s) if candidate.orphan_since is None else candidate.orphan_since
             self._held.add_orphan(Orphan(transfer, candidate.peer, policy, since))
             self.expiry.schedule()
         elif policy is Policy.SEQUENCE_GAP and (deferred := self._held.first_deferred(transfer.sender, 1)):

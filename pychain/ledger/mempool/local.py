@@ -18,6 +18,7 @@ from typing import Final
 from msgspec import Struct
 
 from pychain.base.rolling import drop_oldest
+from pychain.base.running_time import RunningTime
 from pychain.chain.block import Block
 from pychain.chain.transaction import Transfer
 from pychain.ledger.mempool.pending import Pending, Queue
@@ -53,7 +54,8 @@ def _sequence_of(transfer: Transfer) -> int:
 class LocalTransfers:
     """The states of all local transfers. Others read the tables, and change them only through the methods."""
 
-    def __init__(self) -> None:
+    def __init__(self, running: RunningTime) -> None:
+        self._running = running
         self.unmined: dict[bytes, Pending] = {}
         """Transfers in the mempool and deferred ones, by txid, the oldest first."""
         self.unmined_bytes = 0
@@ -70,11 +72,15 @@ class LocalTransfers:
         self.unlogged: list[Pending | DroppedTransfer | None] = []
         """Changes that are not on the disk yet: a transfer was kept, it was dropped, or (None) all were forgotten."""
 
-    def track(self, transfer: Transfer, wall_s: int) -> None:
-        """Start tracking a transfer as a local transfer. The caller must defer it unless it is in the mempool."""
+    def track(self, transfer: Transfer, wall_s: int, running_s: int | None = None) -> None:
+        """Start tracking a transfer as a local transfer. The caller must defer it unless it is in the mempool.
+
+        running_s: the running time of its submission, if that was earlier.
+        """
         if transfer.txid not in self.unmined:
             self.dropped.pop(transfer.txid, None)
-            pending = self.unmined[transfer.txid] = Pending(transfer, wall_s)
+            running_s = self._running.seconds if running_s is None else running_s
+            pending = self.unmined[transfer.txid] = Pending(transfer, wall_s, running_s)
             self.unmined_bytes += len(transfer.raw)
             self.unlogged.append(pending)
 

@@ -26,7 +26,7 @@ class Orphan(NamedTuple):
 
     peer: the peer that sent it. None if it came from our disk, our mempool or a disconnected block.
     reason: why the mempool refused it.
-    since: the wall second at which it began to wait.
+    since: the second of `Mempool.expiry_clock` at which it began to wait.
     """
 
     transfer: Transfer
@@ -115,7 +115,7 @@ class OrphanPool:
         return sorted([sequence for sequence in self._by_sender.get(sender, {}) if sequence <= last])
 
     def expire(self, before_s: int) -> None:
-        """Forget the transfers that began to wait before this wall second."""
+        """Forget the transfers that began to wait before this second of `Mempool.expiry_clock`."""
         for orphan in [each for each in self.by_txid.values() if each.since < before_s]:
             self.remove(orphan)
 

@@ -8,10 +8,11 @@ from pychain.chain.transaction import Transfer
 
 
 class Pending(msgspec.Struct, frozen=True, gc=False):
-    """A transfer in the mempool. `since` is the wall second of its arrival."""
+    """A transfer in the mempool. `since` is the wall second of its arrival, and `running_s` the running time then."""
 
     transfer: Transfer
     since: int
+    running_s: int = 0
 
     @property
     def rate(self) -> int:

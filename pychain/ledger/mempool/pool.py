@@ -28,6 +28,7 @@ from typing import Any, NamedTuple, Protocol
 
 from msgspec import Struct
 
+from pychain.base.running_time import RunningTime
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import SHARED_TYPE, TRANSFER_BYTES, SharedTransfer, Transfer
 from pychain.consensus.state import Account, BulkAccountReader
@@ -164,14 +165,20 @@ class Mempool:
         limits: MempoolLimits,
         accounts: BulkAccountReader,
         next_block_refusal: Callable[[SharedTransfer], PolicyError | None] = lambda transfer: None,
+        *,
+        expires_by_wall_clock: bool = False,
     ) -> None:
         """Create an empty mempool.
 
         accounts: the state after the tip. Call `rebase` when it has changed.
         next_block_refusal: returns why the next block may not include a multisig transfer (a timelock, or an upgrade
             that is not active), or None. Both `check` and `rebuild_stale` call it.
+        expires_by_wall_clock: whether a test can age the transfers by setting the clock, as on a development network.
         """
         self.limits = limits
+        self.expires_by_wall_clock = expires_by_wall_clock
+        self.running = RunningTime()
+        """The node's running time. Read it before a call that adds or expires transfers."""
         self._next_block_refusal = next_block_refusal
         self.bytes = 0
         self.fees = 0
@@ -402,7 +409,7 @@ class Mempool:
         queue = self._queues.get(transfer.sender)
         if queue is None:
             queue = self._queues[transfer.sender] = AccountQueue(transfer.sequence)
-        pending = Pending(transfer, wall_s)
+        pending = Pending(transfer, wall_s, self.running.seconds)
         replaced = queue.put(pending)
         if replaced is not None:
             self._unregister([replaced], Policy.REPLACED)
@@ -411,6 +418,14 @@ class Mempool:
             self._evict(exempt=transfer.sender)
 
     # --- leaving
+
+    def expiry_clock(self, wall_s: int) -> int:
+        """Returns the current second of the clock by which transfers expire."""
+        return wall_s if self.expires_by_wall_clock else self.running.seconds
+
+    def is_expired(self, pending: Pending, wall_s: int) -> bool:
+        arrived_s = pending.since if self.expires_by_wall_clock else pending.running_s
+        return self.expiry_clock(wall_s) - arrived_s > self.limits.expiry_s
 
     def expire(self, wall_s: int, budget: int) -> bool:
         """Drop expired transfers from the ends of the queues. Each queue and each transfer uses one of `budget`.
@@ -422,7 +437,7 @@ class Mempool:
         while self._expiry_backlog and budget > 0:
             sender = self._expiry_backlog[-1]
             queue = self._queues.get(sender)
-            if queue is not None and queue.items[-1].since + self.limits.expiry_s < wall_s:
+            if queue is not None and self.is_expired(queue.items[-1], wall_s):
                 self._drop_from(sender, len(queue.items) - 1, Policy.EXPIRED)
             else:
                 self._expiry_backlog.pop()
@@ -467,7 +482,7 @@ class Mempool:
             self._mined.pop(transfer.txid, None)
             returning = self._stale.setdefault(transfer.sender, {})
             if transfer.txid not in self._by_txid:
-                returning[transfer.sequence] = Pending(transfer, wall_s)
+                returning[transfer.sequence] = Pending(transfer, wall_s, self.running.seconds)
         self._mined.update(dict.fromkeys(mined))
 
     def recheck_shared(self) -> None:

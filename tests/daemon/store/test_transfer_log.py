@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import threading
 
 import pytest
@@ -36,6 +38,34 @@ def test_appends_are_synced_later_and_on_another_thread(tmp_path, monkeypatch):
         assert synced.acquire(timeout=30)
     log.close()
     assert threading.get_ident() not in threads
+
+
+def test_sync_covers_the_appends_of_a_killed_process_and_each_append_once(tmp_path, monkeypatch):
+    sizes = []
+    monkeypatch.setattr(transfer_log, "SYNC_DELAY_S", 600)
+    monkeypatch.setattr(transfer_log, "sync_file", lambda descriptor: sizes.append(os.fstat(descriptor).st_size))
+    (tmp_path / "own-transfers-v1.0.log").write_bytes(b"old")
+    log = FileLog(tmp_path)
+    log.segments()
+    log.append(1, b"a")
+    log.append(1, b"b")
+    log.sync()
+    log.sync()
+    assert sizes == [3, 2]
+    log.close()
+
+
+def test_failed_sync_is_reported_by_every_later_one(tmp_path, monkeypatch):
+    def fail(_):
+        raise OSError(errno.EIO, "Input/output error")
+
+    log = FileLog(tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setattr(transfer_log, "sync_file", fail)
+        log.append(0, b"a")
+        log.close()
+    with pytest.raises(StoreError, match=r"cannot sync the log of local transfers in .*Input/output error"):
+        log.sync()
 
 
 def test_write_failure_names_the_directory(tmp_path):

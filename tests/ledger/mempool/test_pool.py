@@ -24,7 +24,7 @@ def make_pool(
     """Returns a pool and a chain in which A, B and C are rich unless a balance is given, and POOR has nothing."""
     funds = {A: balances.get("a", RICH), B: balances.get("b", RICH), C: balances.get("c", RICH)}
     chain = FakeChain(funds)
-    return Mempool(MempoolLimits(max_bytes, relay_fee, expiry_s), chain), chain
+    return Mempool(MempoolLimits(max_bytes, relay_fee, expiry_s), chain, expires_by_wall_clock=True), chain
 
 
 def pending(pool: Mempool, sender: bytes) -> list[Transfer]:

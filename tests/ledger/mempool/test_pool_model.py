@@ -55,7 +55,7 @@ class MempoolMachine(RuleBasedStateMachine):
     )
     def create_pool(self, max_bytes: int, relay_fee: int, balances: tuple[int, ...]) -> None:
         self.chain = FakeChain({**dict(zip(SENDERS, balances, strict=True)), key(0): 10**12})
-        self.pool = Mempool(MempoolLimits(max_bytes, relay_fee, EXPIRY_S), self.chain)
+        self.pool = Mempool(MempoolLimits(max_bytes, relay_fee, EXPIRY_S), self.chain, expires_by_wall_clock=True)
         self.model = PoolModel(self.chain, max_bytes, relay_fee, EXPIRY_S)
         self.never_fills = max_bytes == 10**6
         self.wall_s = 1_000
