@@ -13,13 +13,16 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.rules import Rule, RuleError
 
 
-def check_header_in_context(rulebook: Rulebook, header: Header, branch: Branch) -> None:
+def check_header_in_context(rulebook: Rulebook, header: Header, branch: Branch, demanded: int | None = None) -> None:
     """Check the difficulty bits and the timestamp of a header that extends `branch`. Raises RuleError.
+
+    demanded: the result of `rulebook.next_bits(branch)`, if it is known.
 
     The result does not depend on the local clock, so a failure is permanent. See also `check_not_too_new`.
     """
     spec = rulebook.spec
-    demanded = rulebook.next_bits(branch)
+    if demanded is None:
+        demanded = rulebook.next_bits(branch)
     if header.bits != demanded:
         raise RuleError(Rule.BITS_MISMATCH, f"0x{header.bits:08x} where 0x{demanded:08x} is due")
     median = median_time_past(branch)

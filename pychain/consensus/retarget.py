@@ -16,8 +16,8 @@ result.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Callable, Mapping
-from itertools import pairwise
 from types import MappingProxyType
 from typing import ClassVar
 
@@ -195,23 +195,55 @@ class Lwma(RetargetRule):
     parameters = MappingProxyType({"window": 2})
 
     def next_bits(self, spec: ChainSpec, branch: Branch) -> int:
-        window = spec.retarget_params.get("window", LWMA_WINDOW)
+        return LwmaWindow(spec, branch).next_bits()
+
+
+class LwmaWindow:
+    """The sums over the LWMA window at the end of one branch, which may grow but must not change otherwise.
+
+    The window slides with the branch, so a sync reads each header once, and not once for each window that has it.
+    """
+
+    def __init__(self, spec: ChainSpec, branch: Branch) -> None:
+        self._spec = spec
+        self._branch = branch
+        self._length = length = spec.retarget_params.get("window", LWMA_WINDOW)
+        self._clamp = LWMA_SOLVE_CLAMP * spec.spacing_s
+        self._due = length * (length + 1) // 2 * spec.spacing_s
+        """The weighted sum that results if every block takes exactly one spacing. The weights are 1 to `_length`."""
+        self._blocks: deque[tuple[int, int]] = deque()
+        """The solve time and the target of each block in the window, oldest first."""
+        self._solve_times = self._weighted = self._targets = 0
+        self._height = self._time = 0
+        """The height and the time of the last header that was read."""
+
+    def next_bits(self) -> int:
+        """Returns the bits that the next header on the branch must have."""
+        height, length = self._branch.height, self._length
         # Until a full window of solve times exists after block 1, the difficulty stays that of genesis.
-        if branch.height <= window:
-            return spec.genesis_bits
-        clamp = LWMA_SOLVE_CLAMP * spec.spacing_s
-        # The weighted sum that results if every block takes exactly one spacing. The weights are 1 to `window`.
-        due = window * (window + 1) // 2 * spec.spacing_s
-        headers = [branch.header(height) for height in range(branch.height - window, branch.height + 1)]
-        weighted = 0
-        for weight, (previous, header) in enumerate(pairwise(headers), 1):
-            solve_time = header.time - previous.time
-            if not -clamp < solve_time < clamp:
-                solve_time = clamp if solve_time > 0 else -clamp
-            weighted += weight * solve_time
-        weighted = max(weighted, due // LWMA_FLOOR)
-        targets = sum([target_from_bits(header.bits) for header in headers[1:]])
-        return bits_from_target(max(1, min(targets * weighted // (window * due), spec.pow_limit)))
+        if height <= length:
+            return self._spec.genesis_bits
+        if not self._blocks:
+            self._height, self._time = height - length, self._branch.header(height - length).time
+        while self._height < height:
+            self._slide()
+        weighted = max(self._weighted, self._due // LWMA_FLOOR)
+        return bits_from_target(max(1, min(self._targets * weighted // (length * self._due), self._spec.pow_limit)))
+
+    def _slide(self) -> None:
+        """Add the next header to the window, and drop the oldest one if the window was full."""
+        self._height += 1
+        header, clamp = self._branch.header(self._height), self._clamp
+        solve_time, target = header.time - self._time, target_from_bits(header.bits)
+        if not -clamp < solve_time < clamp:
+            solve_time = clamp if solve_time > 0 else -clamp
+        old_solve_time, old_target = self._blocks.popleft() if len(self._blocks) == self._length else (0, 0)
+        self._blocks.append((solve_time, target))
+        self._time = header.time
+        # The weight of every earlier block falls by one, which subtracts their plain sum once.
+        self._weighted += self._length * solve_time - self._solve_times
+        self._solve_times += solve_time - old_solve_time
+        self._targets += target - old_target
 
 
 def _wrap_function(name: str, function: Callable[[ChainSpec, Branch], int]) -> RetargetRule:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from pychain.base.errors import ConfigError
@@ -12,7 +13,7 @@ from pychain.chain.spec import ChainSpec
 from pychain.chain.upgrades import NewRetarget
 from pychain.consensus.branch import Branch, read_last_times
 from pychain.consensus.fork_choice import FORK_CHOICE_RULES
-from pychain.consensus.retarget import RETARGET_RULES, RetargetRule
+from pychain.consensus.retarget import RETARGET_RULES, Lwma, LwmaWindow, RetargetRule
 from pychain.consensus.subsidy import MAX_SUPPLY, total_supply
 
 MAX_PERIODS = 64
@@ -49,7 +50,10 @@ class _BranchSuffix:
     def __init__(self, branch: Branch, start: int) -> None:
         self._branch = branch
         self._start = start
-        self.height = branch.height - start
+
+    @property
+    def height(self) -> int:
+        return self._branch.height - self._start
 
     def header(self, height: int) -> Header:
         return self._branch.header(height + self._start)
@@ -123,6 +127,27 @@ class Rulebook:
     def weight(self, chain_work: int, height: int) -> int:
         """Returns the fork-choice weight of a chain with this total work and height. The heaviest chain wins."""
         return self._weight(self.spec, chain_work, height)
+
+
+class Retargeting:
+    """Answers as `Rulebook.next_bits` does, for one branch that only grows, and keeps what the next answer needs."""
+
+    def __init__(self, rulebook: Rulebook, branch: Branch) -> None:
+        self._rulebook = rulebook
+        self._branch = branch
+        self._period: _Period | None = None
+        self._next_bits: Callable[[], int]
+
+    def next_bits(self) -> int:
+        """Returns the bits that the next header on the branch must have."""
+        period = self._rulebook._active_period(self._branch)
+        if period is not self._period:
+            rule, spec, visible = period.rule, period.spec, period.visible_branch(self._branch)
+            self._period = period
+            # A subclass may compute something else, so only the built-in rule slides its window.
+            is_lwma = type(rule) is Lwma
+            self._next_bits = LwmaWindow(spec, visible).next_bits if is_lwma else partial(rule.next_bits, spec, visible)
+        return self._next_bits()
 
 
 def _retarget_rule(spec: ChainSpec, plugins: Sequence[Plugin]) -> RetargetRule:

@@ -23,8 +23,8 @@ class Entries(Protocol):
 
 
 _BODY = int(Status.BODY)
-_MAX_CACHED_HEADERS = 4096
-"""Headers that a growing branch caches, about two megabytes; then the cache is cleared."""
+MAX_CACHED_HEADERS = 4096
+"""Headers that a branch caches, about two megabytes; then the cache is cleared."""
 
 
 class Entry:
@@ -151,9 +151,7 @@ class EntryBranch:
         """Returns the branch's header at a height."""
         known = self._known.get(height)
         if known is None:
-            if len(self._known) >= _MAX_CACHED_HEADERS:
-                # Headers that are not in the index yet exist only in this cache, so they must stay.
-                self._known = {above: each for above, each in self._known.items() if above > self._indexed}
+            self._bound_cache()
             known = self._known[height] = self._index.header(self._index.ancestor(self.row, height))
         return known
 
@@ -176,6 +174,12 @@ class EntryBranch:
     def mark_indexed(self, row: int) -> None:
         """Record that the branch's last header is now in the index, at this row."""
         self.row, self._indexed = row, self.height
+        self._bound_cache()
+
+    def _bound_cache(self) -> None:
+        """Clear the cache if it is full. Headers that are not in the index yet exist only there, so they stay."""
+        if len(self._known) >= MAX_CACHED_HEADERS:
+            self._known = {height: self._known[height] for height in range(self._indexed + 1, self.height + 1)}
 
 
 def median_time(entry: Entry) -> int:

@@ -31,6 +31,7 @@ from pychain.chain.header import Header, decode_headers
 from pychain.chain.spec import ChainSpec
 from pychain.chain.target import work_from_bits
 from pychain.consensus.contextual import check_header_in_context, check_not_too_new
+from pychain.consensus.rulebook import Retargeting
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.semantic import check_proof_of_work
 from pychain.ledger.early_blocks import EarlyBlock, EarlyBlocks
@@ -66,8 +67,7 @@ class HeaderIntake:
         self._early = EarlyBlocks(tree.rulebook.spec.max_future_s)
         self._presyncs: dict[int, Presync] = {}
         """The presyncs in progress, by peer id."""
-        self._branch = EntryBranch(tree.tip)
-        """The branch of the last accepted header, up to that header."""
+        self._start_branch(tree.tip)
 
     def submit(self, headers: HeaderList) -> bool:
         """Queue a list of headers. Returns False, and drops the list, if its peer has too many headers queued."""
@@ -99,7 +99,7 @@ class HeaderIntake:
 
     def restart(self) -> None:
         """Drop the cached branch and all presyncs. Call this after the tree has forgotten headers that they may use."""
-        self._branch = EntryBranch(self._tree.tip)
+        self._start_branch(self._tree.tip)
         self._presyncs.clear()
         self._outcomes.forgotten = True
 
@@ -156,7 +156,7 @@ class HeaderIntake:
         if row is None:
             check_proof_of_work(self._tree.rulebook.spec, header)
             branch = self._parent_branch(header)
-            self._check_and_append(header, branch, wall_s)
+            self._check_and_append(header, wall_s)
             row = self._add_to_tree([header], branch)
         return row
 
@@ -180,11 +180,11 @@ class HeaderIntake:
             raise RuleError(Rule.PREVIOUS_INVALID)
         return branch
 
-    def _check_and_append(self, header: Header, branch: EntryBranch, wall_s: int) -> None:
-        """Check a new header in the context of its branch, and append it to the branch. Raises RuleError."""
-        rulebook = self._tree.rulebook
+    def _check_and_append(self, header: Header, wall_s: int) -> None:
+        """Check a new header that extends the cached branch, and append it to the branch. Raises RuleError."""
+        rulebook, branch = self._tree.rulebook, self._branch
         try:
-            check_header_in_context(rulebook, header, branch)
+            check_header_in_context(rulebook, header, branch, self._retargeting.next_bits())
         except RuleError as error:
             if self._tree.headers.has(branch.row, NEWER_BRANCH):  # the rule may be one that has changed
                 raise RuleError(Rule.NEEDS_NEWER, str(error)) from None
@@ -205,8 +205,13 @@ class HeaderIntake:
             entry = self._tree.get(block_hash)
             if entry is None:
                 raise RuleError(Rule.PREVIOUS_UNKNOWN)
-            self._branch = EntryBranch(entry)
+            self._start_branch(entry)
         return self._branch
+
+    def _start_branch(self, entry: Entry) -> None:
+        self._branch = EntryBranch(entry)
+        """The branch of the last accepted header, up to that header."""
+        self._retargeting = Retargeting(self._tree.rulebook, self._branch)
 
     def _check_list(self, headers: HeaderList, end: int, wall_s: int) -> bool:
         """Check a list up to index `end`. Returns True if the list is finished, which includes ending at a fault.
@@ -262,7 +267,7 @@ class HeaderIntake:
                 check_proof_of_work(spec, header)
                 if not fresh:
                     branch = self._parent_branch(header)
-                self._check_and_append(header, branch, wall_s)
+                self._check_and_append(header, wall_s)
                 fresh.append(header)
                 headers.checked += 1
         finally:
