@@ -214,7 +214,13 @@ class Workers:
         return TransfersVerified(job, tuple(valid))
 
     def _read_blocks(self, effect: ReadBlocks) -> Input:
-        return BlocksRead(effect.job, effect.blocks(self._read_block))
+        """Read blocks. Small ones for a peer are read together, because a read costs more than sending one."""
+        run: dict[bytes, bytes] = {}
+        if not effect.decoded:
+            with suppress(OSError):  # the read of the single block reports it
+                run = dict(zip(effect.hashes, self._store.body_run(effect.hashes), strict=False))
+        blocks = effect.blocks(lambda block_hash, decoded: run.get(block_hash) or self._read_block(block_hash, decoded))
+        return BlocksRead(effect.job, blocks)
 
     def _read_block(self, block_hash: bytes, decoded: bool) -> Block | bytes | None:
         """Read one block, decoded or raw. Returns None if it is missing, or if it is unreadable (which is logged)."""

@@ -251,6 +251,13 @@ class BodyStore(Protocol):
         """
         ...
 
+    def body_run(self, hashes: Sequence[bytes]) -> list[bytes]:
+        """Returns the first of these blocks, as far as they are intact and cheaper to read together. That may be none.
+
+        The caller reads the others with `body`. Raises StoreError if the disk fails.
+        """
+        ...
+
     def has_body(self, block_hash: bytes) -> bool:
         """Whether a body is stored, damaged or not. Cheaper than `body`. Raises StoreError if the disk fails."""
         ...

@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 import struct
 import zlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -27,6 +27,9 @@ ROLL_BYTES = 128 << 20
 
 _WRITE_BUFFER_BYTES = 1 << 20
 """Small records are buffered up to this size before a system call."""
+
+_RUN_BYTES = 256 << 10
+"""Bodies within this distance in one file are read with one system call."""
 
 _MAGIC = b"pyBK"
 _RECORD = struct.Struct("<4sII")
@@ -168,6 +171,32 @@ class BlockFiles:
         if zlib.crc32(body) != location.crc:
             raise damaged("its checksum does not match")
         return body
+
+    def read_run(self, locations: Iterable[BodyLocation]) -> list[bytes]:
+        """Read the first of these bodies together, up to one that is far from the others, or that `read` would refuse.
+
+        Returns nothing if only one body could be read, because `read` does that with less copying.
+        """
+        run: list[BodyLocation] = []
+        start = end = 0
+        for location in locations:
+            file, offset, length, _ = location
+            low, high = min(start, offset) if run else offset, max(end, offset + _RECORD.size + length)
+            if high - low > _RUN_BYTES or (run and file != run[0].file):
+                break
+            run.append(location)
+            start, end = low, high
+        bodies: list[bytes] = []
+        if len(run) > 1:
+            with suppress(OSError), open(f"{self._directory}/{_name(run[0].file)}", "rb", buffering=0) as source:
+                data = os.pread(source.fileno(), end - start, start)
+                for _, offset, length, crc in run:
+                    at = offset - start
+                    body = data[at + _RECORD.size : at + _RECORD.size + length]
+                    if not data.startswith(_RECORD.pack(_MAGIC, length, crc), at) or zlib.crc32(body) != crc:
+                        break
+                    bodies.append(body)
+        return bodies
 
     def _write(self, file: int, start: int, records: list[bytes]) -> None:
         """Write records to a block file at offset `start`, and sync the file."""

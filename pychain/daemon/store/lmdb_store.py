@@ -39,7 +39,7 @@ from pathlib import Path
 
 from pychain.consensus.accounts import decode_accounts
 from pychain.consensus.state import Account, Reward
-from pychain.daemon.store.block_files import ROLL_BYTES, START, BlockFiles, Position
+from pychain.daemon.store.block_files import ROLL_BYTES, START, BlockFiles, BodyLocation, Position
 from pychain.daemon.store.cache import CACHED_BYTES
 from pychain.daemon.store.environment import MAP_BYTES, Environment
 from pychain.daemon.store.errors import StoreRefusedError
@@ -239,6 +239,17 @@ class LmdbStore:
         """Returns a raw block, or None if it is not stored. Raises DamagedBlockError if it cannot be read intact."""
         row = self._environment.newest.get(self._databases.bodies, block_hash)
         return None if row is None else self._files.read(block_hash, decode_body_location(row))
+
+    def body_run(self, hashes: Sequence[bytes]) -> list[bytes]:
+        """Returns the first of these raw blocks, as far as one read finds them intact."""
+        return self._files.read_run(self._locations(hashes))
+
+    def _locations(self, hashes: Sequence[bytes]) -> Iterator[BodyLocation]:
+        """Yields the locations of blocks, up to the first that is not stored."""
+        for block_hash in hashes:
+            if (row := self._environment.newest.get(self._databases.bodies, block_hash)) is None:
+                return
+            yield decode_body_location(row)
 
     def has_body(self, block_hash: bytes) -> bool:
         return self._environment.newest.get(self._databases.bodies, block_hash) is not None
