@@ -16,7 +16,7 @@ Invariants:
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from pychain.chain.block import Block
 from pychain.consensus.rules import Blame, RuleError
@@ -24,10 +24,14 @@ from pychain.ledger.jobs import BlocksRead, BlocksVerified, ReadBlocks, VerifyBl
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import BodyVerified, InvalidBlock, Outcomes, Verification
 from pychain.ledger.overlay import Overlay
+from pychain.ledger.packed import INVALID_BRANCH
+from pychain.ledger.store import Status
 from pychain.ledger.tree import BlockTree, Entry
 
 RECENT_BYTES = 32 * 1024 * 1024
 """The size of the cache of decoded blocks, which serves connecting, reorganising and peers' requests."""
+RECENT_BLOCKS = 4_096
+"""Beyond this number, blocks leave the cache once they are on disk. A sync of small blocks never reads them again."""
 DECODED_BYTES = 1_000
 """The memory that a decoded block needs on top of its raw bytes. It is six times the size of an empty block."""
 BATCH_BLOCKS = 128
@@ -46,6 +50,7 @@ Blocks share a job because a job costs several times as much as connecting a sma
 """
 MAX_REPAIRS = 256
 """The most damaged bodies that are downloaded again at a time. Further ones are reported again by their next reader."""
+_BODY = int(Status.BODY)
 
 
 class Bodies:
@@ -114,11 +119,26 @@ class Bodies:
         """Undo `expect`, so that sync may download the body again."""
         self._expected.pop(block_hash, None)
 
-    def is_needed(self, entry: Entry) -> bool:
+    def is_needed(self, block_hash: bytes, row: int) -> bool:
         """Whether the body must be downloaded: it is not stored, being verified, or being rebuilt from a compact
         block.
+
+        This takes a row of the header index, because a sync asks about many blocks that need no entry yet.
         """
-        return not self.is_stored_or_verifying(entry) and entry.hash not in self._expected
+        is_stored = self._tree.headers.has(row, _BODY) and block_hash not in self._in_repair
+        return not (is_stored or block_hash in self._under_verification or block_hash in self._expected)
+
+    def leading_on_disk(self, hashes: Iterable[bytes]) -> list[bytes]:
+        """Returns the first of these blocks, up to one that is unknown, invalid, not stored, or in memory."""
+        headers, found = self._tree.headers, []
+        for block_hash in hashes:
+            row = headers.find(block_hash)
+            if row is None or not headers.has(row, _BODY) or headers.has(row, INVALID_BRANCH):
+                break
+            if block_hash in self._recent or self._overlay.body(block_hash) is not None:
+                break
+            found.append(block_hash)
+        return found
 
     def _is_stored(self, entry: Entry) -> bool:
         """Whether the body is stored and not waiting for a repair."""
@@ -176,6 +196,7 @@ class Bodies:
             self._in_repair.pop(entry.hash, None)
             self._overlay.put_body(result.hash, result.raw)
             self._cache_block(result)
+        self._trim_cache()
         self._tree.mark_bodies_stored(arrived)
         for broken in invalid:
             # A block that needs a newer pychain version is not stored as invalid, so that an updated node checks it
@@ -225,6 +246,7 @@ class Bodies:
                 self._cache_block(block)
             else:
                 self._damaged[block_hash] = None
+        self._trim_cache()
         return True
 
     def is_damaged(self, entry: Entry) -> bool:
@@ -236,13 +258,17 @@ class Bodies:
         self._damaged.pop(entry.hash, None)
 
     def _cache_block(self, block: Block) -> None:
-        """Add a block to the cache, and evict the oldest blocks while the cache is too large."""
-        if block.hash in self._recent:
-            return
-        self._recent[block.hash] = block
-        self._recent_bytes += len(block.raw) + DECODED_BYTES
-        # The new block always stays, even if it is larger than the whole cache, because activation may be waiting for
-        # it.
-        while self._recent_bytes > RECENT_BYTES and len(self._recent) > 1:
-            _, oldest = self._recent.popitem(last=False)
+        if block.hash not in self._recent:
+            self._recent[block.hash] = block
+            self._recent_bytes += len(block.raw) + DECODED_BYTES
+
+    def _trim_cache(self) -> None:
+        """Evict the oldest blocks while the cache is too large."""
+        recent = self._recent
+        # The newest block always stays, even if it is larger than the whole cache, because activation may be waiting
+        # for it.
+        while (self._recent_bytes > RECENT_BYTES and len(recent) > 1) or (
+            len(recent) > RECENT_BLOCKS and self._overlay.body(next(iter(recent))) is None
+        ):
+            _, oldest = recent.popitem(last=False)
             self._recent_bytes -= len(oldest.raw) + DECODED_BYTES

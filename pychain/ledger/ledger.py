@@ -51,6 +51,7 @@ from pychain.ledger.mempool.pool import Mempool, MempoolLimits
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import HeaderList, Outcomes
 from pychain.ledger.overlay import Overlay
+from pychain.ledger.packed import INVALID_BRANCH
 from pychain.ledger.revalidation import StoredRules
 from pychain.ledger.store import Store
 from pychain.ledger.tree import BlockTree, Entry
@@ -276,9 +277,10 @@ class Ledger:
         first = self.tree.first_unlinked(target)
         if first is None:
             return ()
-        last = target.ancestor(min(target.height, first.height + count))
-        way = [first, *self.tree.path(first, last)]
-        return [entry.hash for entry in way if self.bodies.is_needed(entry)][:count]
+        index = self.tree.headers
+        rows = [first.row, *index.path(first.row, index.ancestor(target.row, min(target.height, first.height + count)))]
+        way = zip(index.hashes(rows), rows, strict=True)
+        return [block_hash for block_hash, row in way if self.bodies.is_needed(block_hash, row)][:count]
 
     def damaged_blocks(self) -> Sequence[bytes]:
         """Returns the blocks of any branch whose stored bodies are damaged and must be fetched again."""
@@ -286,8 +288,9 @@ class Ledger:
 
     def is_missing(self, block_hash: bytes) -> bool:
         """Whether the block has a valid header and its body still has to be downloaded."""
-        entry = self.tree.get(block_hash)
-        return entry is not None and not entry.invalid and self.bodies.is_needed(entry)
+        index = self.tree.headers
+        row = index.find(block_hash)
+        return row is not None and not index.has(row, INVALID_BRANCH) and self.bodies.is_needed(block_hash, row)
 
     def is_compact_candidate(self, block_hash: bytes) -> bool:
         """Whether the block extends the tip and the mempool is not empty, so a compact block is worthwhile."""

@@ -14,7 +14,7 @@ from __future__ import annotations
 import struct
 from array import array
 from bisect import bisect_left, insort
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from struct import Struct
 
 from pychain import native
@@ -194,18 +194,21 @@ class PackedHeaders:
     def header(self, row: int) -> Header:
         return decode_header_with_hash(self.raw(row), self.hash(row))
 
-    def records(self, rows: Iterable[int]) -> list[IndexRecord]:
+    def hashes(self, rows: Iterable[int]) -> list[bytes]:
+        """Returns the hashes of many rows. The row -1, which is the parent of genesis, has the zero hash."""
+        column, unpack = self._hashes, _HASH.unpack_from
+        return [unpack(column, HASH_BYTES * row)[0] if row >= 0 else ZERO_HASH for row in rows]
+
+    def raws(self, rows: Collection[int]) -> list[bytes]:
+        """Returns the 80 bytes of many headers."""
+        own, base, parents, split = self._stripped_headers, self._base, self._parents, _AROUND_PARENT.unpack_from
+        prev_hashes = self.hashes([row - 1 if row < base else parents[row - base] for row in rows])
+        return [prev_hash.join(split(own, OWN_BYTES * row)) for row, prev_hash in zip(rows, prev_hashes, strict=True)]
+
+    def records(self, rows: Collection[int]) -> list[IndexRecord]:
         """Returns the index records of these rows, in the form that the store keeps."""
-        own, hashes, state, base = self._stripped_headers, self._hashes, self._state, self._base
-        found = []
-        last, block_hash = -1, ZERO_HASH
-        for row in rows:  # inlined, because this runs for every header of a sync
-            height, parent = (row, row - 1) if row < base else (self.height(row), self.parent(row))
-            prev_hash = block_hash if parent == last else self.prev_hash(row)
-            last, block_hash = row, _HASH.unpack_from(hashes, HASH_BYTES * row)[0]
-            raw = prev_hash.join(_AROUND_PARENT.unpack_from(own, OWN_BYTES * row))
-            found.append(IndexRecord(height, block_hash, raw, state[row] & _STATUS_MASK))
-        return found
+        statuses = [self._state[row] & _STATUS_MASK for row in rows]
+        return list(map(IndexRecord, map(self.height, rows), self.hashes(rows), self.raws(rows), statuses))
 
     def bits(self, row: int) -> int:
         (bits,) = _U32.unpack_from(self._stripped_headers, OWN_BYTES * row + _BITS_AT)
@@ -305,6 +308,11 @@ class PackedHeaders:
                 if row in self._branches or (row + 1 < len(state) and state[row + 1] & _BODY):
                     waiting += [child for child in reversed(self.children(row)) if state[child] & _BODY]
         return linked
+
+    def select(self, rows: Iterable[int], having: int, lacking: int) -> list[int]:
+        """Returns the rows that have all the flags `having`, and none of the flags `lacking`."""
+        state, both = self._state, having | lacking
+        return [row for row in rows if state[row] & both == having]
 
     def rows_with(self, bits: int) -> list[int]:
         """All rows where all of these bits are set."""

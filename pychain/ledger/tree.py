@@ -155,6 +155,11 @@ class BlockTree:
             self._last_found = self.entry(row)
         return self._last_found
 
+    def get_valid(self, hashes: Iterable[bytes]) -> list[Entry]:
+        """Returns the entries of these blocks, except for those that are unknown or known to be invalid."""
+        rows = [row for row in map(self.headers.find, hashes) if row is not None]
+        return list(map(self.entry, self.headers.select(rows, having=0, lacking=INVALID_BRANCH)))
+
     def weight(self, entry: Entry) -> int:
         """Returns the fork-choice weight of the chain that ends at `entry`."""
         return self._best_weight if entry.row == self._best else self.rulebook.weight(entry.work, entry.height)
@@ -306,7 +311,7 @@ class BlockTree:
 
     def _update_candidate(self, linked: Sequence[int]) -> None:
         """Make the best of these linked rows the candidate, if it beats the tip and the current candidate."""
-        valid = [row for row in linked if not self.headers.has(row, INVALID_BRANCH)]
+        valid = self.headers.select(linked, having=0, lacking=INVALID_BRANCH)
         # Weight grows along a chain, so a row whose child is in the list need not be ranked.
         surpassed = dict.fromkeys(map(self.headers.parent, valid))
         bar = self._rank(self.valid_tip.row)

@@ -11,6 +11,7 @@ from msgspec import Struct
 from pychain.base.rate import Rate
 from pychain.libp2p.limits import OVERHEAD_RATE
 from pychain.p2p import limits
+from pychain.p2p.block_runs import BlockRun
 from pychain.p2p.messages import (
     STANDARD,
     Block,
@@ -92,7 +93,7 @@ _BUCKETS: Final[dict[type, _Bucket]] = {
     for message, number in STANDARD.types.items()
     if number in MESSAGE_RATES
 }
-_CHARGED_BY_HANDLER: Final = frozenset((Block, CompactBlock, BlockTxs))
+_CHARGED_BY_HANDLER: Final = frozenset((Block, BlockRun, CompactBlock, BlockTxs))
 _OVERHEAD: Final = _bucket(1 + max(MESSAGE_RATES), OVERHEAD_RATE)
 """The bucket for a channel's own traffic, such as libp2p pings and new streams."""
 

@@ -52,6 +52,13 @@ class FrameReader:
         with memoryview(data) as view:
             while position < len(view):
                 if self._length is None:
+                    # Fast path: a whole frame lies within `data`, so nothing needs to be buffered.
+                    start = position + LENGTH_BYTES
+                    end = start + int.from_bytes(view[position:start], "big")
+                    if start < end <= len(view) and end - start <= self.limit and not self._head:
+                        position = end
+                        yield view[start:end].tobytes()
+                        continue
                     part = view[position : position + LENGTH_BYTES - len(self._head)]
                     self._head += part
                     position += len(part)

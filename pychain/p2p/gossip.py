@@ -34,6 +34,7 @@ from pychain.consensus.structure import parse_block
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.outcomes import BodyVerified, HeaderList, InvalidBlock, Outcomes
 from pychain.ledger.tree import Entry
+from pychain.p2p.block_runs import BlockRun
 from pychain.p2p.compact import CompactBlocks
 from pychain.p2p.header_sync import HeaderCheck
 from pychain.p2p.limits import MAX_ANNOUNCED_HEADERS, MAX_HEADERS
@@ -93,6 +94,7 @@ class Gossip(Manager):
             Inv: self._on_inv,
             Missing: self._on_missing,
             BlockMessage: self._on_block,
+            BlockRun: self._on_block_run,
             Headers: self._on_headers,
         }
 
@@ -141,6 +143,18 @@ class Gossip(Manager):
         # A block that we already have is not an offence, because peers race to deliver a new block.
         elif not self._ledger.bodies.is_stored_or_verifying(entry):
             self._misbehaviour.penalise(peer, Offence.UNASKED, f"block {hash_hex(header.hash)}", now)
+
+    def _on_block_run(self, peer: Peer, run: BlockRun, now: Now) -> None:
+        """Handle a run of blocks as one unit if only this peer may deliver them, and otherwise one by one."""
+        peer_id, entries = peer.peer_id, self._tree.get_valid(run.hashes)
+        if len(entries) == len(run.raws) and self._sync.try_receive_run(run.hashes, sum(map(len, run.raws)), peer_id):
+            self._relay.mark_known(peer_id, run.hashes)
+            for entry, raw in zip(entries, run.raws, strict=True):
+                self._ledger.bodies.verify(entry, raw, peer_id, asked=True)
+            return
+        for raw in run.raws:
+            if peer.is_open:
+                self._on_block(peer, BlockMessage(raw), now)
 
     def _on_headers(self, peer: Peer, message: Headers, now: Now) -> None:
         """Handle `headers`, which is a response to `get_headers` or an announcement, and queue them for validation.

@@ -22,11 +22,13 @@ from typing import Final
 from msgspec import Struct
 
 from pychain import native
+from pychain.base.errors import DecodeError
 from pychain.base.rolling import drop_oldest
 from pychain.base.time import Now
 from pychain.chain.header import HEADER_BYTES
 from pychain.libp2p.keys import PeerId
 from pychain.p2p import limits
+from pychain.p2p.block_runs import BlockRun, new_run
 from pychain.p2p.buckets import Buckets
 from pychain.p2p.channel import Channel, ChannelError, PlainChannel
 from pychain.p2p.endpoint import Endpoint
@@ -46,6 +48,7 @@ from pychain.p2p.messages import (
     Hello,
     Kind,
     MessageError,
+    MessageType,
     Missing,
     Want,
     printable,
@@ -56,6 +59,7 @@ from pychain.p2p.states import ALLOWED_MESSAGES, PeerEvent, PeerState, Role, nex
 
 FAULTS = (GoodbyeCode.PROTOCOL_ERROR, GoodbyeCode.MISBEHAVIOUR)
 """The goodbye codes that blame the peer."""
+_BLOCK: Final = int(MessageType.BLOCK)
 
 
 @dataclass(slots=True)
@@ -65,8 +69,8 @@ class Traffic:
     bytes: int = 0
     messages: dict[int, int] = field(default_factory=dict)
 
-    def count(self, kind: int) -> None:
-        self.messages[kind] = self.messages.get(kind, 0) + 1
+    def count(self, kind: int, messages: int = 1) -> None:
+        self.messages[kind] = self.messages.get(kind, 0) + messages
 
     def add(self, other: Traffic) -> None:
         """Add the counters of `other` to these counters."""
@@ -284,7 +288,8 @@ class Peer:
         """Decode the messages that `plaintext` completes, in order. A message of an unknown type is returned as None.
 
         The result must be exhausted before the next call. It is lazy, so that the caller's reaction to one message
-        (accepting the hello, or disconnecting) applies to the next message in the same read.
+        (accepting the hello, or disconnecting) applies to the next message in the same read. Only blocks that arrive
+        in a row while more are requested are gathered, and returned as one `BlockRun`.
 
         Raises `FrameError` or `MessageError` at a protocol error, after all messages before the error.
         """
@@ -308,18 +313,44 @@ class Peer:
 
         Stops when the connection is ended.
         """
-        for payload in self._reader.feed(plaintext):
-            if not self.is_open:
-                return
-            message = self._codec.decode(payload)
-            if message is not None:
-                self._record_received(message, payload[0])
-            # Unknown types are tolerated after hello, so that newer versions can add messages.
-            elif self.state is PeerState.READY:
-                self.unknown_messages += 1
-            else:
-                raise MessageError(f"message type {payload[0]} came before hello")
-            yield message
+        run: list[bytes] = []
+        due = self._large_answers.due
+        try:
+            for payload in self._reader.feed(plaintext):
+                if not self.is_open:
+                    return
+                message = self._codec.decode(payload)
+                # A block that may be the last requested one joins no run, because it lowers the next frame's limit.
+                if type(message) is Block and len(run) + 1 < len(due) and len(message.raw) >= HEADER_BYTES:
+                    run.append(message.raw)
+                    continue
+                if run:
+                    yield self._record_run(run)
+                    run = []
+                    if not self.is_open:
+                        return
+                if message is not None:
+                    self._record_received(message, payload[0])
+                # Unknown types are tolerated after hello, so that newer versions can add messages.
+                elif self.state is PeerState.READY:
+                    self.unknown_messages += 1
+                else:
+                    raise MessageError(f"message type {payload[0]} came before hello")
+                yield message
+        except DecodeError:
+            if run:
+                yield self._record_run(run)
+            raise
+        if run:
+            yield self._record_run(run)
+
+    def _record_run(self, raws: list[bytes]) -> BlockRun:
+        """Count received blocks, end the requests that they answer, and return them as a run."""
+        run = new_run(raws)
+        self.received.count(_BLOCK, len(raws))
+        for block_hash in run.hashes:
+            self._large_answers.due.pop(block_hash, None)
+        return run
 
     def _record_received(self, message: Fields, kind: int) -> None:
         """Count a received message, update the frame limit, and store the message if it is a goodbye.

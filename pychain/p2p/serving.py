@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import islice, takewhile
+from itertools import islice
 from typing import Final
 
 from pychain.base.time import Now
@@ -166,7 +166,7 @@ class Serving(Manager):
         # The stop hash is ignored unless it is on the part of our chain that we are about to send.
         if stop is not None and fork.height < stop.height and last.descends_from(stop):
             last = stop
-        self._peers.send(peer.peer_id, Headers(tuple(map(index.raw, index.path(fork.row, last.row)))))
+        self._peers.send(peer.peer_id, Headers(tuple(index.raws(index.path(fork.row, last.row)))))
         # The peer now gets all headers up to our tip, so it can use pushed blocks again.
         if last is tip:
             peer.header_gap = 0
@@ -217,7 +217,7 @@ class Serving(Manager):
             raw = self._cached_bytes(entry)
             # The block is only on disk. One read also fetches the following queued blocks that are only on disk.
             if raw is None:
-                hashes = tuple(takewhile(self._is_on_disk, islice(queue, READ_BLOCKS)))
+                hashes = tuple(self._bodies.leading_on_disk(islice(queue, READ_BLOCKS)))
                 job = self._outbox.new_job()
                 self._reads[job] = peer_id
                 self._reading[peer_id] = None
@@ -229,11 +229,6 @@ class Serving(Manager):
     def _send(self, peer_id: int, raw: bytes) -> None:
         self._served[peer_id] = self._served.get(peer_id, 0) + len(raw)
         self._peers.send(peer_id, BlockMessage(raw))
-
-    def _is_on_disk(self, block_hash: bytes) -> bool:
-        """Whether we can serve a block, but only by reading it from disk."""
-        entry = self._tree.get(block_hash)
-        return entry is not None and self._can_serve(block_hash) and self._cached_bytes(entry) is None
 
     def _cached_bytes(self, entry: Entry) -> bytes | None:
         """Returns a block's bytes if they are in memory, and None if they would have to be read from disk."""

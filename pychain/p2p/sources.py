@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from heapq import heapify, heappop, heappush
 
 from pychain.base.rate import TokenBucket
@@ -117,9 +117,9 @@ class Source:
         """
         return self.stalls + self.failures, self.is_unproven, len(self.in_flight), self.peer.peer_id
 
-    def record_request(self, block_hash: bytes, mono_ns: int) -> None:
-        """Record that a block was requested from the peer at `mono_ns`."""
-        self.in_flight[block_hash] = mono_ns
+    def record_requests(self, hashes: Sequence[bytes], mono_ns: int) -> None:
+        """Record that blocks were requested from the peer at `mono_ns`."""
+        self.in_flight.update(dict.fromkeys(hashes, mono_ns))
         self._received = self.peer.received.bytes
 
     def is_sending(self) -> bool:
@@ -127,10 +127,10 @@ class Source:
         before, self._received = self._received, self.peer.received.bytes
         return self._received - before >= SENDING_BYTES
 
-    def record_delivery(self) -> None:
-        """Raise the peer's quota and reset its stall count, because it delivered a requested block in time."""
+    def record_delivery(self, blocks: int = 1) -> None:
+        """Raise the peer's quota and reset its stall count, because it delivered requested blocks in time."""
         self.has_delivered = True
-        self.quota = min(self.quota + 1, limits.SYNC_BLOCKS_A_PEER)
+        self.quota = min(self.quota + blocks, limits.SYNC_BLOCKS_A_PEER)
         self.stalls = 0
         self._stalled_ns = None
 
@@ -182,7 +182,8 @@ class Ranking:
         """Build the queue. Each source is paired with the height up to which it has the chain."""
         self._heap = [(source.rank, reach, source) for source, reach in sources]
         heapify(self._heap)
-        self._reach = 0
+        self.reach = 0
+        """The height up to which the source that was popped last has the chain."""
 
     def __bool__(self) -> bool:
         return bool(self._heap)
@@ -201,7 +202,7 @@ class Ranking:
             if not source.may_have(block_hash):
                 lacking.append(entry)
             elif reach >= height:
-                found, self._reach = source, reach
+                found, self.reach = source, reach
         for entry in lacking:
             heappush(self._heap, entry)
         return found
@@ -209,4 +210,4 @@ class Ranking:
     def put_back(self, source: Source) -> None:
         """Put the source that was just popped back at its new rank, if it can take more requests."""
         if source.has_room:
-            heappush(self._heap, (source.rank, self._reach, source))
+            heappush(self._heap, (source.rank, self.reach, source))

@@ -21,7 +21,7 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from pychain.base.rate import TokenBucket
 from pychain.base.rolling import RollingSet, drop_oldest
@@ -43,6 +43,9 @@ _WINDOW = 2 * limits.SYNC_BLOCKS_MAX
 """How many blocks are planned ahead. Some are left to request even while the maximum is in flight."""
 _MAX_SKIPPED = 8
 """A round of requests ends after this many planned blocks that no available peer has."""
+_RUN_BLOCKS = 32
+_RUN_BYTES = 32 * 1024
+"""In a sync, consecutive small blocks are assigned to a peer together, up to this number and this expected size."""
 _MAX_ASKED_TOO = 8
 """The most additional peers that are asked for a late block at once. Each of them may send the whole block."""
 _MAX_SENDING = 3
@@ -259,6 +262,29 @@ class SyncManager(Manager):
         self._retry_timers.cancel(block_hash)
         self.schedule_requests()
 
+    def try_receive_run(self, hashes: Sequence[bytes], size: int, peer_id: int) -> bool:
+        """Do what `on_block_received` does, for blocks of `size` bytes in all that have arrived from a peer.
+
+        Returns False, and changes nothing, if a block is repeated, is not in flight from the peer, or `is_contested`.
+        """
+        source = self._peers.get(peer_id)
+        if source is None or not self._view.is_behind() or self._retry_timers.live or len(set(hashes)) < len(hashes):
+            return False
+        if list(map(self._asked.get, hashes)).count([source]) < len(hashes) or self._has_timed_out(hashes):
+            return False
+        for block_hash in hashes:
+            del self._asked[block_hash], source.in_flight[block_hash]
+        # This is the moving average after that many blocks of the run's mean size.
+        mean = size // len(hashes)
+        self._average_size = mean + (self._average_size - mean) * 7 ** len(hashes) // 8 ** len(hashes)
+        source.record_delivery(len(hashes))
+        self.schedule_requests()
+        return True
+
+    def _has_timed_out(self, hashes: Iterable[bytes]) -> bool:
+        """Whether an earlier request for one of these blocks has timed out."""
+        return bool(self._timed_out) and any(block_hash in self._timed_out for block_hash in hashes)
+
     def on_block_verified(self, peer_id: int) -> None:
         """Forgive a peer's failures, because it has delivered a valid block."""
         source = self._peers.get(peer_id)
@@ -422,7 +448,7 @@ class SyncManager(Manager):
                 chosen = _best_sources(candidates, _MAX_ASKED_TOO)
             batches: dict[int, list[bytes]] = {}
             for source in chosen:
-                self._assign(source, block_hash, batches, now)
+                self._assign(source, [block_hash], batches, now)
             self._send_wants(batches)
 
     def _expire_lacking_blocks(self, peer_id: int, source: Source, now: Now) -> None:
@@ -502,7 +528,7 @@ class SyncManager(Manager):
                 if not candidates:
                     # A competing block stays scheduled until some peer can deliver it.
                     continue
-                self._assign(min(candidates, key=lambda source: source.rank), block_hash, batches, now)
+                self._assign(min(candidates, key=lambda source: source.rank), [block_hash], batches, now)
             self._competing.pop(block_hash, None)
 
     def _request_planned(self, room: int, batches: dict[int, list[bytes]], now: Now) -> None:
@@ -516,13 +542,29 @@ class SyncManager(Manager):
             if source is None:
                 skipped.append(block_hash)
             else:
-                self._assign(source, block_hash, batches, now)
+                run = [block_hash, *self._pop_run(source, ranked.reach, room - 1)]
+                self._assign(source, run, batches, now)
                 ranked.put_back(source)
-                room -= 1
+                room -= len(run)
             if room == 0 or not ranked or len(skipped) == _MAX_SKIPPED:
                 break
         # Put the skipped blocks back, so that the next round tries them first.
         self._plan.extend(reversed(skipped))
+
+    def _pop_run(self, source: Source, reach: int, room: int) -> list[bytes]:
+        """Pop up to `room` planned blocks for the peer that gets the block before them, if the blocks are small.
+
+        reach: the height up to which the peer has the target branch.
+        """
+        # Only a peer with a good record gets runs, so a silent one holds up no more blocks than its share.
+        if not source.has_delivered or source.stalls or source.failures or source.lacks or not self._view.is_behind():
+            return []
+        most = min(_RUN_BLOCKS, _RUN_BYTES // max(1, self._average_size), source.quota - len(source.in_flight)) - 1
+        # The run ends with the plan, because a new plan would include the blocks of the run, which are not asked yet.
+        run = list(filter(self._is_wanted, [self._plan.pop() for _ in range(min(room, most, len(self._plan)))]))
+        while run and self._view.height(run[-1]) > reach:
+            self._plan.append(run.pop())
+        return run
 
     def _available_sources(self, height: int) -> list[tuple[Source, int]]:
         """Returns the peers that can take a request and have the target branch up to at least `height`.
@@ -576,15 +618,17 @@ class SyncManager(Manager):
         has_it = any(self._view.is_on_chain(block_hash, tip) for tip in source.tips)
         return has_it and source.has_room and source.may_have(block_hash)
 
-    def _assign(self, source: Source, block_hash: bytes, batches: dict[int, list[bytes]], now: Now) -> None:
-        """Record a block as in flight from `source`, and add it to that peer's batch in `batches`."""
-        source.record_request(block_hash, now.mono_ns)
+    def _assign(self, source: Source, hashes: Sequence[bytes], batches: dict[int, list[bytes]], now: Now) -> None:
+        """Record blocks as in flight from `source`, and add them to that peer's batch in `batches`."""
+        source.record_requests(hashes, now.mono_ns)
         self._busy[source.peer.peer_id] = source
-        self._asked.setdefault(block_hash, []).append(source)
-        batches.setdefault(source.peer.peer_id, []).append(block_hash)
+        batches.setdefault(source.peer.peer_id, []).extend(hashes)
         # Duplicate requests are worth their bandwidth only near the tip, where latency matters more than throughput.
-        if not self._view.is_behind() and block_hash not in self._retry_timers:
-            self._retry_timers.set(block_hash, now.mono_ns + self._retry_ns)
+        is_near_tip = not self._view.is_behind()
+        for block_hash in hashes:
+            self._asked.setdefault(block_hash, []).append(source)
+            if is_near_tip and block_hash not in self._retry_timers:
+                self._retry_timers.set(block_hash, now.mono_ns + self._retry_ns)
 
     def _cancel_request(self, block_hash: bytes, source: Source) -> None:
         """End the request for a block to one peer, if there is one. Requests to other peers and the timer go on."""
