@@ -30,7 +30,7 @@ jobs:
       image: python:${{ matrix.python }}-bookworm
       options: --init --privileged
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # tests run the earlier releases from the history, and skip without it
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
