@@ -9,9 +9,10 @@ from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
 import pytest
+from hypothesis import is_hypothesis_test
 
 from pychain.devnet.stores import release_semaphores
-from tests.support import collecting, examples, miner_priority, quick_keys, warm
+from tests.support import collecting, examples, miner_priority, quick_keys, selection, warm
 from tests.support.programs import need_linux, skip_unless_installed
 from tests.support.waiting import TIMEOUT_S
 
@@ -31,18 +32,24 @@ TEST_TIMEOUT_S = 300
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--cold", action="store_true", help="start each process with an interpreter of its own")
+    parser.addoption("--seed", type=int, default=0, help="the seed of all random tests (default: 0)")
     parser.addoption("--thorough", action="store_true", help="draw four times as many examples of each property")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    examples.choose(thorough=config.getoption("--thorough"))
+    examples.choose(seed=config.getoption("--seed"), thorough=config.getoption("--thorough"))
     collecting.keep_bytecode(config)
+    config.pluginmanager.register(selection.LeftOutTests(config))
     if not config.getoption("--cold"):
         warm.install()
         config.add_cleanup(warm.end)
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    for item in items:
+        if "run_seed" in getattr(item, "fixturenames", ()) or is_hypothesis_test(getattr(item, "obj", None)):
+            item.add_marker(pytest.mark.seeded)
     # The limit is not in pyproject.toml, because users run their own tests in a clone without pytest-timeout.
     if config.getoption("timeout") is None:
         for item in items:
@@ -79,6 +86,13 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         skip_unless_installed(*mark.args)
     for mark in item.iter_markers("linux"):
         need_linux(*mark.args)
+
+
+@pytest.fixture
+def run_seed(request: pytest.FixtureRequest) -> int:
+    """The value of `--seed`, for a test that should pass with any seed. `.ci/fresh-seeds` tries others."""
+    seed: int = request.config.getoption("--seed")
+    return seed
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import socket
 import subprocess
 import urllib.parse
 import urllib.request
@@ -20,6 +19,7 @@ from pychain.wallet.keys import dev_key
 from tests.api.node import ApiError, ApiNode
 from tests.api.web import get
 from tests.daemon.process import TIMEOUT_S
+from tests.support.ports import reserve_port
 from tests.support.waiting import wait_until
 
 DASHBOARD = Path(__file__).parent.parent.parent / "docs" / "grafana" / "pychain.json"
@@ -158,8 +158,7 @@ def test_prometheus_scrapes_and_answers_the_dashboard_queries(pair: tuple[ApiNod
         "global: {scrape_interval: 500ms}\n"
         f"scrape_configs: [{{job_name: pychain, static_configs: [{{targets: [{targets}]}}]}}]\n"
     )
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = reserve_port()
     command = [
         "prometheus",
         f"--config.file={config}",

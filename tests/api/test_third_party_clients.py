@@ -57,6 +57,7 @@ def has_invalid_values(operation: APIOperation) -> bool:
         if mode is GenerationMode.POSITIVE or has_invalid_values(operation)
     ],
 )
+@pytest.mark.seeded
 def test_every_operation_answers_as_described(node: ApiNode, operation: APIOperation, mode: GenerationMode) -> None:
     """Generated requests get the statuses, content types and schemas of the OpenAPI document.
 

@@ -31,6 +31,7 @@ from pychain.client import (
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.daemon.process import TIMEOUT_S, Daemon
+from tests.support.ports import reserve_port
 
 SPEC = packaged_spec("dev")
 ADDRESS = encode_address(SPEC.hrp, dev_key(0).public_key)
@@ -157,7 +158,7 @@ def test_wrong_password_raises_unauthorized_error(datadir: Path) -> None:
 
 def test_fixed_endpoint_needs_the_new_cookie_after_a_restart(tmp_path: Path) -> None:
     async def run() -> None:
-        first = Daemon(tmp_path / "node", network="dev").wait_ready()
+        first = Daemon(tmp_path / "node", network="dev", api_port=reserve_port()).wait_ready()
         try:
             endpoint = endpoint_of(first.datadir)
             client = Client(endpoint)

@@ -16,6 +16,7 @@ import pytest
 from pychain.wallet.keys import dev_key
 from tests.api.visitor import ADMIN, BrowserClient, ClosedNetworkNode, transfer
 from tests.daemon.process import Daemon, DaemonProcess, daemon_command
+from tests.support.ports import reserve_port
 
 ROOT = Path(__file__).parents[2]
 COMMITS = {"0.1": "4330133", "0.2": "f4a4d80", "0.4": "566d809b"}
@@ -97,8 +98,8 @@ def test_release_0_2_exchanges_blocks_with_the_current_version(start: Start, old
 
 @pytest.mark.long
 def test_nodes_of_release_0_1_reconnect_after_an_upgrade(start: Start) -> None:
-    before = [start("a", RELEASE_0_1), start("b", RELEASE_0_1)]
-    ports = [int(node.p2p.rpartition(":")[2]) for node in before]
+    ports = [reserve_port(), reserve_port()]
+    before = [start(name, RELEASE_0_1, p2p_port=port) for name, port in zip("ab", ports, strict=True)]
     before[0].rpc("addnode", before[1].p2p, "onetry")
     before[0].wait_until(lambda: before[0].rpc("getconnectioncount") == 1)
     for node in before:

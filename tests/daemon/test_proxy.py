@@ -16,6 +16,7 @@ from pychain.base.errors import ConfigError
 from pychain.daemon.settings import load_settings
 from pychain.system.proxy import Proxy
 from tests.daemon.process import QUICK_NETWORK, Daemon, RpcFailedError
+from tests.support.ports import reserve_port
 from tests.support.socks import SocksServer
 from tests.support.waiting import wait_until
 
@@ -139,8 +140,7 @@ def test_node_without_proxy_refuses_onion_names(tmp_path: Path) -> None:
 @contextmanager
 def microsocks(*arguments: str) -> Iterator[int]:
     """Run microsocks, and yield its port."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port: int = free.getsockname()[1]
+    port = reserve_port()
     process = subprocess.Popen(
         ["microsocks", "-i", "127.0.0.1", "-p", str(port), *arguments], stderr=subprocess.DEVNULL
     )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
@@ -20,6 +19,7 @@ from pychain.devnet.control import RelayProcess, set_links
 from pychain.devnet.errors import DevnetError, WrongNodesError
 from pychain.devnet.links import Link, Quality
 from pychain.devnet.relay import Relay
+from tests.support.ports import reserve_port
 
 # --- the list of links
 
@@ -237,8 +237,7 @@ def test_delayed_bytes_arrive_after_the_sender_closes() -> None:
 
 def test_relay_closes_the_connection_when_the_target_is_down() -> None:
     async def test() -> None:
-        with socket.create_server(("127.0.0.1", 0)) as closed_server:
-            port = closed_server.getsockname()[1]
+        port = reserve_port()
         relay = Relay()
         await relay.set(Link(0, 1, f"127.0.0.1:{port}"))
         assert await is_closed(await dial(relay.links[0]))

@@ -8,6 +8,7 @@ from copy import deepcopy
 from dataclasses import dataclass, field
 from hashlib import sha256
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule, run_state_machine_as_test
@@ -239,6 +240,7 @@ class OverlayMachine(RuleBasedStateMachine):
         assert self.overlay.connected_transactions == waiting
 
 
+@pytest.mark.seeded
 def test_overlay_agrees_with_a_dictionary_model() -> None:
     run_state_machine_as_test(OverlayMachine, settings=settings(max_examples=examples(150), stateful_step_count=30))
 

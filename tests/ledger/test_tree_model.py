@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import (
@@ -227,5 +228,6 @@ class TreeMachine(RuleBasedStateMachine):
         assert {leaf.hash for leaf in self.tree.leaves()} == {block.header.hash for block in ends}
 
 
+@pytest.mark.seeded
 def test_tree_agrees_with_brute_force() -> None:
     run_state_machine_as_test(TreeMachine, settings=settings(max_examples=examples(200), stateful_step_count=30))

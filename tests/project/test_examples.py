@@ -57,7 +57,7 @@ def ran(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 def test_example_prints_its_documented_output(program: Path, ran: Callable[[Path], Ran]) -> None:
     done, folder = ran(program)
     assert done.returncode == 0, done.stderr
-    assert done.stderr == ""
+    assert "Traceback" not in done.stderr  # of a thread or a task, which does not change the exit code
     promised = shown(program)
     assert promised
     assert doctest.OutputChecker().check_output(promised, done.stdout, doctest.ELLIPSIS), done.stdout

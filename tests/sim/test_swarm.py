@@ -1,12 +1,12 @@
 """The swarm generates whole configurations from seeds, with faults and hostile peers. No checker may fail.
 
-A seed that has failed is added to PINNED. Each run of the suite also tries a few random seeds, and a failure prints the
-command that reproduces it. To run thousands, use `pychain sim swarm --runs 10000`.
+A seed that has failed is added to PINNED. Each run of the suite also draws a few seeds from `--seed`, and a failure
+prints the command that reproduces it. To run thousands, use `pychain sim swarm --runs 10000`.
 """
 
 from __future__ import annotations
 
-import secrets
+from random import Random
 
 import pytest
 
@@ -60,15 +60,17 @@ def test_swarm_passes_with_the_pinned_seeds(seed: int, genes: str) -> None:
     assert_run_passes(Configuration(seed, genes))
 
 
-def test_swarm_passes_with_random_seeds() -> None:
+def test_swarm_passes_with_random_seeds(run_seed: int) -> None:
+    random = Random(run_seed)
     for _ in range(NEW_SEEDS):
-        assert_run_passes(Configuration(secrets.randbelow(MAX_SEED)))
+        assert_run_passes(Configuration(random.randrange(MAX_SEED)))
 
 
 @pytest.mark.long
-def test_swarm_passes_with_random_seeds_long() -> None:
+def test_swarm_passes_with_random_seeds_long(run_seed: int) -> None:
+    random = Random(run_seed)
     for _ in range(LONG_RUNS):
-        assert_run_passes(Configuration(secrets.randbelow(MAX_SEED)))
+        assert_run_passes(Configuration(random.randrange(MAX_SEED)))
 
 
 def test_forged_blocks_in_the_chain_do_not_lower_the_stale_rate() -> None:

@@ -1,6 +1,7 @@
-"""Sets how many examples a property test draws.
+"""Sets which examples a property test draws, and how many.
 
-An ordinary run draws a quarter of them, with new seeds each time. pytest's option `--thorough` draws all.
+The examples depend only on pytest's option `--seed`, so a commit always gives the same result. An ordinary run draws a
+quarter of them, and `--thorough` draws all.
 """
 
 from __future__ import annotations
@@ -8,7 +9,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, core, settings
+from hypothesis.internal.conjecture import providers
 
 _THOROUGH = 100
 """Hypothesis' default number of examples, to which the other numbers are relative."""
@@ -16,10 +18,23 @@ _QUICK = 25
 _MINIMUM = 10
 
 
-def choose(*, thorough: bool) -> None:
-    """Configure Hypothesis for all tests. Examples have no deadline, because machines differ in speed."""
-    settings.register_profile("pychain", deadline=None, print_blob=True, max_examples=_THOROUGH if thorough else _QUICK)
+def choose(*, seed: int, thorough: bool) -> None:
+    """Configure Hypothesis for all tests. It gets no limits of time, because machines differ in speed."""
+    settings.register_profile(
+        "pychain",
+        database=None,
+        deadline=None,
+        derandomize=False,  # Hypothesis turns this on in CI, and would then ignore the seed
+        max_examples=_THOROUGH if thorough else _QUICK,
+        print_blob=True,
+        suppress_health_check=[HealthCheck.too_slow],
+    )
     settings.load_profile("pychain")
+    core.global_force_seed = seed
+    # Hypothesis also draws constants from the modules that are imported at that moment. Its examples would then depend
+    # on the tests that the same worker has run before. It has no setting for this.
+    if hasattr(providers, "_get_local_constants"):
+        providers._get_local_constants = providers.Constants
 
 
 def examples(count: int) -> int:

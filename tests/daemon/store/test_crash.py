@@ -160,11 +160,9 @@ def test_deleted_block_file_is_reported_and_the_store_keeps_working(tmp_path: Pa
 @pytest.mark.parametrize(
     "rounds", [ROUNDS, pytest.param(LONG_ROUNDS, marks=(pytest.mark.long, pytest.mark.timeout(1_800)))]
 )
-def test_random_sigkill_loses_no_reported_commit(tmp_path: Path, rounds: int) -> None:
+def test_random_sigkill_loses_no_reported_commit(tmp_path: Path, run_seed: int, rounds: int) -> None:
     """A process that commits continuously is killed; all reported commits are there, and the store is consistent."""
-    seed = int(os.environ.get("PYCHAIN_SEED") or random.SystemRandom().getrandbits(32))
-    print(f"PYCHAIN_SEED={seed}")
-    rng, model, last_checked = random.Random(seed), Model(), -1
+    rng, model, last_checked = random.Random(run_seed), Model(), -1
     with subprocess.Popen(
         command("keep_forking", tmp_path), cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as parent:

@@ -8,7 +8,6 @@ accounts, and it is restarted.
 from __future__ import annotations
 
 import json
-import os
 import random
 import threading
 import time
@@ -134,11 +133,9 @@ def kill_at_random_time(node: Daemon, rng: random.Random, *, starting: bool) -> 
 @pytest.mark.parametrize(
     "kills", [KILLS, pytest.param(LONG_KILLS, marks=(pytest.mark.long, pytest.mark.timeout(3_600)))]
 )
-def test_node_recovers_from_kills_at_random_moments(tmp_path: Path, kills: int) -> None:
+def test_node_recovers_from_kills_at_random_moments(tmp_path: Path, run_seed: int, kills: int) -> None:
     """Every third kill comes during startup. After each kill, the store must match the model at the store's tip."""
-    seed = int(os.environ.get("PYCHAIN_SEED") or random.SystemRandom().getrandbits(32))
-    print(f"PYCHAIN_SEED={seed}")
-    rng, model = random.Random(seed), ChainModel(random.Random(seed))
+    rng, model = random.Random(run_seed), ChainModel(random.Random(run_seed))
     network = tmp_path / "ladder.toml"
     network.write_text(NETWORK.toml())
     common: dict[str, Any] = {"network": str(network), "log_format": "json", "connect_only": True}

@@ -15,6 +15,7 @@ from tests.api.visitor import BALLOT, ClosedNetworkNode, basic
 from tests.cli.run import Shell
 from tests.integration.explorer.browser import Browser
 from tests.integration.explorer.client_page import empty_site, lossy_proxy, run_script, script_errors
+from tests.support.ports import reserve_port
 
 FLAGS = {"apps": [BALLOT], "web_views": ["ballot.result"], "api_open_reads": False, "api_allowed_hosts": ["*.test"]}
 
@@ -132,7 +133,8 @@ def test_subscribers_share_a_stream_that_survives_a_restart(page: Browser, tmp_p
         window.stop = calls.map((_, index) => node.onChange(() => calls[index]++));
         return [...calls];
     """
-    with ClosedNetworkNode(tmp_path / "node", web_dir=site, api_open_reads=False) as first:
+    port = reserve_port()
+    with ClosedNetworkNode(tmp_path / "node", web_dir=site, api_open_reads=False, api_port=port) as first:
         first.name(anna=dev_key(1))
         page.driver.get(f"{first.base}/site/")
         assert run_script(page, script) == [1, 1]
@@ -141,7 +143,6 @@ def test_subscribers_share_a_stream_that_survives_a_restart(page: Browser, tmp_p
         page.until(lambda: page.js("return calls") == [3, 3])
         page.js("stop[0]()")
         assert sum("/events" in url and first.base in url for url in page.requests()) == 1
-    port = int(first.base.rpartition(":")[2])
     with ClosedNetworkNode(tmp_path / "node", web_dir=site, api_open_reads=False, api_port=port) as second:
         page.until(lambda: page.js("return calls") == [3, 4])
         second.generate(1)

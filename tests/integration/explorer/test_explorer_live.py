@@ -8,6 +8,7 @@ from pychain import __version__
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode, address
 from tests.integration.explorer.browser import Browser, same_document
+from tests.support.ports import reserve_port
 from tests.support.stratum import Miner
 
 
@@ -114,11 +115,11 @@ def test_mining_page_lists_a_stratum_worker(node: ApiNode, browser: Browser) -> 
 
 def test_page_catches_up_after_a_node_restart(chromium: Browser, tmp_path: Path) -> None:
     """This does not use the fixture `browser`, because the failed connections appear as console errors."""
-    with ApiNode(tmp_path / "node") as first:
+    port = reserve_port()
+    with ApiNode(tmp_path / "node", api_port=port) as first:
         chromium.base = first.base
         chromium.open()
         with same_document(chromium):
-            port = int(first.base.rpartition(":")[2])
             first.process.stop()
             chromium.until(lambda: chromium.find("#away:not([hidden])"))
             assert chromium.texts("#pulse-text") == ["away"]

@@ -264,6 +264,7 @@ short_and_long_runs = pytest.mark.parametrize(
 
 
 @short_and_long_runs
+@pytest.mark.seeded
 def test_mempool_agrees_with_its_reference_model(histories: int) -> None:
     run_machine(MempoolMachine, histories)
 
@@ -298,5 +299,6 @@ class StaleQueueMachine(MempoolMachine):
 
 
 @short_and_long_runs
+@pytest.mark.seeded
 def test_mempool_with_stale_queues_keeps_its_invariants(histories: int) -> None:
     run_machine(StaleQueueMachine, histories)

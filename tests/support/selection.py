@@ -1,0 +1,35 @@
+"""Says how to run the tests that the default selection has left out of the files and folders that a developer named."""
+
+from collections import Counter
+
+import pytest
+
+OPTIONAL_SETS = ("long", "foreign", "wide")
+"""The markers that `addopts` in pyproject.toml excludes. A test with several of them counts for the first."""
+
+
+class LeftOutTests:
+    """A pytest plugin that counts the deselected tests of each optional set, and reports them at the end."""
+
+    def __init__(self, config):
+        self._config = config
+        self._counts = Counter()
+
+    def pytest_deselected(self, items):
+        for item in items:
+            self._counts.update([name for name in OPTIONAL_SETS if item.get_closest_marker(name)][:1])
+
+    def pytest_sessionfinish(self):
+        if hasattr(self._config, "workeroutput"):
+            self._config.workeroutput["left_out"] = dict(self._counts)
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_testnodedown(self, node):
+        """With `-n`, only the workers collect tests, and each of them collects all."""
+        self._counts = Counter(getattr(node, "workeroutput", {}).get("left_out", self._counts))
+
+    def pytest_terminal_summary(self, terminalreporter):
+        is_default = self._config.option.markexpr == "not foreign and not long and not wide"
+        if is_default and self._counts:
+            sets = ", ".join(f"{count} with `-m {name}`" for name, count in sorted(self._counts.items()))
+            terminalreporter.write_line(f"Further tests were left out. Run {sets}, or all with `-m ''`.")
