@@ -94,6 +94,12 @@ def format_offset(seconds: int) -> str:
     return f"{format_span(rounded)} {'ahead of' if seconds > 0 else 'behind'}"
 
 
+def format_age(seconds: int) -> str:
+    """How long ago something happened: '5 min ago', '3 days ago'. A time in the future counts as now."""
+    days = seconds // 86_400
+    return f"{days:,} days ago" if days >= 2 else f"{format_span(max(0, seconds))} ago"
+
+
 def format_span(seconds: int) -> str:
     """A duration in its largest unit: '90 s', '5 min', '3 h'."""
     if seconds < 120:

@@ -69,15 +69,21 @@ def read_chain(source: BinaryIO, genesis_hash: bytes, max_block_bytes: int) -> I
         start += RECORD_BYTES + length
 
 
+def find_decompressor(start: bytes) -> str | None:
+    """Returns the command that decompresses a file which begins with these bytes, or None if it is not compressed."""
+    return next((unpack for beginning, unpack in _COMPRESSED.items() if start.startswith(beginning)), None)
+
+
 def _describe_record(number: int, start: int) -> str:
     return f"record {number} (at byte {start:,})"
 
 
 def _describe_foreign_file(start: bytes) -> str:
     """Explain why a file that begins with the bytes `start` is not a chain file of this network."""
-    for beginning, unpack in _COMPRESSED.items():
-        if start.startswith(beginning):
-            return f"the file is compressed (use `{unpack} FILE | pychain chain import -`)"
+    if unpack := find_decompressor(start):
+        return f"the file is compressed (use `{unpack} FILE | pychain chain import -`)"
+    if start == b"back":  # the name of the archive's first member
+        return "this is a backup (use `pychain restore FILE`)"
     for name in PACKAGED_NETWORKS:
         if start == magic_of(packaged_spec(name).genesis_hash):
             return f"this is a chain of the network '{name}' (select it with --network)"

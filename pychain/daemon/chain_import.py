@@ -24,6 +24,7 @@ from pychain.daemon.engine import Engine, disk_limits
 from pychain.daemon.interpreter import BATCH_TUNING
 from pychain.daemon.loop import loop_factory
 from pychain.daemon.settings import Settings
+from pychain.ledger.store import WritableStore
 from pychain.node.config import NodeConfig
 from pychain.node.effects import Effect, Publish, StopMining
 from pychain.node.events import BlockRefused
@@ -40,6 +41,8 @@ READ_BYTES = 1024 * 1024
 """The size of the read buffer. It is large because a block may have only a few hundred bytes."""
 CHUNKS_AHEAD = 8
 """The most chunks that are read but not yet durable. This keeps the verifiers and the disk busy with about 40 MB."""
+MAX_REFUSALS = 1_000
+"""The most reasons for rejected blocks that are kept. They are the first ones and the last one."""
 
 
 class ImportFailedError(PychainError):
@@ -86,11 +89,12 @@ def import_chain(settings: Settings, path: Path, report: Callable[[Progress], No
             directory.close()
 
 
-class _Loader:
-    """An engine without peers, for one import. `refused` holds the reason for the last rejected block."""
+class Loader:
+    """An engine without peers, for one import or reindex. `refused` has the reasons for rejected blocks, by hash."""
 
-    def __init__(self, settings: Settings, stack: AsyncExitStack) -> None:
-        self.refused: str | None = None
+    def __init__(self, settings: Settings, stack: AsyncExitStack, store: WritableStore | None = None) -> None:
+        """`store` is an open store to use in place of the data directory's own."""
+        self.refused: dict[bytes, str] = {}
         self.is_best = True
         """Whether the last submitted blocks are on the best chain."""
         config = NodeConfig(rulebook=settings.load_rulebook(), connect_only=True)
@@ -104,6 +108,7 @@ class _Loader:
             Meters(),
             self._execute_effect,
             BATCH_TUNING,
+            store=store,
         )
         stack.push_async_callback(self.engine.workers.close)
 
@@ -111,7 +116,9 @@ class _Loader:
         """Record why a block was rejected, and ignore other events. A node without peers has no network effects."""
         match effect:
             case Publish(BlockRefused() as event):
-                self.refused = event.detail
+                if len(self.refused) >= MAX_REFUSALS:
+                    self.refused.popitem()
+                self.refused[event.block_hash] = event.detail
             case Publish() | StopMining():
                 pass
             case _:
@@ -130,7 +137,8 @@ class _Loader:
         if answer is not None and self.is_best:
             # Let the valid blocks before it be committed, so that the message has the final height.
             await self.engine.driver.ask(AwaitRest())
-            why = self.refused or (answer.text if isinstance(answer, Refused) else str(answer))
+            last = next(reversed(self.refused.values()), None)
+            why = last or (answer.text if isinstance(answer, Refused) else str(answer))
             raise ImportFailedError(f"the block after height {self.height} is refused: {why}")
 
 
@@ -141,7 +149,7 @@ async def _load(settings: Settings, source: BinaryIO, file_bytes: int, report: C
     block is rejected or the node fails.
     """
     async with AsyncExitStack() as stack:
-        loader = _Loader(settings, stack)
+        loader = Loader(settings, stack)
         driver = loader.engine.driver
         driver.feed(Start())
         waiting: deque[asyncio.Task[None]] = deque()

@@ -7,6 +7,7 @@
 | `spec.toml.1`, ... | earlier contents of `spec.toml` | after it was replaced |
 | `ready.json` | where the node listens, see `Ready` | while the node serves |
 | `.cookie` | `__cookie__:<secret>`, the API password of local programs, mode 0600 | while the node runs |
+| `.restoring` | marks a restore that has not finished (see `backup.restoring`) | until a restore ends |
 
 The OS releases the lock however the process ends, so a crash never needs manual cleanup.
 """
@@ -25,11 +26,15 @@ from pychain.base.errors import ConfigError, PychainError
 from pychain.base.networks import MAX_SPEC_BYTES
 from pychain.system.files import atomic_replace, make_directory, open_internal
 from pychain.system.networks import SPEC_FILE
+from pychain.system.owners import create_for_owner
 from pychain.system.reading import read_text
 
 LOG_FILE = "node.log"
 """Name of the log in a data directory."""
-_LOCK = ".lock"
+LOCK_FILE = ".lock"
+RESTORE_MARKER = ".restoring"
+LOST_AND_FOUND = "lost+found"
+"""The directory that a new file system has at its mount point."""
 _READY = "ready.json"
 _COOKIE = ".cookie"
 _COOKIE_USER = "__cookie__"
@@ -82,10 +87,11 @@ class Ready(msgspec.Struct, frozen=True):
 class DataDirectory:
     """A data directory that this process locks until `close`."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, is_restoring: bool = False) -> None:
         """Create and lock the directory, and remove the `ready.json` and `.cookie` of a crashed node.
 
-        Raises DirectoryInUseError if another process has locked it, and ConfigError if it cannot be used.
+        Raises DirectoryInUseError if another process has locked it, and ConfigError if it cannot be used. Unless the
+        caller `is_restoring`, raises PychainError if a restore has not finished there.
         """
         self.path = path
         try:
@@ -94,6 +100,12 @@ class DataDirectory:
             self._remove_runtime_files()
         except OSError as error:
             raise ConfigError(f"{path} cannot be the data directory: {error.strerror}") from error
+        if not is_restoring:
+            try:
+                refuse_half_restored(path)
+            except PychainError:
+                self.close()
+                raise
 
     def write_cookie(self, secret: str) -> None:
         """Write `.cookie`, which holds the API password of local programs."""
@@ -140,6 +152,12 @@ class DataDirectory:
             file.write(content)
 
 
+def refuse_half_restored(datadir: Path) -> None:
+    """Raises PychainError if a restore has begun in the directory, and has not finished."""
+    if os.path.lexists(datadir / RESTORE_MARKER):
+        raise PychainError(f"{datadir} is only half restored; run `pychain restore FILE` again")
+
+
 def back_up_spec(datadir: Path, new_text: str) -> None:
     """Copy `spec.toml` to the first free name of `spec.toml.1`, `spec.toml.2`, ..., before `new_text` replaces it.
 
@@ -170,7 +188,7 @@ def _has_spec(datadir: Path, text: str) -> bool:
 def is_in_use(path: Path) -> bool:
     """Returns True if a process holds the lock of the data directory at `path`."""
     try:
-        descriptor = os.open(path / _LOCK, os.O_RDONLY | os.O_NOFOLLOW)
+        descriptor = os.open(path / LOCK_FILE, os.O_RDONLY | os.O_NOFOLLOW)
     except OSError:
         return False
     try:
@@ -183,15 +201,26 @@ def is_in_use(path: Path) -> bool:
     return False
 
 
+def is_mount_point(path: Path) -> bool:
+    """Returns True if something is mounted at `path`. Unlike `os.path.ismount`, this recognises bind mounts."""
+    # The fifth field of a row is the mount point, with octal escapes for white space and backslashes.
+    escaped = "".join(f"\\{ord(each):03o}" if each in " \t\n\\" else each for each in os.path.realpath(path))
+    return os.path.ismount(path) or any(row[4] == escaped for row in _read_mounts())
+
+
+def _read_mounts() -> list[list[str]]:
+    """Returns the fields of each row in Linux's table of mounts, or no rows on other systems."""
+    try:
+        return [line.split() for line in _MOUNTS.read_text("utf-8", "replace").splitlines()]
+    except OSError:
+        return []
+
+
 def _file_system_type(device: int) -> str | None:
     """Returns the file system type of a device number, such as "ext4", or None if it is unknown."""
     number = f"{os.major(device)}:{os.minor(device)}"
-    try:
-        rows = [line.split() for line in _MOUNTS.read_text("utf-8", "replace").splitlines()]
-    except OSError:
-        return None
     # The third field of a row is the device number, and the type follows the separator "-".
-    return next((row[row.index("-") + 1] for row in rows if row[2] == number), None)
+    return next((row[row.index("-") + 1] for row in _read_mounts() if row[2] == number), None)
 
 
 def _acquire_lock(path: Path) -> int:
@@ -199,7 +228,8 @@ def _acquire_lock(path: Path) -> int:
 
     Raises DirectoryInUseError if another process holds it. Child processes do not inherit the descriptor.
     """
-    descriptor = open_internal(path / _LOCK, os.O_RDWR)
+    create_for_owner(path / LOCK_FILE, path)
+    descriptor = open_internal(path / LOCK_FILE, os.O_RDWR)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         # The file is emptied only after we have the lock, so that a refused process leaves the holder's pid intact.

@@ -79,6 +79,7 @@ class Engine:
         execute_effect: Callable[[Effect], None],
         tuning: ThreadTuning,
         on_congestion: Callable[[bool], None] = lambda congested: None,
+        store: WritableStore | None = None,
     ) -> None:
         """Open the store and load the node from it.
 
@@ -88,6 +89,7 @@ class Engine:
         execute_effect: executes the effects that the engine does not handle itself (network, mining, events).
         tuning: sets the priority of the verification threads.
         on_congestion: called with True when the node's input queue gets long, and with False when it is empty again.
+        store: an open store to use in place of the directory's own.
 
         Raises StoreError or ConfigError if the directory holds another chain or cannot be used.
         """
@@ -95,7 +97,7 @@ class Engine:
         self._execute_other_effect = execute_effect
         # Pruning deletes whole files, so a pruned node keeps each file to an eighth of its target size.
         roll_bytes = min(ROLL_BYTES, max(MIN_ROLL_BYTES, limits.prune_bytes // 8)) if limits.prune_bytes else ROLL_BYTES
-        self.store: WritableStore = LmdbStore(
+        self.store: WritableStore = store or LmdbStore(
             directory,
             spec.genesis_hash,
             cache_bytes=limits.cache_bytes,

@@ -9,6 +9,8 @@ The rows have the format version in their names, so this version leaves those of
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from contextlib import suppress
 from itertools import islice
 from typing import Annotated, Final
 
@@ -95,6 +97,23 @@ class KeyTable:
             first, end = max(page * PAGE_RECORDS, queue.first), min((page + 1) * PAGE_RECORDS, queue.end)
             records = list(islice(newest_first, end - first))[::-1]
             self._ledger.overlay.put_table(_page_row(pool, page), saved.dump(_PAGE_MAGIC, (first, records)))
+
+
+def rebuild_key_index(tables: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Returns an index row for the pages among `tables`, which were saved from a damaged store.
+
+    Their own index may be lost or outdated, and a node would then ignore intact pages.
+    """
+    index = []
+    for pool in KeyPool:
+        spans = []
+        for name, content in tables.items():
+            if name.rpartition(" ")[0] == _page_row(pool, 0).rpartition(" ")[0]:
+                with suppress(DecodeError):  # an expired page is empty
+                    first, records = saved.load(_PAGE_MAGIC, content, _PAGE)
+                    spans += [first, first + len(records)]
+        index.append((min(spans), max(spans) - min(spans)) if spans else (0, 0))
+    return {_INDEX_ROW: saved.dump(_INDEX_MAGIC, index)}
 
 
 def _pages_of(numbers: range) -> range:

@@ -54,15 +54,20 @@ def restore_signals_after() -> Iterator[None]:
                 signal.signal(number, handler)
 
 
+def ignore_termination() -> None:
+    """Inside `uninterruptible`, ignore termination signals from now on. A pending signal is raised here."""
+    if _CHANGED.get() is not None and threading.current_thread() is threading.main_thread():
+        for number in _ENDING:
+            signal.signal(number, signal.SIG_IGN)
+
+
 def commit_rename(part: Path, path: Path) -> None:
     """Atomically rename the complete, synced file `part` to `path`.
 
     Inside `uninterruptible`, this first starts ignoring termination signals, and records the change.
     """
     changed = _CHANGED.get()
-    if changed is not None and threading.current_thread() is threading.main_thread():
-        for number in _ENDING:
-            signal.signal(number, signal.SIG_IGN)  # a pending signal is raised here, before the rename
+    ignore_termination()
     whole = part.lstat()
     try:
         os.replace(part, path)

@@ -37,6 +37,8 @@ def irreplaceable_content(path: Path) -> str | None:
         return None
     with path.open("rb") as file:
         content = file.read(_READ_BYTES)
+    if content.startswith(b"backup.json\0"):  # the name of a tar archive's first member
+        return "the backup of a node"
     for mark in (BOM_UTF8, BOM_UTF16_LE, BOM_UTF16_BE):
         content = content.removeprefix(mark)
     text = content.replace(b"\0", b"").strip()  # without its zeros, UTF-16 reads as ASCII
