@@ -133,15 +133,18 @@ def decode_result(answer: msgspec.Raw | bytes | RefusedError, result: Any) -> An
         raise UnknownFormError(f"the node's answer has the wrong form: {error}") from None
 
 
-def rest_error(path: str, response: Response) -> ClientError:
-    """Returns the error for a failed GET request, which is a RefusedError if the node has explained it."""
+def rest_error(path: str, response: Response, advice: str = "") -> ClientError:
+    """Returns the error for a failed GET request, which is a RefusedError if the node has explained it.
+
+    advice: the end of the message.
+    """
     try:
         error = msgspec.json.decode(response.body, type=_RestError).error
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         error = None
     if error is not None and _is_node_code(error.code):
-        return RefusedError(error.code, error.message)
-    return ClientError(f"the node refuses {path} with the status {response.status}: {_quote(response.body)}")
+        return RefusedError(error.code, error.message + advice)
+    return ClientError(f"the node refuses {path} with the status {response.status}: {_quote(response.body)}{advice}")
 
 
 def _is_from_node(answer: _Answer) -> bool:
@@ -157,7 +160,8 @@ def _is_node_code(code: int) -> bool:
 
 
 def _foreign_answer(response: Response) -> ClientError:
-    return ClientError(f"the answer is not JSON-RPC: {_quote(response.body)} (HTTP status {response.status})")
+    text = f"the answer is not JSON-RPC: {_quote(response.body)} (HTTP status {response.status})"
+    return ClientError(text + response.path_advice)
 
 
 def _quote(text: bytes) -> str:

@@ -19,6 +19,7 @@ from pychain.client.endpoint import RPC_PATH, Endpoint, endpoint_finder
 from pychain.client.errors import ClientError, NotConnectedError, RefusedError, UnauthorizedError
 from pychain.client.events import RECONNECT_S, SILENCE_S, Subscription, follow_events
 from pychain.client.events import Event as Event
+from pychain.client.legacy_events import complete_resets
 from pychain.client.results import (
     Account,
     ChainInfo,
@@ -360,7 +361,8 @@ class Client:
         """Yields the node's future events of the given kinds, or all events if no kind is given.
 
         If the connection ends, the events continue on a new one. If some were missed, as after a restart of the node,
-        an event of the kind `reset` comes first, whatever kinds were asked for.
+        an event of the kind `reset` comes first, whatever kinds were asked for. For a subscriber to tips it has the
+        fields of the current tip, and a `tip` event follows at once if the subscriber has not had that tip.
 
         reconnect_s: how long to try to reconnect. With 0, the events end with their connection.
 
@@ -368,7 +370,10 @@ class Client:
         ClientError if the node rejects the request, for example because a kind is unknown.
         """
         deadline = Deadline(self, self._scheduler, reconnect_s)
-        return follow_events(lambda last_id: self._subscribe(kinds, last_id), deadline)
+        events = follow_events(lambda last_id: self._subscribe(kinds, last_id), deadline)
+        # A caller may also join kinds by commas, as the route does.
+        has_tips = "tip" in (",".join(kinds) or "tip").replace(" ", "").split(",")
+        return complete_resets(events, Deadline(self, self._scheduler, reconnect_s), has_tips=has_tips)
 
     async def _subscribe(self, kinds: Sequence[str], last_id: str | None) -> Subscription:
         """Subscribe to events on a new connection. After a failed login, the cookie is read again."""

@@ -23,10 +23,11 @@ MAX_LINE_BYTES = 1 << 24
 
 
 class Response(NamedTuple):
-    """A complete HTTP response."""
+    """A complete HTTP response. `path_advice` ends an error's message if the path of the node's URL may be wrong."""
 
     status: int
     body: bytes
+    path_advice: str = ""
 
 
 class Connection:
@@ -125,6 +126,10 @@ class Connection:
         if self._http.our_state is h11.DONE and self._http.their_state is h11.DONE:
             self._http.start_next_cycle()
         self._check_login(status)
+        path = self._endpoint.path
+        if path and status in (HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED):
+            advice = f". Remove the path {path} from the node's URL, unless a proxy serves the node there"
+            return Response(status, bytes(body), advice)
         return Response(status, bytes(body))
 
     async def _next_event(self) -> object:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from http import HTTPStatus
 from typing import Any, NamedTuple
 from urllib.parse import quote
@@ -58,7 +58,7 @@ class Subscription:
         except TimeoutError:
             raise UnreachableError(f"the node did not answer a subscription within {SILENCE_S:g} s") from None
         if response.status != HTTPStatus.OK:
-            raise rest_error(EVENTS_PATH, response)
+            raise rest_error(EVENTS_PATH, response, response.path_advice)
 
     async def read(self) -> Event:
         """Wait for the next event. Raises UnreachableError if the connection ends or falls silent."""
@@ -89,7 +89,7 @@ class Subscription:
 
 async def follow_events(
     subscribe: Callable[[str | None], Awaitable[Subscription]], deadline: Deadline
-) -> AsyncIterator[Event]:
+) -> AsyncGenerator[Event, None]:
     """Yields events, and subscribes again whenever the connection ends. See `Client.events`.
 
     subscribe: starts a subscription that continues after an event id.

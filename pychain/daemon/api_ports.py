@@ -6,6 +6,7 @@ if another machine takes over this one's address.
 
 from __future__ import annotations
 
+import errno
 import logging
 import socket
 from contextlib import AsyncExitStack
@@ -90,7 +91,13 @@ def local_host_port(listener: socket.socket) -> str:
 
 def _bind_with_loopback(host: str, port: int, stack: AsyncExitStack) -> list[socket.socket]:
     """Bind a port on `host`, and on loopback too unless `host` includes it."""
-    first = stack.enter_context(bind_listeners([host], port)[0])
+    try:
+        first = stack.enter_context(bind_listeners([host], port)[0])
+    except OSError as error:
+        if error.errno != errno.EADDRINUSE or host not in LOOPBACK:
+            raise
+        cause = "A node with --api-host on another address takes its port on loopback too, so start that node last"
+        raise OSError(error.errno, f"{error.strerror}. {cause}") from None
     bound, port = first.getsockname()[:2]
     if ip_address(bound).is_unspecified or ip_address(bound).is_loopback:
         return [first]

@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
 
-from pychain.client import BlockingClient, Client, Endpoint, Event, UnauthorizedError, UnreachableError
+from pychain.api.events.views import TipEvent
+from pychain.client import BlockingClient, Client, ClientError, Endpoint, Event, UnauthorizedError, UnreachableError
 from pychain.client import client as client_module
+from pychain.client.legacy_events import complete_resets
+from pychain.client.transport import run_without_loop
+from pychain.client.waiting import BlockingScheduler, Deadline, PlainCaller
+from pychain.testing import Node, network
 from pychain.wallet import dev_key
 from tests.daemon.process import TIMEOUT_S, Daemon
 
 HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n"
+RESET = Event("reset", {"reason": "restarted"})
 
 
 @asynccontextmanager
@@ -81,8 +88,94 @@ def test_events_survive_a_restart_that_changes_the_cookie(tmp_path: Path) -> Non
             with pytest.raises(UnauthorizedError):
                 next(BlockingClient.connect(datadir=first.datadir, login="nobody:wrong").events())
         with Daemon(first.datadir, network="dev", api_open_reads=False, api_port=client.endpoint.port).wait_ready():
-            assert next(event.kind for event in events if event.kind != "tip") == "reset"
+            reset = next(event for event in events if event.kind != "tip")
+            assert (reset.kind, reset.data["height"]) == ("reset", client.call("getblockcount"))
             [mined] = client.call("generatetoaddress", 1, client.address(dev_key(0)))
             assert next(events).data["hash"] == mined
             events.close()
             client.close()
+
+
+class Restarts:
+    """A simulated node's chain, and a stream whose events a test chooses."""
+
+    def __init__(self, node: Node) -> None:
+        self.node, self.stream = node, list[Event]()
+        deadline = Deadline(PlainCaller(node.call), BlockingScheduler(), 0)
+        self._events = complete_resets(self._read(), deadline, has_tips=True)
+
+    async def _read(self) -> AsyncGenerator[Event, None]:
+        while True:
+            yield self.stream.pop(0) if self.stream else Event("idle", None)
+
+    def mine(self) -> Event:
+        """Mine a block, and return the event that a stream would have for it."""
+        [block] = self.node.mine()
+        height = self.node.call("getblockcount")
+        return Event("tip", {"hash": block, "height": height, "connected": 1, "disconnected": 0})
+
+    def deliver(self, *events: Event) -> list[Event]:
+        """Returns what a program gets for these events of the stream."""
+        self.stream += events
+        return list(takewhile(lambda event: event.kind != "idle", iter(lambda: run_without_loop(self._next()), None)))
+
+    async def _next(self) -> Event:
+        return await anext(self._events)
+
+
+@pytest.fixture
+def restarts() -> Iterator[Restarts]:
+    with network(1, world="virtual") as net:
+        yield Restarts(net[0])
+
+
+def summarise(events: list[Event]) -> list[tuple[str, int, int, int]]:
+    return [(kind, data["height"], data["connected"], data["disconnected"]) for kind, data in events]
+
+
+def test_reset_has_the_current_tip_and_is_followed_by_the_missed_tip(restarts: Restarts) -> None:
+    restarts.deliver(restarts.mine())
+    restarts.node.mine(3)
+
+    reset, tip = restarts.deliver(RESET)
+
+    assert summarise([reset, tip]) == [("reset", 4, 0, 0), ("tip", 4, 3, 0)]
+    assert (reset.data["reason"], set(tip.data)) == ("restarted", set(TipEvent.__struct_fields__))
+    assert summarise(restarts.deliver(RESET)) == [("reset", 4, 0, 0)]  # nothing was missed this time
+
+
+def test_tip_after_a_reset_counts_a_missed_reorganisation(restarts: Restarts) -> None:
+    stale = restarts.mine()
+    restarts.deliver(stale)
+    restarts.node.call("invalidateblock", stale.data["hash"])
+    restarts.node.call("generatetoaddress", 2, restarts.node.wallet(7).address)
+    assert summarise(restarts.deliver(RESET))[1] == ("tip", 2, 2, 1)
+
+
+def test_blocks_between_a_reset_and_its_tip_are_not_reported_twice(restarts: Restarts) -> None:
+    restarts.deliver(restarts.mine())
+    events = restarts.deliver(RESET, restarts.mine(), restarts.mine()) + restarts.deliver(restarts.mine())
+    assert summarise(events) == [("reset", 3, 0, 0), ("tip", 3, 2, 0), ("tip", 4, 1, 0)]
+
+
+def test_reading_a_reset_as_another_kind_raises_the_error_that_a_loop_of_0_4_handles() -> None:
+    async def run() -> None:
+        stream = HEAD + b'id: b-1\nevent: reset\ndata: {"reason": "restarted"}\n\n'
+        async with serve_streams(stream, stays_open=True) as (client, _), aclosing(client.events("tx")) as events:
+            reset = await anext(events)
+        assert (reset, reset.data.get("txid")) == (RESET, None)
+        for expected in (UnreachableError, KeyError):
+            with pytest.raises(expected, match="txid"):
+                reset.data["txid"]
+
+    asyncio.run(run())
+
+
+def test_errors_advise_to_remove_a_path_that_the_server_does_not_know() -> None:
+    async def run() -> None:
+        async with serve_streams(b"HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n") as (client, _):
+            for request in (client.chain_info, lambda: anext(client.events())):
+                with pytest.raises(ClientError, match="Remove the path /chain"):
+                    await request()
+
+    asyncio.run(run())
