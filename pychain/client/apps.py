@@ -80,6 +80,10 @@ class _Viewed(msgspec.Struct):
     result: Any
 
 
+class _NetworkApps(msgspec.Struct):
+    network_apps: list[str] = []
+
+
 class AsyncAppClient:
     """The client of one application, for asyncio programs. Get it with `Client.app`.
 
@@ -148,11 +152,30 @@ class AsyncAppClient:
         """Send calls in order, in batches and without dry runs, and return their txids."""
         deadline = self._payer.start(timeout_s)
         memos = [self._encode(action, arguments) for action, arguments in calls]
-        if self._dry_run:
-            self._check_types(memos, (await describe_app(deadline, self.name))["actions"])
+        if self._dry_run and (actions := await self._find_actions(deadline)):
+            self._check_types(memos, actions)
         address = encode_address((await self._payer.identity(deadline)).hrp, signer.public_key)
         deadline.restart()
         return await self._payer.send(Sender.of(signer), [Order(address, 0, memo) for memo in memos], deadline)
+
+    async def _find_actions(self, node: Caller) -> dict[str, Schema]:
+        """Returns the parameters of each action, or nothing if this node cannot know them and only relays the calls.
+
+        Raises RefusedError if the application's name is probably misspelt, because the node knows only others.
+        """
+        try:
+            actions: dict[str, Schema] = (await describe_app(node, self.name))["actions"]
+        except RefusedError as error:
+            if error.code == NOT_FOUND:
+                known = [each["name"] for each in await node.call("listapps", result=list[dict[str, Any]])]
+                known += (await node.call("getnetworkinfo", result=_NetworkApps)).network_apps
+                if known and self.name not in known:
+                    advice = "If other nodes run it, open it with `dry_run=False`"
+                    raise RefusedError(error.code, f"{error.message}. {advice}") from None
+            elif error.code != NOT_READY:
+                raise
+            return {}
+        return actions
 
     def _check_types(self, memos: Sequence[bytes], schemas: Mapping[str, Schema]) -> None:
         """Raises CallError for the first call that the node would refuse as malformed."""
@@ -236,8 +259,8 @@ class AsyncAppClient:
 class AppClient:
     """The client of one application. Get it with `BlockingClient.app`, or in a test with `node.app`.
 
-    Threads may share it. All methods raise RefusedError with the code -10 if the application is stalled or far behind
-    the chain, and with -5 if the node does not run it.
+    Threads may share it. All methods except `send_many` raise RefusedError with the code -10 if the application is
+    stalled or far behind the chain, and with -5 if the node does not run it.
     """
 
     def __init__(self, app: AsyncAppClient) -> None:
@@ -265,8 +288,10 @@ class AppClient:
         timeout_s: how long to wait for room in the mempool, or for the node, without any progress.
 
         Raises CallError before anything is sent if a call has more than 512 bytes, or does not match the parameters of
-        its action. A client with `dry_run=False` checks only the size, so its node need not run the application. Any
-        other ClientError has the attribute `txids`, with the calls that were sent before it, and `uncertain_txids`,
+        its action. Only the size is checked with `dry_run=False`, or if the node does not run the application. To catch
+        a misspelt name, it raises RefusedError if the node knows only other applications, unless `dry_run=False`.
+
+        Any other ClientError has the attribute `txids`, with the calls that were sent before it, and `uncertain_txids`,
         with the calls after those that the node may have.
         """
         return run_without_loop(self._app.send_many(signer, calls, timeout_s=timeout_s))

@@ -359,6 +359,13 @@ class Queries:
         """Returns the latest digest of each connected peer that runs the application with this name."""
         return [] if self._app_digests is None else self._app_digests.received(name)
 
+    def network_apps(self, now: Now) -> list[str]:
+        """Returns the sorted names of the applications that are published, or that peers or members report to run."""
+        names = [] if self._app_digests is None else self._app_digests.received_names()
+        names += [each.name for sighting in self.sightings(now).values() for each in sighting.report.apps or ()]
+        names += [] if self.manifest is None else [name for name, files in self.manifest.apps.items() if files]
+        return sorted(dict.fromkeys(names))
+
     def misbehaviour_points(self, peer_id: int, now: Now) -> int:
         """Returns a peer's misbehaviour points."""
         return self._misbehaviour.points(peer_id, now)

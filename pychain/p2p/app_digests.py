@@ -64,6 +64,10 @@ class AppDigestManager(Manager):
         """Returns the latest digest of each connected peer that runs the application with this name."""
         return [digests[name] for digests in self._received.values() if name in digests]
 
+    def received_names(self) -> list[str]:
+        """Returns the name of each application of each connected peer."""
+        return [name for digests in self._received.values() for name in digests]
+
     @property
     def ours(self) -> tuple[AppDigest, ...]:
         """The digests of this node's applications."""

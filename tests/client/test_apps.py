@@ -129,6 +129,31 @@ def test_send_many_sends_nothing_to_an_unknown_application(node: Node) -> None:
     with pytest.raises(RefusedError) as refused:
         node.app("logs").send_many(node.wallet(0), [("add", {"text": "a"})])
     assert (refused.value.code, node.call("getrawmempool")) == (-5, [])
+    assert "dry_run=False" in refused.value.message
+
+
+@pytest.mark.parametrize(
+    ("code", "own", "others"),
+    [(-5, [], []), (-5, ["ballot"], ["log"]), (-10, ["log"], [])],
+    ids=["no application", "a peer runs it", "stalled"],
+)
+def test_send_many_sends_through_a_node_that_cannot_check_the_calls(code: int, own: Any, others: Any) -> None:
+    answers = {"listapps": [{"name": name} for name in own], "getnetworkinfo": {"network_apps": others}}
+    with network(1, world="virtual") as net:
+
+        def call(method: str, *params: Any, **_: Any) -> Any:
+            if method == "getapp":
+                raise RefusedError(code, "no schemas")
+            return answers[method] if method in answers else net[0].call(method, *params)
+
+        app = apps_module.app_over(call, lambda: 0.0, lambda _: None, "log")
+        assert app.send_many(net[0].wallet(0), [("add", {"text": "a"})]) == net[0].call("getrawmempool")
+
+
+def test_network_info_names_the_applications_of_peers(file: Path) -> None:
+    with network(2, world="virtual", apps=[file]) as net:
+        net[0].mine()
+        net.wait(lambda: net[0].call("getnetworkinfo")["network_apps"] == ["log"])
 
 
 def test_arguments_accept_integer_and_array_types_like_numpy_ones(node: Node) -> None:

@@ -93,6 +93,7 @@ class NetworkInfo(Struct, kw_only=True):
     incrementalfee: FeeRate
     member: Annotated[str, Meta(description="this node's member name, on a closed network")] | UnsetType = UNSET
     manifest_serial: Annotated[int, Meta(description="the serial of a closed network's manifest")] | UnsetType = UNSET
+    network_apps: Annotated[list[str], Meta(description="the applications that are published, or that other nodes run")]
     warnings: Warnings
 
 
@@ -167,6 +168,7 @@ def getnetworkinfo(context: Context) -> NetworkInfo:
         incrementalfee=queries.mempool.limits.relay_fee,
         member=queries.member or UNSET,
         manifest_serial=UNSET if queries.manifest_serial is None else queries.manifest_serial,
+        network_apps=queries.network_apps(now),
         warnings="; ".join(context.warnings()),
     )
 
