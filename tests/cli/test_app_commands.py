@@ -15,6 +15,8 @@ from typing import Any
 import pytest
 
 from pychain.chain.spec import packaged_spec
+from pychain.cli.app.imported import SentCall, find_resumed_rows
+from pychain.cli.app.sheets import Row
 from pychain.client import BlockingClient
 from pychain.testing.dev_copy import dev_copy_text
 from pychain.wallet import dev_key
@@ -148,7 +150,8 @@ def test_import_skips_one_row_for_each_done_or_pending_call(shell: Shell, client
     import_visits(shell, "name,parts\nb,\n,2", "--dev-key=0")
     # Dev key 0 now has one successful call (`a,`) and two pending ones (`b,` and `,2`), so three rows are skipped.
     text = "name,parts\n,2\na,\na,\n,1\nb,0\nb,\nc,"
-    assert import_visits(shell, text, "--dev-key=0") == (0, {"rows": 7, "skipped": 3, "sent": 4, "unsuccessful": []})
+    counts = {"rows": 7, "skipped": 3, "sent": 4}
+    assert import_visits(shell, text, "--dev-key=0") == (0, counts | {"unsuccessful": [], "doubtful_lines": [2, 3, 7]})
     code, result = import_visits(shell, text, "--dev-key=0", "--wait", "--timeout=0.05")
     assert (code, result["sent"], {row["status"] for row in result["unsuccessful"]}) == (1, 0, {"pending"})
     with background_miner(client):
@@ -157,6 +160,50 @@ def test_import_skips_one_row_for_each_done_or_pending_call(shell: Shell, client
     assert (code, unsuccessful) == (1, [(2, "refused"), (5, "refused"), (6, "failed")])
     assert client.app("land").rows("visits") == [("a", 2), ("b", 1), ("c", 2)]
     assert import_visits(shell, text, "--dev-key=0", "--again")[1]["sent"] == 7
+
+
+def test_import_lists_a_skipped_row_whose_value_was_changed_since(shell: Shell, client: BlockingClient) -> None:
+    def load(text: str, *options: str) -> str:
+        Path("notes.csv").write_text(f"key,value\n{text}")
+        return shell.ok("app", "import", "land", "note", "notes.csv", "--dev-key=0", "--wait", *options).out
+
+    with background_miner(client):
+        assert "--again" not in load("tea,100\ncake,200") + load("tea,120\ncake,220")
+        for _ in range(2):  # The second run cannot vouch for the row either.
+            out = load("tea,100\ncake,250")
+            assert (": line 2\n" in out, "--again" in out, "All calls are done" in out) == (True, True, False)
+        load("tea,100\ncake,250", "--again")
+        assert dict(client.app("land").rows("notes")) == {"tea": "100", "cake": "250"}
+        assert "--again" not in load("tea,100\ncake,250")
+
+        land = client.app("land")
+        land.wait(land.send(dev_key(1), "note", key="tea", value="90"))
+        assert "Other accounts have made 1 call" in load("tea,100\ncake,250")
+        # These calls could be those of an interrupted import, but this machine knows that they came from another file.
+        assert ": lines 2-3\n" in load("tea,100\ncake,250\nmilk,80")
+
+
+@pytest.mark.parametrize(
+    ("history", "file", "resumed"),
+    [
+        ("xab", "abcd", "ab"),
+        ("aab", "aaba", "aab"),
+        ("aBc", "abcd", "ac"),  # a capital letter is a refused call
+        ("aBcb", "abcd", "abc"),
+        ("abx", "abc", ""),
+        ("axb", "abc", "b"),
+        ("ab", "ba", "b"),
+        ("b", "ab", ""),
+    ],
+)
+def test_only_the_latest_calls_in_the_order_of_the_file_count_as_its_import(
+    history: str, file: str, resumed: str
+) -> None:
+    calls = [SentCall("", each.lower().encode(), has_effect=each.islower()) for each in history]
+    rows = [Row(line, each.encode()) for line, each in enumerate(file)]
+    skipped = [row for row in rows if file[: row.line + 1].count(file[row.line]) <= history.count(file[row.line])]
+    found = find_resumed_rows(calls, skipped, [row for row in rows if row not in skipped])
+    assert "".join(file[line] for line in sorted(found)) == resumed
 
 
 def test_import_prompts_once_with_the_total_fee(

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 import msgspec
 
-from pychain.apps.calls import encode_call
+from pychain.apps.calls import call_prefix, encode_call
 from pychain.cli.app.receipts import read_receipt_pages
 from pychain.cli.app.sheets import Row
 from pychain.cli.output import progress, warn
@@ -27,46 +29,112 @@ class Unsuccessful(msgspec.Struct):
     reason: str | None
 
 
-async def find_earlier_calls(
-    node: Client, app: str, sender: str, rows: Sequence[Row]
-) -> tuple[list[Row], dict[str, int]]:
+class SentCall(NamedTuple):
+    """A call that the importing account has made.
+
+    has_effect: whether it is done or pending. Any other call has changed nothing.
+    later_foreign: the number of later calls by other accounts that are done.
+    """
+
+    txid: str
+    memo: bytes
+    has_effect: bool
+    later_foreign: int = 0
+
+
+class Plan(NamedTuple):
+    """What an import does with the rows of a file.
+
+    new: the rows to send.
+    pending: the line of each skipped row whose call is pending, by txid in the order of sending.
+    doubtful: the lines of the skipped rows whose calls do not belong to an import of this file, or whose account has
+        made other calls since. The tables need not show these rows any more.
+    later_foreign: the number of done calls that other accounts have made since the oldest of the other skipped rows.
+    """
+
+    new: list[Row]
+    pending: dict[str, int]
+    doubtful: list[int]
+    later_foreign: int
+
+
+async def plan_import(node: Client, app: str, sender: str, rows: Sequence[Row], *, may_resume: bool) -> Plan:
     """Matches rows with the account's calls that are done or pending. Each call covers one row.
 
-    Returns the rows without a call, and the line of each row whose call is pending, by txid in the order of sending.
+    may_resume: False if the account's last import is known to have read another file.
     """
     while True:
         tip = await node.call("getbestblockhash")
-        done, pending = await _fetch_calls(node, app, sender, {row.memo for row in rows})
+        mined, pending = await _fetch_calls(node, app, sender)
         # A reorganisation meanwhile could have moved a call from the part not read yet to the part that was read.
         if (await node.header(tip)).confirmations > 0:
             break
-    calls: dict[bytes, deque[str]] = {}
-    for txid, memo in (done | pending).items():
-        calls.setdefault(memo, deque()).append(txid)
-    new, lines = [], {}
+    txids: dict[bytes, deque[str]] = {}
+    for call in (*reversed(mined), *pending):
+        if call.has_effect:
+            txids.setdefault(call.memo, deque()).append(call.txid)
+    new, skipped, lines = [], [], {}
     for row in rows:
-        if calls.get(row.memo):
-            lines[calls[row.memo].popleft()] = row.line
+        if txids.get(row.memo):
+            skipped.append(row)
+            lines[txids[row.memo].popleft()] = row.line
         else:
             new.append(row)
-    return new, {txid: lines[txid] for txid in pending if txid in lines}
+    resumed = find_resumed_rows([*mined, *pending], skipped, new) if may_resume else {}
+    return Plan(
+        new,
+        {call.txid: lines[call.txid] for call in pending if call.txid in lines},
+        [row.line for row in skipped if row.line not in resumed],
+        max([call.later_foreign for call in resumed.values()], default=0),
+    )
 
 
-async def _fetch_calls(
-    node: Client, app: str, sender: str, memos: set[bytes]
-) -> tuple[dict[str, bytes], dict[str, bytes]]:
-    """Returns the memos of the account's done calls and of its pending calls by txid, as far as they are in `memos`."""
+def find_resumed_rows(calls: Sequence[SentCall], skipped: Sequence[Row], new: Sequence[Row]) -> dict[int, SentCall]:
+    """Returns the call of each skipped row, by line, that an earlier run with this file can have sent.
+
+    These are the account's latest calls, as far back as they are rows of the file in its order. Only a row that was
+    refused at first may come later, because the next run has sent it again.
+
+    calls: all calls of the account, oldest first.
+    """
+    refused = {call.memo for call in calls if not call.has_effect}
+    # A run leaves out no row, so a row after one that was never sent is from another file.
+    end = next((row.line for row in new if row.memo not in refused), math.inf)
+    lines: dict[bytes, list[int]] = {}
+    for row in skipped:
+        if row.line < end:
+            lines.setdefault(row.memo, []).append(row.line)
+    resumed = {}
+    for call in (each for each in reversed(calls) if each.has_effect):
+        if not lines.get(call.memo):
+            break
+        line = lines[call.memo].pop()
+        if call.memo not in refused:
+            if line > end:
+                break
+            end = line
+        resumed[line] = call
+    return resumed
+
+
+async def _fetch_calls(node: Client, app: str, sender: str) -> tuple[list[SentCall], list[SentCall]]:
+    """Returns the account's mined calls of an application and its pending calls, each in the order of sending."""
     # The pending calls are read first, so that a call which is mined meanwhile is seen at least once.
     transfers = [each for each in await node.account_pending(sender) if each.recipient == sender and not each.amount]
-    pending = {each.txid: memo for each in transfers if (memo := bytes.fromhex(each.memo)) in memos}
-    done = {}
+    prefix = call_prefix(app)
+    pending = {each.txid: memo for each in transfers if (memo := bytes.fromhex(each.memo)).startswith(prefix)}
+    mined, foreign = [], 0
     async for page in read_receipt_pages(node, app):
         for receipt in page:
             pending.pop(receipt["txid"], None)
-            is_own_call = receipt["sender"] == sender and receipt["action"] and receipt["status"] == "done"
-            if is_own_call and (memo := encode_call(app, receipt["action"], receipt["arguments"])) in memos:
-                done[receipt["txid"]] = memo
-    return done, pending
+            action, is_done = receipt["action"], receipt["status"] == "done"
+            if action and receipt["sender"] == sender:
+                mined.append(
+                    SentCall(receipt["txid"], encode_call(app, action, receipt["arguments"]), is_done, foreign)
+                )
+            elif is_done:  # A payment that the hook has processed counts too, because it has changed a row.
+                foreign += 1
+    return mined[::-1], [SentCall(txid, memo, has_effect=True) for txid, memo in pending.items()]
 
 
 async def wait_for_rows(node: Client, app: str, lines: Mapping[str, int], timeout_s: float) -> list[Unsuccessful]:

@@ -1,12 +1,15 @@
 """`pychain app import`: sends a call for each row of a spreadsheet.
 
-The command keeps no file of its own. The chain and the mempool show which rows an earlier run has sent.
+The chain and the mempool alone decide which rows are skipped. The command also notes the digest of an account's last
+file, but only to say which of the skipped rows came from another file.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
+from hashlib import sha256
+from itertools import groupby
 from typing import TYPE_CHECKING
 
 import click
@@ -39,6 +42,7 @@ from pychain.cli.wallet.paying import read_choice, secret_option, way_option
 from pychain.cli.wallet.spending import Choice, members_to_sign, shared_draft, sign_shared_draft, signers_of
 from pychain.client import Client, ClientError
 from pychain.client.orders import Order, Sender, Terms
+from pychain.system.files import atomic_replace
 from pychain.system.reading import read_bytes
 from pychain.wallet.document import Draft, Spend
 from pychain.wallet.errors import WalletError
@@ -48,7 +52,7 @@ from pychain.wallet.keystore.locks import exclusive_lock
 from pychain.wallet.payment import Payment, fee_for
 
 if TYPE_CHECKING:
-    from pychain.cli.app.imported import Unsuccessful
+    from pychain.cli.app.imported import Plan, Unsuccessful
     from pychain.cli.app.sheets import Row
 
 MAX_SHOWN = 20
@@ -103,7 +107,7 @@ def import_rows(
     unless all rows have the right types. If the import is interrupted, run it again, because it skips the rows that
     this account has sent already. The fees are those of each call, and --timeout limits the time without progress.
     """
-    from pychain.cli.app.imported import find_earlier_calls, wait_for_rows
+    from pychain.cli.app.imported import Plan, plan_import, wait_for_rows
 
     refuse_wallet_options(dev_number)
     fees = FeeChoice.from_options(fee, target, max_fee)
@@ -114,24 +118,31 @@ def import_rows(
     # Two imports at once would each miss the other's calls.
     with exclusive_lock(context.keystore.directory / f"import-{key.hex()}.lock", "the import of this account"):
         context.query_node(lambda node: require_same_chain(node, context.spec))
-        new, pending = rows, dict[str, int]()
+        plan, last_file = Plan(rows, {}, [], 0), _LastFile(context, key, app, rows)
         if not again:
-            new, pending = context.query_node(lambda node: find_earlier_calls(node, app, importer.address, rows))
+            plan = context.query_node(
+                lambda node: plan_import(node, app, importer.address, rows, may_resume=not last_file.is_another())
+            )
+        new, pending = plan.new, dict(plan.pending)
         if new:
             orders = context.query_node(lambda node: importer.add_fees(node, new, fees, choice))
             if total := sum(order.fee or 0 for order in orders):
                 facts = [("calls", f"{len(new):,} of {app}.{action}"), ("fees", f"{coins(total)} coins in all")]
                 confirm("Send these calls?", facts, yes=yes)
             sender = importer.unlock(password_file) if dev_number is None else Sender.of(dev_key(dev_number))
+            last_file.replace()
             txids = context.query_node(lambda node: importer.send(node, sender, orders, timeout))
             pending |= {txid: row.line for txid, row in zip(txids, new, strict=True)}
     if not context.json:
         click.echo(f"Rows: {len(rows):,}. Sent: {len(new):,}. Skipped, because sent before: {len(rows) - len(new):,}.")
+    _print_doubts(file, plan, note if context.json else click.echo)
     unsuccessful = context.query_node(lambda node: wait_for_rows(node, app, pending, timeout)) if wait else []
     if context.json:
-        print_json({"rows": len(rows), "skipped": len(rows) - len(new), "sent": len(new), "unsuccessful": unsuccessful})
+        counts = {"rows": len(rows), "skipped": len(rows) - len(new), "sent": len(new)}
+        doubts = {"doubtful_lines": plan.doubtful, "later_calls": plan.later_foreign}
+        print_json(counts | {"unsuccessful": unsuccessful} | {name: value for name, value in doubts.items() if value})
     elif wait:
-        _print_outcome(file, unsuccessful)
+        _print_outcome(file, unsuccessful, has_doubts=bool(plan.doubtful or plan.later_foreign))
     if unsuccessful:
         raise click.exceptions.Exit(FAILED)
 
@@ -160,6 +171,25 @@ def _read_rows(context: Context, app: str, action: str, file: str) -> list[Row]:
     for line in shown:
         note(line)
     raise ConfigError(summary)
+
+
+class _LastFile:
+    """The digest of the rows that an account has last begun to send to an application, from this machine."""
+
+    def __init__(self, context: Context, key: bytes, app: str, rows: Sequence[Row]) -> None:
+        self._path = context.keystore.directory / f"import-{key.hex()}-{app}.last"
+        self._digest = sha256(b"\n".join(row.memo for row in rows)).hexdigest().encode()
+
+    def is_another(self) -> bool:
+        """Returns True if the last import had other rows, and False if it had these or is unknown."""
+        try:
+            return self._path.read_bytes() != self._digest
+        except FileNotFoundError:
+            return False
+
+    def replace(self) -> None:
+        with atomic_replace(self._path) as file:
+            file.write(self._digest)
 
 
 class _Importer:
@@ -225,10 +255,31 @@ class _Importer:
         return txids
 
 
-def _print_outcome(file: str, unsuccessful: Sequence[Unsuccessful]) -> None:
+def _print_doubts(file: str, plan: Plan, echo: Callable[[str], object]) -> None:
+    """Say which skipped rows the tables need not show any more, and how to send them."""
+    if plan.doubtful:
+        lines = f"line{'' if len(plan.doubtful) == 1 else 's'} {_format_ranges(plan.doubtful)}"
+        echo(escape_controls(f"{file}: skipped because of another file's import or other calls: {lines}"))
+        echo("Later calls may have changed these rows, so the tables may differ from the file.")
+    if plan.later_foreign:
+        calls = "1 call" if plan.later_foreign == 1 else f"{plan.later_foreign:,} calls"
+        echo(f"Other accounts have made {calls} since the skipped rows, so the tables may differ from the file.")
+    if plan.doubtful or plan.later_foreign:
+        echo("--again sends every row of a file. To repeat only some rows, copy them into a file of their own first.")
+
+
+def _format_ranges(numbers: Sequence[int]) -> str:
+    """Returns rising numbers in the form `2, 5-9`."""
+    runs = [[number for _, number in run] for _, run in groupby(enumerate(numbers), lambda pair: pair[1] - pair[0])]
+    text = ", ".join(str(run[0]) if len(run) == 1 else f"{run[0]}-{run[-1]}" for run in runs[:MAX_SHOWN])
+    more = sum(map(len, runs[MAX_SHOWN:]))
+    return f"{text} and {more:,} more, which --json lists" if more else text
+
+
+def _print_outcome(file: str, unsuccessful: Sequence[Unsuccessful], *, has_doubts: bool) -> None:
     for row in unsuccessful[:MAX_SHOWN]:
         click.echo(escape_controls(f"{file}:{row.line}: {row.status}: {row.reason}"))
     if not unsuccessful:
-        click.echo("All calls are done.")
+        click.echo("The calls that were sent are done." if has_doubts else "All calls are done.")
     else:
         click.echo(f"Not done: {len(unsuccessful):,}. --json lists all of them, and another import sends them again.")
