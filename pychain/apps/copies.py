@@ -1,9 +1,10 @@
-"""The copies of applications' lists in a data directory. Both kinds are version directories.
+"""The copies of applications' lists in a data directory. All kinds are version directories.
 
-    apps/NAME            the list that the node runs, for `pychain app diff`
-    previous-apps/NAME   the list before a change, until a rebuild gives its results again or the operator deletes it
+    apps/NAME               the list that the node runs, for `pychain app diff`
+    previous-apps/NAME      the list before a change, until a rebuild gives its results again or the operator deletes it
+    set-aside/DIGEST/NAME   any list that has lost a version, until the operator deletes it
 
-A hidden file in each directory holds what the names of the versions cannot. A directory appears, moves and disappears
+In the first two, a hidden file holds what the names of the versions cannot. A directory appears, moves and disappears
 by renaming, so a crash never leaves a part of a list.
 """
 
@@ -12,7 +13,9 @@ from __future__ import annotations
 import logging
 import os
 import shutil
+from collections.abc import Mapping
 from contextlib import suppress
+from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
@@ -31,6 +34,7 @@ _log = logging.getLogger(__name__)
 DIRECTORY: Final = "apps"
 """The directory of the applications' tables and of the running lists, in the data directory."""
 PREVIOUS_DIRECTORY: Final = "previous-apps"
+SET_ASIDE_DIRECTORY: Final = "set-aside"
 _ABOUT_FILE, _FORMAT = ".copy.json", "pychain-app-copy"
 _MAX_ABOUT_BYTES = 1_000_000
 
@@ -81,6 +85,32 @@ def read_running(datadir: Path, name: str) -> VersionList | None:
     return VersionList(str(directory), files, name)
 
 
+def set_aside(datadir: Path, name: str, contents: Mapping[int, bytes]) -> Path:
+    """Save a list that is about to lose a version, and return its directory. Raises OSError if the disk fails.
+
+    The path depends only on the list, so a command and its node save one copy between them.
+    """
+    digest = sha256(msgspec.msgpack.encode(dict(contents))).hexdigest()[:12]
+    directory = datadir / SET_ASIDE_DIRECTORY / digest / name
+    # Somebody may have edited an earlier copy, and that work must stay too.
+    while os.path.lexists(directory):
+        if _read_contents(directory) == contents:
+            return directory
+        directory = directory.parent.with_name(f"{directory.parent.name}+") / name
+    new = directory.with_name(f".{name}.{os.getpid()}")
+    _remove(new)
+    make_directory(new)
+    write_versions(new, name, contents)
+    try:
+        new.rename(directory)
+    except OSError:  # Another process may have saved the same list meanwhile.
+        _remove(new)
+        if _read_contents(directory) != contents:
+            raise
+    sync_directory(directory.parent)
+    return directory
+
+
 def keep_previous(datadir: Path, name: str, new: VersionList, discarded: Discarded) -> None:
     """Move the copy of the old list to `previous-apps/NAME`, unless that holds another list. Raises OSError."""
     running, previous = datadir / DIRECTORY / name, datadir / PREVIOUS_DIRECTORY / name
@@ -88,6 +118,9 @@ def keep_previous(datadir: Path, name: str, new: VersionList, discarded: Discard
     # The administrator answers for a change of a published list, and a member has nothing to decide about it.
     if about is None or contents in (None, new.contents) or (about.is_published and new.is_published):
         return
+    # `previous-apps` holds only one list, and only for a while.
+    if contents is not None and not contents.items() <= new.contents.items():
+        set_aside(datadir, name, contents)
     about = msgspec.structs.replace(about, heads=discarded.heads)
     kept = _read_contents(previous)
     if kept == contents:  # the node has run from this directory, so its results now reach further

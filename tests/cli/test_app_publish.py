@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from pychain.apps.version_lists import read_versions
 from pychain.cli.context import Context
 from pychain.cli.network.administration import administer
 from pychain.client import BlockingClient
@@ -210,12 +211,39 @@ def test_publish_refuses_unsafe_versions_and_needs_a_flag_to_rewrite_history(off
     assert office.publish(SECOND + "# corrected\n").json["dropped"] == [50]
 
     app_status(office.admin)
-    assert office.shell()("app", "unpublish", "registry", "--json").json == {"name": "registry", "dropped": [1, 4]}
+    unpublished = office.shell()("app", "unpublish", "registry", "--json").json
+    assert (unpublished["dropped"], [*read_versions(unpublished["saved"]).files]) == ([1, 4], [1, 4])
     assert (office.admin.rpc("listapps"), app_processes(office.admin)) == ([], [])
     assert office.shell()("app", "unpublish", "registry").code == 2
     assert "--rewrite" in refused(1, SECOND)
     assert office.publish(SECOND, "--rewrite").json["height"] == 1
     assert (item_keys(office.admin), app_status(office.admin)["history_changed"]) == ([], True)
+
+
+@pytest.mark.wide
+def test_rewrite_counts_the_changed_calls_and_saves_the_dropped_version(office: Office) -> None:
+    office.publish(FIRST)
+    mine(office.admin, {"item": "a"}, {"item": "bb"}, {"item": "cc"})
+    app_status(office.admin)
+    stricter = FIRST.replace("        require(", "        require(len(item) == 1, 'too long')\n        require(")
+
+    result = office.publish(stricter, "--height", "1", "--rewrite").json
+
+    assert (result["changed_calls"], read_versions(result["saved"]).contents) == (2, {1: FIRST.encode()})
+    assert len(list(Path("admin").glob("set-aside/*/*"))) == 1  # the node has not made a second copy
+
+
+@pytest.mark.wide
+def test_rewrite_does_not_execute_a_version_that_the_node_does_not_run(office: Office, tmp_path: Path) -> None:
+    office.admin.kill()
+    office.admin = office.start("admin", connect=[], published_apps=False)
+    trace = tmp_path / "executed"
+    office.publish(f"open({str(trace)!r}, 'w').close()\n{FIRST}")
+    mine(office.admin, {"item": "a"}, {"item": "b"})
+    trace.unlink()
+    Path("registry.py").write_text(FIRST)
+    out = office.shell().ok("app", "publish", "registry.py", "--no-check", "--height", "1", "--rewrite").out
+    assert ("Up to 2 calls" in out, trace.exists()) == (True, False)
 
 
 @pytest.mark.wide

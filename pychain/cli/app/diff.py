@@ -46,8 +46,8 @@ def diff(context: Context, path: str, height: int | None) -> None:
     new = read_versions(path)
     if height is not None and new.name is not None:
         raise ConfigError(f"{path} is a version directory, whose names give the heights; leave out --height")
-    old = _read_running_list(context, load_in_child(new, context.spec.hrp).name)
-    differences = asyncio.run(_replay(context, old, new if height is None else old.with_version(height, new.last)))
+    old = read_running_list(context, load_in_child(new, context.spec.hrp).name)
+    differences = asyncio.run(replay(context, old, new if height is None else old.with_version(height, new.last)))
     if context.json:
         print_json(differences)
     else:
@@ -61,7 +61,7 @@ def diff(context: Context, path: str, height: int | None) -> None:
         raise click.exceptions.Exit(FAILED)
 
 
-def _read_running_list(context: Context, name: str) -> VersionList:
+def read_running_list(context: Context, name: str) -> VersionList:
     """Returns the node's copy of the list that it runs. Raises ConfigError if it does not run this application."""
     from pychain.apps.copies import read_running
 
@@ -76,7 +76,7 @@ def _read_running_list(context: Context, name: str) -> VersionList:
     return copy
 
 
-async def _replay(context: Context, old: VersionList, new: VersionList) -> Differences:
+async def replay(context: Context, old: VersionList, new: VersionList) -> Differences:
     """Loads both lists, and compares them on the node's chain."""
     from contextlib import ExitStack, closing
     from pathlib import Path

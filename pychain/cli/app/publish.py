@@ -56,16 +56,19 @@ def unpublish(context: Context, name: str) -> None:
     \b
         pychain app unpublish registry --network office
     """
+    from pychain.apps.copies import set_aside
     from pychain.cli.network.administration import administer
     from pychain.p2p.membership.signing import Change
 
     with administer(context) as admin:
-        dropped = list(find_published(context, name))
+        contents = find_published(context, name)
+        saved = set_aside(context.datadir, name, contents)
         reach = admin.submit(Change(apps={name: ()}))
     if context.json:
-        print_json({"name": name, "dropped": dropped})
+        print_json({"name": name, "dropped": list(contents), "saved": str(saved)})
     else:
-        click.echo(f"Unpublished {name}. Its calls stay on the chain.\n{reach.sentence}")
+        click.echo(f"Unpublished {name}. Its calls stay on the chain, and its versions are saved in {saved}")
+        click.echo(reach.sentence)
 
 
 @click.command("export")

@@ -7,17 +7,20 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import chdir, contextmanager
+from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from pychain.apps.checking.search import Search
+from pychain.apps.copies import set_aside
 from pychain.apps.loader import AppFile
 from pychain.apps.version_lists import VersionList, published_list
 from pychain.apps.versions import MAX_VERSIONS
 from pychain.base.errors import ConfigError, PychainError
 from pychain.base.text import shell_path
+from pychain.cli.app.rewriting import Effect, assess_rewrite
 from pychain.cli.network.administration import Administration
 from pychain.cli.output import note, warn
 from pychain.daemon.apps.loading import load_in_child
@@ -31,13 +34,20 @@ SYNC_WAIT_S, _SYNC_POLL_S = 3.0, 0.1
 
 
 class Publication(Struct):
-    """The JSON output of `pychain app publish`. `dropped` has the heights of the versions that the new one replaces."""
+    """The JSON output of `pychain app publish`.
+
+    dropped: the heights of the versions that the new one replaces.
+    saved: the directory with a copy of the old list, if a version is dropped.
+    changed_calls: how many mined calls get another status or return value, if that was determined.
+    """
 
     name: str
     height: int
     file_sha256: str
     changed: bool
     dropped: list[int]
+    saved: str | UnsetType = UNSET
+    changed_calls: int | UnsetType = UNSET
 
 
 class Report(NamedTuple):
@@ -82,9 +92,20 @@ class Publisher:
         # The tip is read last. It may have passed a version that was not active yet, and that version then stays.
         while list((new := self._plan(name, old)).files)[:-1] != list(loaded.files)[:-1]:
             self._load(loaded := new)
-        if new.contents != old.contents:
-            self._submit(name, new)
-        return self._report(name, old, new)
+        if new.contents == old.contents:
+            return self._report(name, old, new)
+        effect = self._assess(name, new)
+        saved = None
+        if not old.contents.items() <= new.contents.items():
+            saved = set_aside(self._context.datadir, name, old.contents)
+        self._submit(name, new)
+        return self._report(name, old, new, saved, effect)
+
+    def _assess(self, name: str, new: VersionList) -> Effect | None:
+        """Returns what the new list does to mined calls, or None if it starts above the tip."""
+        if not self._may_rewrite or max(new.files) > self._read_tip():
+            return None
+        return assess_rewrite(self._context, name, new)
 
     def _plan(self, name: str, old: VersionList) -> VersionList:
         """Returns the list with the new version, as of the present tip."""
@@ -183,15 +204,24 @@ class Publisher:
         if reach.members:
             note(reach.sentence)
 
-    def _report(self, name: str, old: VersionList, new: VersionList) -> Report:
+    def _report(
+        self, name: str, old: VersionList, new: VersionList, saved: Path | None = None, effect: Effect | None = None
+    ) -> Report:
         height, is_changed = max(new.files), new.contents != old.contents
         dropped = [each for each in old.files if each >= height and is_changed]
         version = f"{name} ({self._file.sha256[:8]}) from block {height}"
         if not is_changed:
             text = f"Nothing has changed. The last published version is {version}."
         else:
-            effect = "Earlier blocks keep their results." if height > 1 else "Nodes with --published-apps run it."
-            text = f"Published {version}. {effect}"
+            scope = "Earlier blocks keep their results." if height > 1 else "Nodes with --published-apps run it."
+            text = f"Published {version}. {scope}"
+        result = Publication(name, height, self._file.sha256, is_changed, dropped)
+        if effect is not None:
+            text += f"\n{effect.text}"
+            result.changed_calls = UNSET if effect.changed_calls is None else effect.changed_calls
         if dropped:
             text += f"\nDropped {', '.join(old.files[each].path for each in dropped)}."
-        return Report(Publication(name, height, self._file.sha256, is_changed, dropped), text)
+        if saved is not None:
+            text += f" The old list is saved in {saved}"
+            result.saved = str(saved)
+        return Report(result, text)

@@ -54,7 +54,7 @@ class CallChanges(Struct):
 
 
 class Differences(Struct):
-    """The result of `pychain app diff`."""
+    """The result of `pychain app diff`. `other_results` counts the calls that stay done, but return another value."""
 
     name: str
     height: int = 0
@@ -62,6 +62,7 @@ class Differences(Struct):
     first_height: int | None = None
     tables: dict[str, TableChanges] = {}
     calls: list[CallChanges] = []
+    other_results: int = 0
     error: str | None = None
 
     @property
@@ -75,6 +76,7 @@ class _Receipt(Struct):
     status: str
     reason: str | None
     height: int
+    result: Raw = Raw()
 
 
 class _Row(Struct):
@@ -187,6 +189,8 @@ async def _compare_batch(old: _Replay, new: _Replay, batch: list[bytes], result:
             differing.append(receipt.height)
             example = CallExample(txid, receipt.height, receipt.reason if new_status else None)
             _count_call(result, old_status, new_status, example)
+        elif before[txid].result != after[txid].result:
+            result.other_results += 1
     if result.first_height is None:
         result.first_height = min(differing, default=None)
 

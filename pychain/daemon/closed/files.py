@@ -5,6 +5,7 @@ The files are JSON documents with a format name and a version. Some hold secrets
 
 from __future__ import annotations
 
+import logging
 import os
 import pwd
 from collections.abc import Iterable, Mapping
@@ -15,7 +16,7 @@ from typing import Annotated, Final, NamedTuple, TypeVar
 
 from msgspec import Meta, Struct, structs
 
-from pychain.base.errors import ConfigError, DecodeError, PychainError
+from pychain.base.errors import ConfigError, DecodeError, PychainError, format_os_error
 from pychain.base.formats import NewerFormatError, decode_document, encode_document
 from pychain.base.text import shell_path
 from pychain.chain.spec import parse_spec
@@ -32,11 +33,14 @@ from pychain.p2p.membership.certificates import (
 )
 from pychain.p2p.membership.manifest import ManifestError, verify_manifest
 from pychain.p2p.membership.manifest_set import MAX_MANIFESTS, ManifestSet
+from pychain.p2p.membership.parts import APP, entries_of
 from pychain.p2p.messages import U16, Hash, Manifest, Signature
 from pychain.p2p.netaddress import AddressError, NetAddress
 from pychain.system.files import atomic_replace
 from pychain.system.networks import SPEC_FILE
 from pychain.system.reading import NoFileError, read_bytes
+
+_log = logging.getLogger(__name__)
 
 MAX_FILE_BYTES: Final = 4_000_000
 """A larger file counts as damaged. The most manifests that a node holds need three quarters of this."""
@@ -180,7 +184,10 @@ def read_manifest(datadir: Path) -> ManifestSet:
 
 def read_manifest_file(path: Path) -> ManifestSet:
     """Like `read_manifest`, for a copy of the file under any name."""
-    file = _read(path, _ManifestFile)
+    return _verify(_read(path, _ManifestFile), path)
+
+
+def _verify(file: _ManifestFile, path: Path) -> ManifestSet:
     network, messages = NetworkId(file.genesis, file.network_key), (Manifest(file.body, file.signature), *file.others)
     try:
         manifests = tuple(verify_manifest(network, message) for message in messages)
@@ -324,8 +331,11 @@ def write_files(datadir: Path, files: Mapping[str, bytes]) -> None:
     """Replace files in a directory, in the given order. All except `spec.toml` get mode 0600.
 
     Every file is written before the first one is renamed, so a full disk changes nothing. `spec.toml` must come last,
-    or a crash in between would leave a directory that runs as an open node. A different `spec.toml` is backed up.
+    or a crash in between would leave a directory that runs as an open node. A different `spec.toml` is backed up, and
+    so is the version list of an application that loses a version with a new `manifest.json`.
     """
+    if MANIFEST_FILE in files:
+        _set_aside_dropped_versions(datadir, files[MANIFEST_FILE])
     if SPEC_FILE in files:
         back_up_spec(datadir, files[SPEC_FILE].decode())
     with ExitStack() as stack:
@@ -334,3 +344,23 @@ def write_files(datadir: Path, files: Mapping[str, bytes]) -> None:
             out = stack.enter_context(atomic_replace(datadir / name, private=name != SPEC_FILE))
             out.write(content)
             out.flush()
+
+
+def _set_aside_dropped_versions(datadir: Path, new_file: bytes) -> None:
+    """Save each version list of the stored manifests that has a version which the new manifests lack."""
+    try:
+        old_lists = [pair for each in read_manifest(datadir).all for pair in entries_of(APP, each.parts.values).items()]
+    except PychainError:  # There is no readable manifest, for example in a new directory.
+        return
+    if not old_lists:
+        return
+    new = _verify(decode_document(new_file, _FORMATS[MANIFEST_FILE], "", _ManifestFile), datadir / MANIFEST_FILE)
+    for name, versions in dict.fromkeys(old_lists):
+        if not any(set(versions) <= set(each.parts.values.get(APP + name, ())) for each in new.all):
+            from pychain.apps.copies import set_aside  # imported late, because few changes drop a version
+
+            try:
+                directory = set_aside(datadir, name, dict(versions))
+                _log.warning("the manifest drops a version of %s, whose old list is saved in %s", name, directory)
+            except OSError as error:  # The new manifest must be stored all the same, because it may revoke somebody.
+                _log.warning("the manifest drops a version of %s, which is not saved: %s", name, format_os_error(error))
