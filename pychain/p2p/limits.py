@@ -128,6 +128,8 @@ MAX_MANIFEST_BODY: Final = 256 * KIB
 
 MAX_MEMBER_REPORTS: Final = 32
 """The most reports in one `member_reports`. With `MAX_APPS` applications each, they fit an `UNASKED_FRAME`."""
+MAX_REPORTED_CHOICES: Final = 64
+"""The most contested values in a report. That is enough for the spec, all applications and some accounts."""
 
 MAX_CLOCK_OFFSET_S: Final = 2**32
 """The largest difference of two clocks that a report holds. No two times of block headers differ by more."""

@@ -332,6 +332,10 @@ class MemberReport(Fields, frozen=True):
     manifest_digest: Hash | None = None
     rules_digest: Hash | None = None
     apps: Annotated[tuple[AppDigest, ...], Meta(max_length=limits.MAX_APPS)] | None = None
+    choices: Annotated[
+        tuple[Annotated[bytes, Meta(min_length=8, max_length=8)], ...], Meta(max_length=limits.MAX_REPORTED_CHOICES)
+    ] = ()
+    """While the member's manifests conflict, a digest of each contested value that it uses."""
 
 
 class MemberReports(Fields, frozen=True):

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 from random import Random
+from typing import Any
 
+import msgspec
 import pytest
 
 from pychain.chain.spec import packaged_spec, packaged_text, parse_spec
+from pychain.cli.network.administration import ConnectedMember
+from pychain.cli.network.member_chains import SeenMember
+from pychain.cli.network.resolve import decide_conflict
 from pychain.consensus.rulebook import Rulebook
 from pychain.node.config import NodeConfig
 from pychain.p2p.membership.manifest_set import ManifestSet
-from pychain.p2p.membership.merging import decide, merge_upgrades
+from pychain.p2p.membership.merging import merge_upgrades
 from pychain.p2p.membership.signing import Change, sign_change
 from pychain.sim.host import Host
 from pychain.sim.world import World
@@ -33,6 +38,20 @@ def manifest_of(host: Host) -> ManifestSet:
 
 def upgrades_of(manifest: ManifestSet) -> set[int]:
     return {each.height for each in parse_spec(manifest.spec_text).upgrades.adopted}
+
+
+def resolving_change(host: Host, *, has_reports: bool = True) -> Change:
+    """Returns what `pychain network resolve` signs on a host. Without `has_reports`, its peers act like 0.5."""
+    seen = [each for each in host.api.call("getmembers")["members"] if each["last_seen"] and not each["revoked"]]
+    members = msgspec.convert([each if has_reports else each | {"choices": []} for each in seen], list[SeenMember])
+    peers = msgspec.convert(host.api.call("getpeerinfo"), list[ConnectedMember])
+    return Change(decided=decide_conflict(manifest_of(host), members, peers).values)
+
+
+def common_values(hosts: list[Host]) -> dict[str, Any]:
+    """Returns the parts for which all these hosts use the same value, with that value."""
+    first, *others = [manifest_of(host).values for host in hosts]
+    return {part: value for part, value in first.items() if all(each.get(part) == value for each in others)}
 
 
 def random_change(random: Random, current: ManifestSet, step: int) -> Change:
@@ -111,8 +130,75 @@ def test_conflicting_manifests_undo_no_change_and_one_decision_resolves_them(see
     conflict = manifest_of(hosts[0])
     assert any("network resolve" in line for line in hosts[0].node.queries.warnings()) == conflict.has_conflict
     assert conflict.choices or seed != DEFAULT_SEED
-    submit(hosts[0], Change(decided=decide(conflict, conflict.all, chain_height=1).values))
+    # The spec may gain the other copy's upgrades, which `run_and_check` covers.
+    used_by_all = {part: value for part, value in common_values(members).items() if part != "spec"}
+    submit(hosts[0], resolving_change(hosts[0]))
     run_and_check(10, is_resolving=True)
     final = manifest_of(hosts[0])
     assert (final.has_conflict, final.revoked, upgrades_of(final)) == (False, revoked, upgrades)
     assert {manifest_of(host).digest for host in members} == {final.digest}
+    assert final.values.items() >= used_by_all.items()
+
+
+class TwoCopies:
+    """An administrator and three members, who have met an outdated copy of the administrator's directory."""
+
+    def __init__(self) -> None:
+        rulebook = Rulebook(SPEC)
+        self.world, self.admin = World(rulebook, seed=1), Administrator(SPEC, TEXT, 1)
+        names = [member_name(index) for index in range(4)]
+        for index, name in enumerate(names):
+            self.world.add(name, names[:index], config=self.admin.configure(NodeConfig(rulebook), index))
+        self.hosts = [*self.world.hosts.values()]
+        self.world.start()
+        self.world.run_for(5)
+        self._wall_s = SPEC.genesis_time
+
+    def sign(self, change: Change, base: ManifestSet | None = None) -> ManifestSet:
+        """Sign a change, by default on the administrator's node, and let it spread. Returns the signer's manifests."""
+        self._wall_s += 100
+        signed = sign_change(self.admin.key, base or manifest_of(self.hosts[0]), self._wall_s, change)
+        self.hosts[0].api.call("submitmanifest", signed.message.body.hex(), signed.message.signature.hex())
+        self.world.run_for(5)
+        return ManifestSet((signed,))
+
+
+def contested_values(marker: bytes) -> Change:
+    """Returns a change of one part of each kind, which differs from that with any other marker."""
+    spec_text = f"{TEXT}\n# {marker.hex()}\n"
+    return Change(spec_text=spec_text, apps={"shop": ((1, marker),)}, accounts={"carl": marker * 32})
+
+
+@pytest.mark.parametrize("peers", ["current", "of 0.5", "away"])
+def test_resolve_after_a_revocation_keeps_the_values_that_all_nodes_use(peers: str) -> None:
+    copies = TwoCopies()
+    admin, outdated = copies.hosts[0], copies.admin.manifest
+    copies.sign(contested_values(b"\x01"))
+    copies.sign(contested_values(b"\x02"), base=outdated)
+    # The revocation signs the values in use again, so their manifest is now the newer one.
+    copies.sign(Change(revoked=["dora"]))
+    used = common_values(copies.hosts)
+    assert used == contested_values(b"\x01").values
+    if peers == "away":
+        for host in copies.hosts[1:]:
+            host.crash()
+        copies.world.run_for(120)
+
+    copies.sign(resolving_change(admin, has_reports=peers == "current"))
+
+    assert (manifest_of(admin).has_conflict, manifest_of(admin).values) == (False, used)
+
+
+def test_resolve_keeps_values_from_both_manifests_if_all_nodes_use_them() -> None:
+    copies = TwoCopies()
+    admin, outdated = copies.hosts[0], copies.admin.manifest
+    first = copies.sign(Change(apps={"shop": ((1, b"first copy"),)}))
+    copies.sign(Change(apps={"shop": ((1, b"second copy"),), "land": ((1, b"second copy"),)}), base=outdated)
+    # The first copy has not seen that, so its manifest keeps the first position but is too late for this application.
+    copies.sign(Change(apps={"land": ((1, b"first copy"),)}), base=first)
+    used = common_values(copies.hosts)
+    assert (used["app/shop"], used["app/land"]) == (((1, b"first copy"),), ((1, b"second copy"),))
+
+    copies.sign(resolving_change(admin))
+
+    assert (common_values(copies.hosts), manifest_of(admin).has_conflict) == (used, False)

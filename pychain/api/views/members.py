@@ -38,6 +38,7 @@ class MemberView(Struct, kw_only=True):
     version: Annotated[str | None, Meta(description="its pychain version, or another program's user agent")] = None
     manifest_serial: int | None = None
     rules_digest: Annotated[str | None, Meta(description="equal for members that run with the same upgrades")] = None
+    choices: Annotated[list[str], Meta(description="digests of the values that it uses while manifests conflict")] = []
     clock_agrees: bool | None = None
     manifest_agrees: bool | None = None
     rules_agree: Annotated[bool | None, Meta(description="whether it runs with our upgrades")] = None
@@ -79,6 +80,7 @@ def _compare(report: MemberReport, ours: MemberReport, apps: AppHistories, toler
         version=printable(report.agent if pychain is None else pychain[1], SHOWN_VERSION),
         manifest_serial=report.manifest_serial,
         rules_digest=None if report.rules_digest is None else report.rules_digest.hex(),
+        choices=[each.hex() for each in report.choices],
         clock_agrees=None if offset_s is None else abs(offset_s) <= tolerance_s,
         manifest_agrees=None if report.manifest_digest is None else report.manifest_digest == ours.manifest_digest,
         rules_agree=None if report.rules_digest is None else report.rules_digest == ours.rules_digest,

@@ -27,6 +27,8 @@ class SeenMember(Struct):
     last_seen: int | None
     height: int | None
     rules_digest: str | None = None
+    known: str = "unknown"
+    choices: list[str] = []
 
 
 class _Members(Struct):

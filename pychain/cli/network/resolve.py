@@ -2,30 +2,32 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import click
 
+from pychain.apps.copies import SET_ASIDE_DIRECTORY, set_aside
 from pychain.base.errors import ConfigError, PychainError
 from pychain.chain.address import encode_address
 from pychain.chain.spec import parse_spec
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.network.administration import Administration, administer
+from pychain.cli.network.administration import ConnectedMember, administer
 from pychain.cli.network.member_chains import SeenMember, seen_members, stranded_members
 from pychain.cli.network.show import report
 from pychain.cli.output import warn
-from pychain.p2p.membership.manifest import VerifiedManifest
+from pychain.p2p.membership.certificates import ADMIN
 from pychain.p2p.membership.manifest_set import ManifestSet
-from pychain.p2p.membership.merging import decide
-from pychain.p2p.membership.parts import ACCOUNT, APP, SPEC
+from pychain.p2p.membership.merging import Candidate, Decision, Voter, decide
+from pychain.p2p.membership.parts import ACCOUNT, APP, EXTRA, SPEC
 from pychain.p2p.membership.signing import Change
 from pychain.system.files import make_directory, write_whole
 from pychain.system.networks import SPEC_FILE
 
-SET_ASIDE_DIRECTORY = "set-aside"
-"""Keeps the specs and applications that lost against another value, in a directory for each manifest."""
+_SUBJECTS = {SPEC: "the chain spec", ACCOUNT: "the account '{}'", APP: "the application '{}'", EXTRA: "the entry '{}'"}
+"""What the output calls each kind of part."""
 
 
 @click.command()
@@ -49,55 +51,86 @@ def resolve(context: Context, unpublish: tuple[str, ...]) -> None:
         if unknown := [name for name in unpublish if name not in manifest.apps]:
             raise ConfigError(f"--unpublish: no application '{unknown[0]}' is published")
         members = seen_members(context)
-        height = max([1, *(member.height or 0 for member in members)])
-        decided, overruled = decide(manifest, _rank(admin, members), height)
-        notes = [_set_aside(context, part, loser) for part, loser in overruled]
+        decision = decide_conflict(manifest, members, admin.connected_members())
         try:
-            signed = admin.sign(Change(decided=decided, apps=dict.fromkeys(unpublish, ())))
+            signed = admin.sign(Change(decided=decision.values, apps=dict.fromkeys(unpublish, ())))
         except PychainError as error:
-            advice = "Save an application with `pychain app export`, and leave it out with --unpublish APP"
+            advice = "Leave an application out with --unpublish APP, which saves its files"
             raise PychainError(f"the manifests do not fit into one: {error}. {advice}") from None
+        notes = _set_aside_losers(context, manifest, decision, unpublish)
         reach = admin.send(signed)
     for line in notes:
         warn(context.add_options_to_hints(line))
-    lines = [f"Merged {len(manifest.all)} manifests. {reach.sentence}", *_describe_result(manifest, decided)]
+    lines = [f"Merged {len(manifest.all)} manifests. {reach.sentence}", *_describe_result(manifest, decision.values)]
     report(context, context.datadir, context.spec, "\n".join(lines), reach.members)
 
 
-def _rank(admin: Administration, members: list[SeenMember]) -> list[VerifiedManifest]:
-    """Sort the manifests, the best first.
+def decide_conflict(manifest: ManifestSet, members: list[SeenMember], peers: list[ConnectedMember]) -> Decision:
+    """Decide the contested parts from what the node knows of the members that it has seen, and of its peers."""
+    others = [each for each in members if each.known != "self"]
+    choices = {each.name: list(map(bytes.fromhex, each.choices)) for each in others}
+    held = {each.member: list(map(bytes.fromhex, each.manifests or ())) for each in peers if each.member is not None}
+    voters = [Voter(choices.get(name, ()), held.get(name, ()), name == ADMIN) for name in choices | held]
+    stranded = stranded_members(members, [each.spec_text for each in manifest.all])
+    height = max([1, *(member.height or 0 for member in members)])
+    return decide(manifest, voters, {text: len(names) for text, names in stranded.items()}, height)
 
-    The members' chains count most, because those members that have disconnected this node at an upgrade cannot vote.
-    Next comes how many connected members had a manifest first. The serial comes last, because a clock may be wrong.
-    """
-    manifests = admin.manifest.all
-    stranded = stranded_members(members, [each.spec_text for each in manifests])
-    firsts = Counter(peer.manifests[0] for peer in admin.connected_members() if peer.manifests)
-    return sorted(manifests, key=lambda each: (len(stranded[each.spec_text]), -firsts[each.id.hex()], each.serial))
+
+def _set_aside_losers(
+    context: Context, manifest: ManifestSet, decision: Decision, unpublish: tuple[str, ...]
+) -> list[str]:
+    """Save every value that does not stay, and return the lines that say what stays and what goes."""
+    lines = []
+    for part, (kept, *losers) in decision.rankings.items():
+        name = part.partition("/")[2]
+        subject = _SUBJECTS[part.removesuffix(name)].format(name)
+        if not (part.startswith(APP) and name in unpublish):
+            lines.append(f"two copies have changed {subject}. This stays: {_describe(context, part, kept)}")
+        for loser in losers:
+            lines.append(
+                f"of {subject}, this goes: {_describe(context, part, loser)}{_set_aside(context, part, loser)}"
+            )
+    for name in dict.fromkeys(unpublish):
+        if versions := decision.values.get(APP + name, manifest.apps[name]):
+            directory = set_aside(context.datadir, name, dict(versions))
+            lines.append(f"the application '{name}' is unpublished. Its versions are saved in {directory}")
+    return lines
 
 
-def _set_aside(context: Context, part: str, manifest: VerifiedManifest) -> str:
-    """Save a value that does not stay, if it is a spec or an application, and return a sentence about it."""
-    value = manifest.parts.values.get(part)
+def _describe(context: Context, part: str, candidate: Candidate) -> str:
+    """Returns what an administrator can recognise a value by, and how many nodes are known to use it."""
+    value, text = candidate.value, f"the value in manifest {candidate.manifest.serial}"
+    if not value:
+        text = "its removal"
+    elif part == SPEC:
+        text = (
+            f"the spec in manifest {candidate.manifest.serial}, with upgrades at the heights: {_list_upgrades(value)}"
+        )
+    elif part.startswith(ACCOUNT):
+        text = f"the address {encode_address(context.spec.hrp, value)}"
+    elif part.startswith(APP):
+        versions = [f"{sha256(file).hexdigest()[:8]} from block {height}" for height, file in value]
+        text = f"the version list {', '.join(versions)}"
+    return f"{text} (known to be in use on {candidate.users} node{'' if candidate.users == 1 else 's'})"
+
+
+def _set_aside(context: Context, part: str, loser: Candidate) -> str:
+    """Save a value that does not stay, and return the sentences that say where. A removal has nothing to save."""
+    value, manifest, name = loser.value, loser.manifest, part.partition("/")[2]
+    if not value:
+        return ""
+    if part.startswith(APP):
+        return f". It is saved in {set_aside(context.datadir, name, dict(value))}"
     directory = context.datadir / SET_ASIDE_DIRECTORY / f"{manifest.serial}-{manifest.id[:4].hex()}"
-    name = part.partition("/")[2]
     if part == SPEC:
-        _save(directory / SPEC_FILE, manifest.spec_text.encode())
-        return (
-            "two copies have published different chain specs. One stays, and gets those upgrades of the other that are "
-            f"still to come. The other is saved as {directory / SPEC_FILE}"
-        )
-    if value and part.startswith(ACCOUNT):
+        _save(path := directory / SPEC_FILE, value.encode())
+        return f". It is saved as {path}. The spec that stays gets those of its upgrades that are still to come"
+    if part.startswith(ACCOUNT):
         address = encode_address(context.spec.hrp, value)
-        return (
-            f"two copies have given the name '{name}' to different addresses, and {address} loses it. "
-            f"`pychain network name NAME {address}` gives that address another name"
-        )
-    if value and part.startswith(APP):
-        for height, file in value:
-            _save(directory / name / f"{name}@{height}.py", file)
-        return f"two copies have changed the application '{name}'. The other list is saved in {directory / name}"
-    return f"two copies have changed '{name}', and the change in manifest {manifest.serial} is dropped"
+        _save(path := directory / f"account-{name}.txt", f"{address}\n".encode())
+        return f". It is saved in {path}, and `pychain network name NAME {address}` gives it another name"
+    _save(path := directory / f"extra-{quote(name, safe='')}.msgpack", bytes(value))
+    return f". It is saved as {path}"
 
 
 def _save(path: Path, content: bytes) -> None:
@@ -107,9 +140,14 @@ def _save(path: Path, content: bytes) -> None:
 
 def _describe_result(manifest: ManifestSet, decided: dict[str, Any]) -> list[str]:
     """Returns lines with the revoked names and the heights of the upgrades, for the administrator to check."""
-    lines = [f"Revoked: {', '.join(sorted(manifest.revoked)) or 'nobody'}"]
+    return [
+        f"Revoked: {', '.join(sorted(manifest.revoked)) or 'nobody'}",
+        f"Upgrades at the heights: {_list_upgrades(decided.get(SPEC, manifest.spec_text))}",
+    ]
+
+
+def _list_upgrades(spec_text: str) -> str:
     try:
-        upgrades = parse_spec(decided.get(SPEC, manifest.spec_text)).upgrades
-    except ConfigError:  # the spec needs a newer pychain
-        return lines
-    return [*lines, f"Upgrades at the heights: {', '.join(str(each.height) for each in upgrades.adopted) or 'none'}"]
+        return ", ".join(str(each.height) for each in parse_spec(spec_text).upgrades.adopted) or "none"
+    except ConfigError:
+        return "unknown, because the spec needs a newer pychain"

@@ -1,7 +1,8 @@
 """Tracks which members are online, how far they have come, and when the others were last seen.
 
 Each node reports on itself to its peers, and relays the newest report on every other member. A peer of version 0.4
-sends no reports, so its report is made from its hello. Reports are not signed, so they are only displayed.
+sends no reports, so its report is made from its hello. Reports are not signed, so they are only displayed, and
+counted when the administrator resolves a conflict.
 
 Invariants:
 
@@ -27,6 +28,7 @@ from pychain.p2p.handshake import LocalHello
 from pychain.p2p.limits import MAX_CLOCK_OFFSET_S, MAX_MEMBER_REPORTS
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.membership.certificates import MemberName
+from pychain.p2p.membership.merging import digests_of_choices
 from pychain.p2p.membership.roster import Roster
 from pychain.p2p.messages import AppDigest, Fields, MemberReport, MemberReports
 from pychain.p2p.peer import Peer
@@ -120,6 +122,7 @@ class Attendance(Manager):
             manifest_digest=manifest.digest,
             rules_digest=_rules_digest(ours.named),
             apps=self._own_apps(),
+            choices=digests_of_choices(manifest),
         )
 
     def _own_apps(self) -> tuple[AppDigest, ...]:

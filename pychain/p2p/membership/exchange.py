@@ -37,8 +37,8 @@ class Exchange:
     """The exchange with a peer that lists its manifests."""
 
     def __init__(self, ids: list[bytes], ours: ManifestSet) -> None:
-        self._held = ids
-        """The manifests that the peer has listed or sent, in that order."""
+        self._held = {each: ours.by_id.get(each) for each in ids}
+        """The peer's manifests in the order of its `ManifestSet`. One that it has only listed may still be None."""
         self._offered = dict.fromkeys(ids)
         """The manifests that the peer has listed, or that we have sent."""
         self._awaited = [each for each in ids if each not in ours.by_id]
@@ -58,7 +58,14 @@ class Exchange:
     def on_manifest(self, manifest: VerifiedManifest, ours: ManifestSet) -> None:
         """Record that the peer has sent a manifest. `ours` includes its effect."""
         self._awaited = [each for each in self._awaited if each != manifest.id]
-        self._held = [each for each in dict.fromkeys([*self._held, manifest.id]) if each in ours.by_id]
+        held: dict[bytes, VerifiedManifest | None] = {}
+        for key, old in self._held.items():
+            # A replacement inherits the position, which tells `resolve` whose values the peer had first.
+            is_replaced = old is not None and ours.replaces(manifest, old)
+            held[manifest.id if is_replaced else key] = old
+        held[manifest.id] = ours.by_id.get(manifest.id, manifest)
+        is_full = len(held) > MAX_MANIFESTS
+        self._held = {key: each for key, each in held.items() if not is_full or key in ours.by_id}
 
     def pop_due(self, ours: ManifestSet) -> list[VerifiedManifest]:
         """Returns the manifests to send now."""

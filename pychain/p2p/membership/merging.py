@@ -4,43 +4,115 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import parse_toml
 from pychain.chain.spec import parse_spec
+from pychain.p2p.limits import MAX_REPORTED_CHOICES
 from pychain.p2p.membership.manifest import VerifiedManifest
 from pychain.p2p.membership.manifest_set import ManifestSet
-from pychain.p2p.membership.parts import SPEC
+from pychain.p2p.membership.parts import ACCOUNT, SPEC, Edit, digest_of
 
 _UPGRADE_TABLES: Final = re.compile(r"^[ \t]*\[\[?[ \t]*upgrades\b.*\n?(?:(?![ \t]*\[).+\n?|\n)*", re.MULTILINE)
 """Matches `[upgrades]` or one of its subtables, up to the next table."""
 
 
+class Voter(NamedTuple):
+    """Another node of the network, and what is known about the values that it uses.
+
+    choices: the result of `digests_of_choices` in its last report.
+    manifests: the ids of its manifests in its own order. They are known only while it is connected.
+    is_administrator: whether it runs in a copy of the administrator's directory, which may be the outdated one.
+    """
+
+    choices: Collection[bytes] = ()
+    manifests: Sequence[bytes] = ()
+    is_administrator: bool = False
+
+
+class Candidate(NamedTuple):
+    """One value of a contested part, the first manifest that has it, and how many nodes use it, with this one."""
+
+    value: Any
+    manifest: VerifiedManifest
+    users: int
+
+
 class Decision(NamedTuple):
-    """The value of each contested part, and each other value as the name of its part and its manifest."""
+    """The value to sign for each contested part, and the part's candidates, of which the first one stays."""
 
     values: dict[str, Any]
-    overruled: list[tuple[str, VerifiedManifest]]
+    rankings: dict[str, list[Candidate]]
 
 
-def decide(manifests: ManifestSet, ranking: Sequence[VerifiedManifest], chain_height: int) -> Decision:
+def digests_of_choices(manifests: ManifestSet) -> tuple[bytes, ...]:
+    """Returns a digest of each contested value that a node uses. Accounts come last, because there may be too many."""
+    parts = sorted(manifests.choices, key=lambda part: (part.startswith(ACCOUNT), part))[:MAX_REPORTED_CHOICES]
+    return tuple([_digest_of_value(manifests.source(part), part) for part in parts])
+
+
+def decide(manifests: ManifestSet, voters: Sequence[Voter], stranded: Mapping[str, int], chain_height: int) -> Decision:
     """Give each contested part the value of its best candidate. The spec also gets the others' coming upgrades.
 
-    ranking: all manifests, the best first.
+    stranded: for the text of a spec, the number of members whose chains it has other rules for.
     chain_height: the greatest height that any member has reached.
     """
-    decision = Decision({}, [])
+    decision = Decision({}, {})
     for part in manifests.choices:
-        kept, *others = [each for each in ranking if each in manifests.candidates(part)]
-        value = kept.parts.values.get(part)
-        for other in [each for each in others if each.parts.values.get(part) != value]:
-            decision.overruled.append((part, other))
-            if part == SPEC:
-                value = merge_upgrades(str(value), other.spec_text, chain_height)
+        kept, *others = decision.rankings[part] = _rank(manifests, part, voters, stranded)
+        value = kept.value
+        for other in others if part == SPEC else ():
+            value = merge_upgrades(value, other.value, chain_height)
         decision.values[part] = value
     return decision
+
+
+def _rank(manifests: ManifestSet, part: str, voters: Sequence[Voter], stranded: Mapping[str, int]) -> list[Candidate]:
+    """Returns the different values of a contested part, the best first.
+
+    A manifest's own serial counts for nothing, because a revocation signs the same values again under a new one.
+    """
+    holders: dict[bytes, list[VerifiedManifest]] = {}
+    for manifest in manifests.candidates(part):
+        holders.setdefault(_digest_of_value(manifest, part), []).append(manifest)
+    own = _digest_of_value(manifests.source(part), part)
+    members = Counter(_find_used(each, holders) for each in voters if not each.is_administrator)
+    administrators = Counter([own, *[_find_used(each, holders) for each in voters if each.is_administrator]])
+
+    def order(digest: bytes) -> tuple[int, ...]:
+        # A member that has disconnected this node at an upgrade may be unable to vote, but its chain shows its side.
+        cut_off = min(stranded.get(each.spec_text, 0) for each in holders[digest])
+        first = (cut_off, -members[digest]) if part == SPEC else (-members[digest], cut_off)
+        # The serial comes late, because a clock may be wrong. All first edits of accounts have the same serial.
+        serial = min(_last_edit(each, part).serial for each in holders[digest])
+        return *first, -administrators[digest], serial, digest != own
+
+    firsts = {digest: holders[digest][0] for digest in sorted(holders, key=order)}
+    return [
+        Candidate(manifest.parts.values.get(part), manifest, members[digest] + administrators[digest])
+        for digest, manifest in firsts.items()
+    ]
+
+
+def _find_used(voter: Voter, holders: Mapping[bytes, Sequence[VerifiedManifest]]) -> bytes | None:
+    """Returns the digest of the value that a node uses, among those of `holders`. Returns None if that is unknown."""
+    reported = [digest for digest in holders if digest in voter.choices]
+    # A node that reports nothing, as one of 0.5 does, has most likely kept the value of its earliest manifest.
+    by_id = {manifest.id: digest for digest, manifests in holders.items() for manifest in manifests}
+    return next(iter(reported or [by_id[each] for each in voter.manifests if each in by_id]), None)
+
+
+def _last_edit(manifest: VerifiedManifest, part: str) -> Edit:
+    history = manifest.parts.histories.get(part)
+    return history[-1] if history else Edit(manifest.serial, digest_of(None), is_inferred=True)
+
+
+def _digest_of_value(manifest: VerifiedManifest, part: str) -> bytes:
+    """Returns a digest of a part's name and value, which is equal in all manifests that have this value."""
+    return digest_of((part, _last_edit(manifest, part).digest))
 
 
 def merge_upgrades(kept_text: str, other_text: str, chain_height: int) -> str:

@@ -54,7 +54,7 @@ def publish_as_0_4(base: VerifiedManifest, wall_s: int, text: str) -> VerifiedMa
 
 def sign_merge(manifests: ManifestSet) -> VerifiedManifest:
     """Returns the manifest with which the administrator resolves the conflicts in the set."""
-    return sign(manifests, 0, Change(decided=decide(manifests, manifests.all, chain_height=1).values))
+    return sign(manifests, 0, Change(decided=decide(manifests, (), {}, chain_height=1).values))
 
 
 CHANGE_OF_EVERY_PART = Change(
