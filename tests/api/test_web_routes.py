@@ -173,15 +173,26 @@ def test_revoked_key_cannot_read_send_or_log_in_and_its_stream_ends(office: Clos
         assert b"event: tip" not in stream.read()
     assert carl.get("/api/v1/status").status == 401
     assert carl.call("sendnewtransaction", transfer(CARL, 1)).status == 401
-    assert parse_refusal(carl.log_in(CARL)) == (403, -26, "unknown-sender")
+    refusal = carl.log_in(CARL)
+    assert parse_refusal(refusal) == (403, -26, "unknown-sender")
+    assert refusal.json["error"]["message"].startswith("unknown-sender: the account 'carl' was revoked")
+    assert "network name" not in refusal.json["error"]["message"]
+
+    ben = BrowserClient(office.base)
+    ben.log_in(BEN)
+    current = [{"name": "anna", "address": address(ANNA)}, {"name": "ben", "address": address(BEN)}]
+    assert ben.get("/api/v1/names").json == office.call("listnames") == current
+    revoked = {"name": "carl", "address": address(CARL), "revoked": True}
+    assert ben.get("/api/v1/names?revoked=true").json == [*current, revoked]
 
 
 @pytest.mark.wide
-def test_revocation_survives_a_new_network_key(tmp_path: Path) -> None:
+def test_revocation_survives_a_new_network_key(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ClosedNetworkNode(tmp_path / "node") as node:
         node.name(anna=ANNA, carl=CARL)
         node.revoke("carl")
     assert run(["network", "close", "--new-key", "--datadir", str(tmp_path / "node")]) == 0
+    assert f"carl  {address(CARL)}" in capsys.readouterr().err
     with ClosedNetworkNode(tmp_path / "node", web=True, api_open_reads=False) as node:
         visitor = BrowserClient(node.base)
         assert parse_refusal(visitor.log_in(CARL)) == (403, -26, "unknown-sender")

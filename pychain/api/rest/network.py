@@ -166,10 +166,24 @@ def network_view(context: Context) -> NetworkInfo:
     return network.getnetworkinfo(context)
 
 
+class AccountName(NamedAccount):
+    """The name of an account in a closed network's manifest."""
+
+    revoked: Annotated[bool, Meta(description="present if the name is revoked")] | UnsetType = UNSET
+
+
 @node_resources.get("/names")
-def names(context: Context) -> list[NamedAccount]:
+def names(
+    context: Context,
+    revoked: Annotated[bool, Meta(description="append the revoked accounts whose keys have no other name")] = False,
+) -> list[AccountName]:
     """Returns the named accounts of a closed network, sorted by name. The list is empty on other networks."""
-    return network.listnames(context)
+    manifest = context.queries.manifest
+    former = manifest.former_names if revoked and manifest is not None else {}
+    return [
+        *[AccountName(each.name, each.address) for each in network.listnames(context)],
+        *[AccountName(name, encode_address(context.spec.hrp, key), revoked=True) for key, name in former.items()],
+    ]
 
 
 @node_resources.get("/mining/stratum", audience=Audience.PEERS)
