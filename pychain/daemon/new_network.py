@@ -72,13 +72,36 @@ _CLOSED_SETTINGS = """\
 free_transfers = true
 max_pending_per_account = 10000
 """
+_WEB_CONFIG = """\
+# The settings of this node. It reads them when it starts, with `pychain node --network {name}`.
+
+# Phones with a card may read and send, by HTTPS on port {tls_port}.
+web = true
+
+# Run the applications that `pychain app publish` has published, with this user's rights.
+published_apps = true
+
+# Accept connections from other machines.
+api_host = "0.0.0.0"
+
+# Only people with a card or an API password may read the chain.
+api_open_reads = false
+
+# Mine, because no call is executed without a block. The rewards go to the faucet.
+mine = "{faucet}"
+
+# Cards with a host name stay valid when this machine's address changes. To use one, remove the # below,
+# and give `pychain network link` the option --url https://laptop.example.org:{tls_port}
+# api_allowed_hosts = ["laptop.example.org"]
+"""
 
 
 class NewNetwork(NamedTuple):
-    """The contents of a new network's `spec.toml` and `faucet.key`."""
+    """The contents of a new network's `spec.toml` and `faucet.key`, and of `pychain.toml` if it serves phones."""
 
     spec_text: str
     faucet_file: bytes
+    web_config: str
 
 
 def new_network(
@@ -124,7 +147,8 @@ def new_network(
         mine_load=MINE_LOAD,
         closed_settings=_CLOSED_SETTINGS if closed else "",
     )
-    return NewNetwork(text, encode_faucet_key(faucet))
+    config = _WEB_CONFIG.format(name=name, faucet=encode_address(hrp, faucet.public_key), tls_port=port + 2)
+    return NewNetwork(text, encode_faucet_key(faucet), config)
 
 
 def measure_hash_rate() -> float:

@@ -123,3 +123,19 @@ def test_mine_alone_is_the_default_only_with_the_network_key(shell: Shell) -> No
     assert not load_settings({"network": "lab"}).mine_alone
     chosen = load_settings({"network": "lab", "mine_alone": True, "mine_load": 1.0})
     assert (chosen.mine_alone, chosen.mine_load) == (True, 1)
+
+
+def test_create_with_web_writes_all_settings_of_a_node_for_phones(shell: Shell, tmp_path: Path) -> None:
+    datadir = Path(shell.ok("network", "create", "econ", "--web", "--json").json["datadir"])
+    settings = load_settings({"network": "econ"})
+    options = settings.options
+    assert (options.web, options.published_apps, options.api_host) == (True, True, "0.0.0.0")
+    assert (options.api_open_reads, settings.mine_alone) == (False, True)
+    assert f"{options.mine}" in shell.ok("network", "show", "--network", "econ").out
+    assert f":{settings.web.tls_port}" in (datadir / "pychain.toml").read_text()
+
+    shell.fails(2, "network", "create", "lab", "--web", "--open")
+    (tmp_path / "lab").mkdir()
+    (tmp_path / "lab" / "pychain.toml").write_text("# mine")
+    assert "pychain.toml" in shell.fails(1, "network", "create", "lab", "--web", "--datadir", str(tmp_path / "lab"))
+    assert [(each.name, each.read_text()) for each in (tmp_path / "lab").iterdir()] == [("pychain.toml", "# mine")]

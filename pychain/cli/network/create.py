@@ -13,6 +13,7 @@ from pychain.base.errors import ConfigError, PychainError
 from pychain.base.networks import PACKAGED_NETWORKS
 from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.network.administration import warn_of_dropped_names
 from pychain.cli.network.directory import changing, has_chain, new_datadir, require_same_chain
 from pychain.cli.network.show import describe_lists, report
 from pychain.daemon.closed import NETWORK_KEY_FILE, is_closed
@@ -29,7 +30,7 @@ from pychain.p2p.membership.manifest import sign_manifest
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.signing import sign_with_new_key
 from pychain.system.entropy import SystemEntropy
-from pychain.system.networks import SPEC_FILE
+from pychain.system.networks import CONFIG_FILE, SPEC_FILE
 from pychain.wallet.keystore.faucet import FAUCET_FILE
 
 
@@ -39,18 +40,24 @@ from pychain.wallet.keystore.faucet import FAUCET_FILE
 @click.option("--block-time", type=int, default=10, metavar="SECONDS", help="Seconds between blocks (default: 10).")
 @click.option("--port", type=int, metavar="PORT", help="P2P port; the API uses the next one (default: random).")
 @click.option("--open", "is_open", is_flag=True, help="Accept any node that has the spec, without an invitation.")
+@click.option("--web", is_flag=True, help="Also write a pychain.toml with which the node mines and serves phones.")
 @pass_context
-def create(context: Context, name: str, block_time: int, port: int | None, is_open: bool) -> None:
+def create(context: Context, name: str, block_time: int, port: int | None, is_open: bool, web: bool) -> None:
     """Create a network with a new chain and a faucet. Only invited members can connect to it.
 
     \b
         pychain network create office
+        pychain network create econ --web
         pychain network create lab --block-time 30 --open
     """
-    from pychain.daemon.new_network import new_network
+    from pychain.daemon.new_network import MAX_P2P_PORT, new_network
 
     if context.options.get("network", name) != name:
         raise ConfigError(f"--network names another network than '{name}'; leave it out")
+    if web and is_open:
+        raise ConfigError("--web and --open exclude each other, because only a closed network has cards")
+    if web and port == MAX_P2P_PORT:
+        raise ConfigError(f"--web needs the two ports after --port, so it must be below {MAX_P2P_PORT}")
     new = new_network(name, block_time_s=block_time, port=port, closed=not is_open)
     spec, datadir = parse_spec(new.spec_text), new_datadir(context, name)
 
@@ -61,18 +68,29 @@ def create(context: Context, name: str, block_time: int, port: int | None, is_op
             or any(lexists(datadir / each) for each in (SPEC_FILE, FAUCET_FILE))
         ):
             raise PychainError(f"{datadir} already has a network; choose another name or another --datadir")
+        if web and lexists(datadir / CONFIG_FILE):
+            raise PychainError(f"{datadir / CONFIG_FILE} exists, and --web would replace it; move it away first")
 
-    files = {SPEC_FILE: new.spec_text.encode()} if is_open else _closed_files(datadir, spec, new.spec_text)
+    files = {SPEC_FILE: new.spec_text.encode()} if is_open else _closed_files(spec, new.spec_text, None)
+    steps = [f"pychain wallet create --network {name}", f"pychain node --network {name} --mine"]
+    if web:
+        files = {CONFIG_FILE: new.web_config.encode(), **files}
+        steps = [
+            f"pychain node --network {name}",
+            f"pychain app publish FILE --network {name}",
+            f"pychain network link --from class.csv --sheet cards.html --network {name}",
+        ]
     with changing(datadir, check):
         write_files(datadir, {FAUCET_FILE: new.faucet_file, **files})
         if not is_open:
             mark_original_key(datadir)
         lines = [
             f"Created the {'open' if is_open else 'closed'} network '{name}' in {datadir}. Next:",
-            f"  `pychain wallet create --network {name}`",
-            f"  `pychain node --network {name} --mine`",
+            *[f"  `{step}`" for step in steps],
             f"Other nodes need a copy of {datadir / SPEC_FILE}." if is_open else _invitation_advice(datadir, name),
         ]
+        if web:
+            lines.append(f"The node's settings are in {datadir / CONFIG_FILE}. Add a host name before you print cards.")
         report(context, datadir, spec, "\n".join(lines))
 
 
@@ -99,7 +117,10 @@ def close(context: Context, new_key: bool) -> None:
             raise PychainError(f"'{spec.name}' is closed already. If its key is lost or stolen, add --new-key")
         require_same_chain(datadir, spec.genesis_hash)
 
-    files = _closed_files(datadir, spec, text)
+    previous = None
+    with suppress(DamagedFileError):
+        previous = read_manifest(datadir)
+    files = _closed_files(spec, text, previous)
     with changing(datadir, check):
         write_files(datadir, files)
         mark_original_key(datadir)
@@ -107,17 +128,18 @@ def close(context: Context, new_key: bool) -> None:
             f"Closed the network '{spec.name}' in {datadir}. Every other node needs a new invitation:",
             _invitation_advice(datadir, spec.name),
         ]
-        if kept := describe_lists(read_manifest(datadir), spec):
+        manifest = read_manifest(datadir)
+        if previous is not None:
+            warn_of_dropped_names(context, previous, manifest, "a new key has no revocations")
+        if kept := describe_lists(manifest, spec):
             lines.append("These are kept. Check them, because a thief of the old key may have added some:")
             lines += [f"  {label}  {text}" for label, text in kept]
         report(context, datadir, spec, "\n".join(lines))
 
 
-def _closed_files(datadir: Path, spec: ChainSpec, spec_text: str) -> dict[str, bytes]:
+def _closed_files(spec: ChainSpec, spec_text: str, previous: ManifestSet | None) -> dict[str, bytes]:
     """Make a new network key and its first manifest, and return the files of the administrator's directory."""
-    key, previous = NetworkKey.generate(SystemEntropy()), None
-    with suppress(DamagedFileError):
-        previous = read_manifest(datadir)
+    key = NetworkKey.generate(SystemEntropy())
     if previous is None:
         manifest = sign_manifest(key, spec.genesis_hash, int(time.time()), spec_text)
     else:
