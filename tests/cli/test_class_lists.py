@@ -53,6 +53,12 @@ def test_ambiguous_table_needs_a_column(content: bytes) -> None:
     assert names_in(content, "2") == ["lee", "ray"]
 
 
+def test_cell_that_spans_lines_gets_a_note() -> None:
+    notes: list[str] = []
+    assert len(read_class_list(b'name,note\nanna,"Anni\nben,\nclara,5"\ndora,', None, notes.append)) == 2
+    assert [line.partition(":")[0] for line in notes] == ["line 2"]
+
+
 def test_column_is_found_by_its_heading() -> None:
     assert names_in(b"name,Kurzname\nAnna Lee,anna\n", "kurzname") == ["anna"]
 
@@ -64,8 +70,9 @@ def test_column_is_found_by_its_heading() -> None:
         (b"PK\x03\x04\x14\x00\x06\x00", "save it as CSV"),
         (b'{"seed": "secret"}', "JSON"),
         (b"a\n" * (MAX_NAMES + 1), "more than"),
+        (b'name,comment\nanna,\nben,"Benny\nclara,new\n', "line 3: .*a quote is not closed"),
     ],
-    ids=["empty", "xlsx", "key file", "too many"],
+    ids=["empty", "xlsx", "key file", "too many", "open quote"],
 )
 def test_file_that_is_no_name_list_is_refused_with_the_cause(content: bytes, message: str) -> None:
     with pytest.raises(ConfigError, match=message):

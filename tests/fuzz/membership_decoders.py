@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.time import Now
 from pychain.cli.network.class_list import find_problems, read_class_list
+from pychain.cli.network.participants import read_participants
 from pychain.libp2p.keys import peer_id
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LocalHello
@@ -86,6 +87,12 @@ def class_lists(data: bytes) -> None:
             usable = suggested if problems else names
             assert all(map(is_member_name, usable))
             assert len(set(usable)) == len(usable)
+    for columns in ((), ("1", "2")):
+        with suppress(ConfigError):
+            class_list = read_participants(data, columns, lambda line: None)
+            accounts = [each.account for each in class_list.participants]
+            assert class_list.problems or (all(map(is_member_name, accounts)) and len(set(accounts)) == len(accounts))
+            class_list.encode_roster()
 
 
 def class_list_examples() -> Iterator[bytes]:

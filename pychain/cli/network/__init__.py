@@ -5,11 +5,12 @@ from __future__ import annotations
 import click
 
 from pychain.cli.context import common_options
-from pychain.cli.network.accounts import link, name_account
+from pychain.cli.network.accounts import name_account
 from pychain.cli.network.administer import publish, revoke
 from pychain.cli.network.create import close, create
 from pychain.cli.network.invite import invite
 from pychain.cli.network.join import join
+from pychain.cli.network.link import link
 from pychain.cli.network.members import members
 from pychain.cli.network.resolve import resolve
 from pychain.cli.network.restore import restore

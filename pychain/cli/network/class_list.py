@@ -5,16 +5,18 @@ A name is never corrected silently, because it is a member's permanent identity.
 
 from __future__ import annotations
 
-import csv
-import io
 import re
+import sys
 import unicodedata
 from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import decode_any_text, normalise_name, strip_invisible
+from pychain.base.spreadsheets import SheetRow, SplitError, pop_declared_separator, split_rows
 from pychain.p2p.membership.certificates import ADMIN, is_member_name
+from pychain.system.reading import prefix_errors, read_bytes
 
 MAX_LIST_BYTES = 4_000_000
 MAX_NAMES = 10_000
@@ -25,11 +27,15 @@ HEADER_ROWS = 10
 """The header is searched for in this many rows, because a title may be above it."""
 NAME_RULE = "1 to 32 of a-z, 0-9, '_' and '-', beginning with a letter or a digit"
 
-_NAME_HEADINGS = ("member", "membername", "username", "login", "name", "student", "pupil")
+NAME_HEADINGS = ("member", "membername", "username", "login", "name", "student", "pupil")
 """The headings of the column of names, the best one first. Each also counts in the plural."""
-_OTHER_HEADING = re.compile("e?mail(address)?|(first|last|full|given|family|sur)name")
-_SEPARATOR_LINE = re.compile(r'"?sep=([^"\r\n])"?[,;\t]*(?=[\r\n]|\Z)', re.IGNORECASE)
-_LETTERS = str.maketrans({"ø": "o", "æ": "ae", "œ": "oe", "ł": "l", "đ": "d", "þ": "th", "\u0131": "i"})
+PART_OF_NAME = re.compile("(first|last|full|given|family|sur)name")
+_OTHER_HEADING = re.compile(f"e?mail(address)?|{PART_OF_NAME.pattern}")
+_APOSTROPHES = "'\u2019\u02bb\u02bc"
+_LETTERS = str.maketrans(
+    {"ø": "o", "æ": "ae", "œ": "oe", "ł": "l", "đ": "d", "ð": "d", "þ": "th", "ħ": "h", "ŧ": "t", "ŋ": "n", "ə": "e"}
+    | {"\u0131": "i"}
+)
 """The Latin letters that Unicode does not decompose into a base letter and an accent."""
 
 
@@ -40,15 +46,18 @@ class Entry(NamedTuple):
     line: int | None = None
 
 
-class _Row(NamedTuple):
-    line: int
-    cells: list[str]
-
-    def cell(self, column: int) -> str:
-        return self.cells[column] if column < len(self.cells) else ""
-
-
 # --- reading
+
+
+@contextmanager
+def opened_list(source: str) -> Iterator[bytes]:
+    """Yields the content of the file of --from, which may be `-`. Errors in the block get the file's name."""
+    is_piped = source == "-"
+    content = sys.stdin.buffer.read(MAX_LIST_BYTES + 1) if is_piped else read_bytes(source, MAX_LIST_BYTES)
+    with prefix_errors("standard input" if is_piped else source):
+        if len(content) > MAX_LIST_BYTES:
+            raise ConfigError(f"it is larger than {MAX_LIST_BYTES} bytes")
+        yield content
 
 
 def read_class_list(content: bytes, column: str | None, note: Callable[[str], None]) -> list[Entry]:
@@ -57,26 +66,36 @@ def read_class_list(content: bytes, column: str | None, note: Callable[[str], No
     column: the heading or the number of the column with the names, or None to find it.
     note: is called with a sentence about each part of the file that is not used.
     """
-    rows = _split_rows(content)
-    header, index = _find_header(rows, column)
-    if header is not None:
-        if header:
-            note(f"the text above the header in line {rows[header].line} is ignored")
-        rows = rows[header + 1 :]
-    if not rows:
-        raise ConfigError("it has no names")
+    rows = [SheetRow(line, [*map(clean_cell, cells)]) for line, cells in split_list(content, note)]
+    header, index = find_header(rows, column)
+    rows = rows_below(rows, header, note)
     if index is None and len(rows) == 1 and not any("@" in cell for cell in rows[0].cells[1:]):
         entries = [Entry(cell, rows[0].line) for cell in rows[0].cells if cell]
     else:
-        chosen = _guess_column(rows, note) if index is None else index
+        chosen = guess_column(rows, note) if index is None else index
         entries = [Entry(row.cell(chosen), row.line) for row in rows]
-    if len(entries) > MAX_NAMES:
-        raise ConfigError(f"it has more than {MAX_NAMES:,} names")
+    check_count(len(entries))
     return entries
 
 
-def _split_rows(content: bytes) -> list[_Row]:
-    """Returns the rows that are neither empty nor comments."""
+def check_count(count: int) -> None:
+    """Raises ConfigError if a file has too many names."""
+    if count > MAX_NAMES:
+        raise ConfigError(f"it has more than {MAX_NAMES:,} names")
+
+
+def rows_below(rows: list[SheetRow], header: int | None, note: Callable[[str], None]) -> list[SheetRow]:
+    """Returns the rows below the one with the index `header`, or all for None. Raises ConfigError if there are none."""
+    if header:
+        note(f"the text above the header in line {rows[header].line} is ignored")
+    below = rows if header is None else rows[header + 1 :]
+    if not below:
+        raise ConfigError("it has no names")
+    return below
+
+
+def split_list(content: bytes, note: Callable[[str], None]) -> list[SheetRow]:
+    """Returns the rows that are neither empty nor comments. Raises ConfigError if the file is no list."""
     try:
         text = decode_any_text(content)
     except DecodeError as error:
@@ -84,57 +103,73 @@ def _split_rows(content: bytes) -> list[_Row]:
     # This also keeps a key file that was given by mistake out of the error messages.
     if text.lstrip().startswith(("{", "[")):
         raise ConfigError("this is JSON or RTF; save the names as plain text, one in each line, or as CSV")
-    if declared := _SEPARATOR_LINE.match(text):
-        separator, text = declared[1], text[declared.end() :]
-    else:
+    separator, text = pop_declared_separator(text)
+    if separator is None:
         lines = [line for line in re.sub('"[^"]*"', "", text).splitlines() if not line.startswith("#")]
         # On a tie the comma loses, because it also occurs inside cells.
         separator = max("\t;|,", key=lambda each: sum(each in line for line in lines))
-    reader = csv.reader(io.StringIO(text, newline=""), delimiter=separator, skipinitialspace=True)
-    rows, line = [], 1
     try:
-        for written in reader:
-            cells = [strip_invisible(cell).strip().strip("\x1a") for cell in written]
-            is_comment = bool(cells) and cells[0].startswith("#") and cells[0] != "#"
-            if any(cells) and not is_comment:
-                rows.append(_Row(line, cells))
-            line = reader.line_num + 1
-    except csv.Error as error:
-        raise ConfigError(f"line {line} is not valid CSV ({error})") from None
-    return rows
+        written = list(split_rows(text, separator, is_typed=True))
+    except SplitError as error:
+        raise ConfigError(str(error)) from None
+    # Two stray quotes make one valid cell of all the people between them.
+    if joined := [str(line) for line, cells in written if any(re.search("[\r\n]", cell.strip()) for cell in cells)]:
+        more = ", ..." if len(joined) > HEADER_ROWS else ""
+        place = f"line {', '.join(joined[:HEADER_ROWS])}{more}"
+        note(f"{place}: a cell in quotes goes on in the next line. Check that it does not hide other people")
+    return [
+        SheetRow(line, [cell.strip().strip("\x1a") for cell in cells]) for line, cells in written if _is_used(cells)
+    ]
 
 
-def _find_header(rows: Sequence[_Row], column: str | None) -> tuple[int | None, int | None]:
-    """Returns the index of the header among the rows, and that of the column of names. Either may be None."""
+def _is_used(cells: Sequence[str]) -> bool:
+    cleaned = [*map(clean_cell, cells)]
+    return any(cleaned) and (not cleaned[0].startswith("#") or cleaned[0] == "#")
+
+
+def clean_cell(cell: str) -> str:
+    """Returns a cell without invisible characters, outer blanks and the end mark of DOS, in Unicode's form NFKC."""
+    return strip_invisible(cell).strip().strip("\x1a")
+
+
+def find_header(
+    rows: Sequence[SheetRow], column: str | None, usual_headings: Sequence[str] = NAME_HEADINGS
+) -> tuple[int | None, int | None]:
+    """Returns the index of the header among the rows, and that of the column of names. Either may be None.
+
+    usual_headings: those that the column of names may have unless `column` names another, the best one first.
+    """
     number = int(column) - 1 if column is not None and re.fullmatch("[1-9][0-9]{0,3}", column) else None
     is_named = column is not None and number is None
-    wanted = (_heading(column or ""),) if is_named else _NAME_HEADINGS
+    wanted = (normalise_heading(column or ""),) if is_named else usual_headings
     widths = [sum(map(bool, row.cells)) for row in rows[:HEADER_ROWS]]
     for index, row in enumerate(rows[:HEADER_ROWS]):
         if widths[index] == 1 < widths[-1]:  # a title above a table, such as "Students"
             continue
-        headings = [_heading(cell) for cell in row.cells]
+        headings = [normalise_heading(cell) for cell in row.cells]
         for name in wanted:
             if name in headings:
                 return index, headings.index(name) if number is None else number
         if any(_OTHER_HEADING.fullmatch(each) for each in headings):
             if number is None:
-                raise ConfigError(f"line {row.line} has the columns {_list(row)}; choose one of them with --column")
+                raise ConfigError(
+                    f"line {row.line} has the columns {list_cells(row)}; choose one of them with --column"
+                )
             return index, number
         # Names come after the header, so a member that is called `student` cannot hide those above it.
         if is_member_name(row.cells[0]):
             break
     if is_named:
-        first = f"; line {rows[0].line} has {_list(rows[0])}" if rows else ""
-        raise ConfigError(f"it has no column {_quote(column or '')}{first}")
+        first = f"; line {rows[0].line} has {list_cells(rows[0])}" if rows else ""
+        raise ConfigError(f"it has no column {quote(column or '')}{first}")
     return None, number
 
 
-def _heading(cell: str) -> str:
+def normalise_heading(cell: str) -> str:
     return re.sub(r"[\s_:*-]", "", normalise_name(cell)).removesuffix("s")
 
 
-def _guess_column(rows: Sequence[_Row], note: Callable[[str], None]) -> int:
+def guess_column(rows: Sequence[SheetRow], note: Callable[[str], None]) -> int:
     """Returns the column of names in a table without a header. Raises ConfigError if there may be several."""
     filled: dict[int, list[str]] = {}
     for row in rows:
@@ -152,18 +187,18 @@ def _guess_column(rows: Sequence[_Row], note: Callable[[str], None]) -> int:
     if len(possible) != 1:
         widest = max(rows, key=lambda row: sum(map(bool, row.cells)))
         raise ConfigError(
-            f"it has several columns, and none has the heading 'name': line {widest.line} has {_list(widest)}. Choose "
-            "one with --column and its heading or number, or write one name in each line"
+            f"it has several columns, and none has the heading 'name': line {widest.line} has {list_cells(widest)}. "
+            "Choose one with --column and its heading or number, or write one name in each line"
         )
     note(f"there is no header, so the names are taken from column {possible[0] + 1}")
     return possible[0]
 
 
-def _list(row: _Row) -> str:
-    return ", ".join(_quote(cell) for cell in row.cells[:HEADER_ROWS] if cell)
+def list_cells(row: SheetRow) -> str:
+    return ", ".join(quote(cell) for cell in row.cells[:HEADER_ROWS] if cell)
 
 
-def _quote(text: str) -> str:
+def quote(text: str) -> str:
     return f"'{text[:MAX_QUOTED]}'"
 
 
@@ -187,7 +222,7 @@ def find_problems(entries: Sequence[Entry], revoked: Collection[str], invited: C
         elif name == ADMIN:
             problem = f"'{ADMIN}' is the administrator's own name"
         elif not is_member_name(name):
-            problem = f"{_quote(name)} is not {NAME_RULE}"
+            problem = f"{quote(name)} is not {NAME_RULE}"
         elif name in revoked:
             problem = f"'{name}' was revoked, and stays revoked"
         elif line is not None and name in first_lines:
@@ -200,6 +235,18 @@ def find_problems(entries: Sequence[Entry], revoked: Collection[str], invited: C
         yield f"{place}{problem}{advice}"
 
 
+def to_latin(written: str) -> str:
+    """Returns a name in lower case, without accents, apostrophes and a mail domain. Other scripts stay as they are."""
+    before_domain = written[: 4 * MAX_NAME].partition("@")[0]
+    letters = unicodedata.normalize("NFKD", before_domain).casefold().translate(_LETTERS)
+    return "".join(each for each in letters if not unicodedata.combining(each) and each not in _APOSTROPHES)
+
+
+def derive_name(written: str) -> str:
+    """Returns a valid name that resembles `written`, or "" if that has no Latin letter or digit."""
+    return re.sub("[^a-z0-9_]+", "-", to_latin(written)).strip("-_")[:MAX_NAME]
+
+
 class _Suggestions:
     """Makes valid names that are not taken yet."""
 
@@ -210,10 +257,7 @@ class _Suggestions:
 
     def suggest(self, written: str) -> str | None:
         """Returns a free name that resembles `written`, or None if that has no Latin letter or digit."""
-        before_domain = written[: 4 * MAX_NAME].partition("@")[0]
-        letters = unicodedata.normalize("NFKD", before_domain.casefold().translate(_LETTERS))
-        plain = "".join(each for each in letters if not unicodedata.combining(each) and each not in "'\u2019")
-        name = stem = re.sub("[^a-z0-9_]+", "-", plain).strip("-_")[:MAX_NAME]
+        name = stem = derive_name(written)
         if not stem:
             return None
         while name in self._taken:

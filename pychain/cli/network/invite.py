@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections import Counter
 from collections.abc import Collection
 from pathlib import Path
@@ -14,7 +13,7 @@ from pychain.base.text import printable
 from pychain.cli.arguments import FilePath, to_host
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.network.administration import administer
-from pychain.cli.network.class_list import MAX_LIST_BYTES, Entry, find_problems, read_class_list
+from pychain.cli.network.class_list import Entry, find_problems, opened_list, read_class_list
 from pychain.cli.network.directory import parse_host
 from pychain.cli.network.show import own_address, own_port
 from pychain.cli.output import print_error, print_json, warn
@@ -23,7 +22,6 @@ from pychain.daemon.closed.files import invited_file, write_files
 from pychain.p2p.membership.invitation import MAX_INVITATION_CHARACTERS, Invitation, encode_invitation
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.files import make_directory, write_whole
-from pychain.system.reading import prefix_errors, read_bytes
 
 
 @click.command()
@@ -89,11 +87,7 @@ def _read_entries(members: tuple[str, ...], source: str | None, column: str | No
         if column is not None:
             raise click.UsageError("--column needs --from FILE")
         return [Entry(name) for name in members]
-    is_piped = source == "-"
-    content = sys.stdin.buffer.read(MAX_LIST_BYTES + 1) if is_piped else read_bytes(source, MAX_LIST_BYTES)
-    with prefix_errors("standard input" if is_piped else source):
-        if len(content) > MAX_LIST_BYTES:
-            raise ConfigError(f"it is larger than {MAX_LIST_BYTES} bytes")
+    with opened_list(source) as content:
         return read_class_list(content, column, warn)
 
 

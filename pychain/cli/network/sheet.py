@@ -2,70 +2,76 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from html import escape
-from pathlib import Path
-
-from msgspec import Struct
+from typing import NamedTuple
 
 from pychain.api.views.codes import qr_code
-from pychain.base.errors import PychainError
-from pychain.system.files import sync_file
+from pychain.cli.network.site import Site
 
 CERTIFICATE_ADVICE = (
     "If your browser warns that the connection is not private, tap Advanced or Show Details, and go on to the site."
 )
+CARDS_PER_PAGE = 6
+LONG_NAME = 24
+"""A name with more characters may not fit one line, and gets a smaller font."""
+MAX_SHOWN = 100
+"""The characters of a real name that fit a card."""
+
+# Two columns of 92 mm fit the width of A4, and three rows of 83 mm fit the height of Letter.
 _STYLE = """
 @page { margin: 12mm }
-body { margin: 0; font: 10pt/1.35 system-ui, sans-serif; color: #000; background: #fff }
-section { display: inline-block; box-sizing: border-box; width: 90mm; padding: 4mm 5mm; vertical-align: top;
-  border: 1px dashed #888; text-align: center; break-inside: avoid }
-h2 { margin: 0; font-size: 15pt; overflow-wrap: anywhere }
-p { margin: 1.5mm 0 }
-svg { width: 40mm; height: 40mm }
-code { font-size: 8pt; overflow-wrap: anywhere }
-small { font-size: 8pt }
+body { margin: 0; font: 8pt/1.25 system-ui, sans-serif; color: #000; background: #fff }
+article { display: grid; grid-template-columns: 92mm 92mm; grid-auto-rows: minmax(83mm, auto) }
+article + article { break-before: page }
+section { display: flex; flex-direction: column; justify-content: space-between; padding: 3mm 4mm;
+  border: 1px dashed #888; overflow-wrap: anywhere; break-inside: avoid }
+h2 { margin: 0; font-size: 14pt; line-height: 1.15 }
+h2.long { font-size: 9.5pt }
+p { margin: 0.8mm 0 0 }
+div { display: flex; align-items: center; gap: 1mm }
+svg { display: block; width: 36mm; height: 36mm }
+ol { flex: 1; margin: 0; padding: 0; columns: 2; column-gap: 0; list-style-position: inside; white-space: nowrap;
+  font: 8.5pt/1.7 monospace }
+li::marker { font: 6.5pt system-ui, sans-serif; color: #555 }
+code { font: bold 8.5pt monospace }
 """
 
 
-class Link(Struct):
-    """A named account, and the link that holds its key."""
+class Card(NamedTuple):
+    """A new named account. `link` and `phrase` both hold its key, and `real_name` may be empty."""
 
     name: str
-    address: str
+    real_name: str
+    public_key: bytes
     link: str
+    phrase: str
 
 
-def write_sheet(path: Path, network: str, links: Sequence[Link], *, is_self_signed: bool) -> None:
-    """Write a new file that only its owner may read. Raises PychainError if it exists, and OSError if writing fails.
-
-    is_self_signed: whether the node has made its certificate, so that browsers warn about it.
-    """
-    cards = "".join(_render_card(network, link, is_self_signed) for link in links)
-    page = (
-        f'<!doctype html>\n<html lang="en">\n<meta charset="utf-8">\n<title>Cards for {escape(network)}</title>\n'
-        f"<style>{_STYLE}</style>\n{cards}\n</html>\n"
+def render_sheet(network: str, site: Site, cards: Sequence[Card]) -> bytes:
+    """Returns the HTML file with the cards."""
+    sections = [_render_card(network, site, card) for card in cards]
+    pages = "".join(
+        f"<article>\n{''.join(sections[start : start + CARDS_PER_PAGE])}</article>\n"
+        for start in range(0, len(sections), CARDS_PER_PAGE)
     )
-    try:
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    except FileExistsError:
-        raise PychainError(f"{path} exists, and may hold the only copy of other links; choose another name") from None
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(page.encode())
-            file.flush()
-            sync_file(descriptor)
-    except BaseException:
-        path.unlink()
-        raise
-
-
-def _render_card(network: str, link: Link, is_self_signed: bool) -> str:
-    advice = f" {CERTIFICATE_ADVICE}" if is_self_signed else ""
     return (
-        f"<section>\n<p>{escape(network)}</p>\n<h2>{escape(link.name)}</h2>\n{qr_code(link.link).decode()}"
-        f"<p><code>{escape(link.link)}</code></p>\n"
-        f"<p><small>Keep this card to yourself, because it is the only key to your account.{advice}</small></p>\n"
-        "</section>"
+        f'<!doctype html>\n<html lang="en">\n<meta charset="utf-8">\n<title>Cards for {escape(network)}</title>\n'
+        f"<style>{_STYLE}</style>\n{pages}</html>\n"
+    ).encode()
+
+
+def _render_card(network: str, site: Site, card: Card) -> str:
+    title = card.real_name or card.name
+    title = title if len(title) <= MAX_SHOWN else f"{title[: MAX_SHOWN - 1]}…"
+    style = ' class="long"' if len(title) > LONG_NAME else ""
+    words = "".join(f"<li>{word} </li>" for word in card.phrase.split())
+    advice = f" {CERTIFICATE_ADVICE}" if site.is_self_signed else ""
+    return (
+        f'<section>\n<header><h2 dir="auto"{style}>{escape(title)}</h2>\n'
+        f"<p>Account <b>{escape(card.name)}</b> on {escape(network)}</p></header>\n"
+        f'<div><a href="{escape(card.link)}" aria-label="Open this account">{qr_code(card.link).decode()}</a>\n'
+        f"<ol>{words}</ol></div>\n"
+        f"<footer><p>Scan the code. Or open <code>{escape(site.url)}</code> and type the 12 words.{advice}</p>\n"
+        "<p><b>Keep this card to yourself.</b> It is the only key to your account.</p></footer>\n</section>\n"
     )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import csv
 import hashlib
 import logging
 import re
@@ -16,6 +15,7 @@ from typing import Any, NamedTuple
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import decode_utf8, normalise_name
 from pychain.base.registry import MAX_NAME, NAME_PATTERN, Origin, Plugin, Registry, Table, name_of
+from pychain.base.spreadsheets import SplitError, split_rows
 from pychain.system.plugins.files import Source, read_source
 from pychain.system.plugins.numbers import Numbers, clean_cell
 
@@ -62,7 +62,7 @@ def read_table(path: str, registries: Iterable[Registry[Any]], given: Source | N
         lines = StringIO(decode_utf8(source), newline="")
         header = _find_header(lines, registries)
         numbers = Numbers(header.separator)
-        rows = _read_rows(lines, header, numbers)
+        rows = _read_rows(lines.read(), header, numbers)
         if not rows:
             raise ConfigError("the table has no rows below its header")
         value = header.table.build(_plugin_name(Path(path).stem), rows)
@@ -100,7 +100,10 @@ def _find_header(lines: Iterator[str], registries: Iterable[Registry[Any]]) -> _
     above: list[tuple[int, str]] = []
     for number, line in enumerate(islice(lines, MAX_TITLE_LINES + 1), 1):
         for separator in _SEPARATORS:
-            _, cells = next(_read_cells([line], separator, number - 1))
+            try:
+                _, cells = next(_read_cells(line, separator, number))
+            except _LineError:  # a title may have any quotes
+                continue
             names = [re.sub("[ -]", "_", normalise_name(cell).lstrip("# ")) for cell in cells]
             fitting = [(registry, table) for registry, table in known if all(each in names for each in table.columns)]
             if len(fitting) > 1:
@@ -119,14 +122,13 @@ def _find_header(lines: Iterator[str], registries: Iterable[Registry[Any]]) -> _
     raise _LineError(number, f"the first line has to be {wanted or 'something else: no table fits here'}, {instead}")
 
 
-def _read_cells(lines: Iterable[str], separator: str, before: int) -> Iterator[tuple[int, list[str]]]:
-    """Yields the line number and the cells of each row. `before` is the number of lines that were consumed."""
-    reader = csv.reader(lines, delimiter=separator or ";", skipinitialspace=True)
+def _read_cells(text: str, separator: str, first_line: int) -> Iterator[tuple[int, list[str]]]:
+    """Yields the line number and the cells of each row. Raises _LineError if the text is not CSV."""
     try:
-        for cells in reader:
-            yield before + reader.line_num, [clean_cell(cell) for cell in cells]
-    except csv.Error as error:
-        raise _LineError(before + reader.line_num, str(error)) from None
+        for line, cells in split_rows(text, separator or ";", is_typed=True, first_line=first_line):
+            yield line, [clean_cell(cell) for cell in cells]
+    except SplitError as error:
+        raise _LineError(error.line, error.reason) from None
 
 
 def _column_positions(header: _Header) -> list[int]:
@@ -147,7 +149,7 @@ def _column_positions(header: _Header) -> list[int]:
     return [positions[name] for name in (*table.columns, *further)]
 
 
-def _read_rows(lines: Iterable[str], header: _Header, numbers: Numbers) -> list[tuple[float, ...]]:
+def _read_rows(body: str, header: _Header, numbers: Numbers) -> list[tuple[float, ...]]:
     """Parses the lines below the header, and returns the numbers in the needed columns of each row.
 
     Percentages are scaled to the column's unit. Raises _LineError for an invalid or ambiguous cell.
@@ -158,7 +160,7 @@ def _read_rows(lines: Iterable[str], header: _Header, numbers: Numbers) -> list[
     in_percent: dict[int, bool] = {}
     ambiguous: list[tuple[int, int, int, str]] = []
     """The line, row, column and text of each number that depends on the decimal mark."""
-    for line, cells in _read_cells(lines, header.separator, header.line):
+    for line, cells in _read_cells(body, header.separator, header.line + 1):
         if not any(cells):
             continue
         if len(cells) > len(positions):

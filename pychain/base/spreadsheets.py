@@ -1,0 +1,113 @@
+"""Splits the text of a CSV file into rows and cells, and joins rows into a file that spreadsheets open.
+
+Each reader decodes its file, chooses the separator, and decides which rows are comments or blank.
+"""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Iterable, Iterator
+from io import StringIO
+from typing import Final, NamedTuple
+
+from pychain.base.errors import DecodeError
+
+_SEPARATOR_LINE: Final = re.compile(r'"?sep=([^"\r\n])"?[,;\t]*(?=[\r\n]|\Z)', re.IGNORECASE)
+_LINE_BREAK: Final = re.compile(r"\r\n?|\n")
+_NEEDS_QUOTES: Final = re.compile(r'[,;\t"\r\n]')
+"""Spreadsheets in many countries also split at semicolons or tabs, and the text after one could be a formula."""
+_ESCAPED: Final = ("=", "+", "-", "@", "'", "\t", "\r")
+"""A spreadsheet may run a text that begins with one of these as a formula, or drop the apostrophe."""
+_QUOTE_RULE: Final = 'a cell that begins with " must end with it, and write "" for each quote inside'
+
+
+class SheetRow(NamedTuple):
+    """The cells of a row, and the line of the file in which it begins."""
+
+    line: int
+    cells: list[str]
+
+    def cell(self, column: int) -> str:
+        """Returns the cell with this index, or "" if the row is shorter."""
+        return self.cells[column] if column < len(self.cells) else ""
+
+
+class SplitError(DecodeError):
+    """A row is not valid CSV, so that it is unclear where the next one begins."""
+
+    def __init__(self, line: int, cause: str) -> None:
+        self.line = line
+        self.reason = f"this row is not valid CSV ({cause}); {_QUOTE_RULE}"
+        super().__init__(f"line {line}: {self.reason}")
+
+
+# --- reading
+
+
+def pop_declared_separator(text: str) -> tuple[str | None, str]:
+    """Returns the separator of Excel's first line `sep=;` or else None, and the text with that line emptied."""
+    declared = _SEPARATOR_LINE.match(text)
+    return (None, text) if declared is None else (declared[1], text[declared.end() :])
+
+
+def split_rows(text: str, separator: str, *, is_typed: bool, first_line: int = 1) -> Iterator[SheetRow]:
+    """Yields all rows, also the blank ones. Raises SplitError, at the latest for a quote that is not closed.
+
+    is_typed: accept what people type, which is blanks before a cell and text after its closing quote. Otherwise the
+        blanks belong to the cell, and such a text is an error.
+    first_line: the number of the text's first line in its file.
+    """
+    row_lines: list[str] = []
+
+    def read_lines() -> Iterator[str]:
+        for each in StringIO(text, newline=""):
+            row_lines.append(each)
+            yield each
+        row_lines.append("")  # within a row, the parser gets here only if a quote is open
+
+    line = first_line
+    try:
+        for cells in csv.reader(read_lines(), delimiter=separator, skipinitialspace=is_typed, strict=not is_typed):
+            # The lenient parser lets an open quote swallow lines, up to the next quote or to the end of the text.
+            if is_typed and len(row_lines) > 1:
+                _check_quotes("".join(row_lines), separator, line)
+            yield SheetRow(line, cells)
+            line += len(row_lines)
+            row_lines.clear()
+    except csv.Error as error:
+        raise SplitError(line, str(error)) from None
+
+
+def _check_quotes(row: str, separator: str, line: int) -> None:
+    """Raises SplitError if a quote is never closed, or is closed on a later line in the middle of a cell."""
+    between = re.escape(separator)
+    for cell in re.finditer(rf'(?:^|{between}) *"((?:[^"]|"")*+)(")?([^{between}]*)', row):
+        content, closing_quote, rest = cell.groups()
+        if closing_quote is None or (rest.strip() and _LINE_BREAK.search(content)):
+            raise SplitError(line + len(_LINE_BREAK.findall(row, 0, cell.start())), "a quote is not closed")
+
+
+def unescape_formula(cell: str) -> str:
+    """Returns a cell without the apostrophe that `escape_formula` has added."""
+    return cell[1:] if cell.startswith("'") and cell.startswith(_ESCAPED, 1) else cell
+
+
+# --- writing
+
+
+def escape_formula(text: str) -> str:
+    """Returns the cell for a text, with an apostrophe in front if a spreadsheet could run it."""
+    return f"'{text}" if text.startswith(_ESCAPED) else text
+
+
+def join_rows(rows: Iterable[Iterable[str]]) -> bytes:
+    """Returns a file with commas and CRLF, in UTF-8."""
+    # Python's writer is not used, because it cannot quote a cell for another separator than its own.
+    text = "".join([",".join(map(_quote_cell, row)) + "\r\n" for row in rows])
+    # Without a byte order mark, Excel reads the file in the machine's legacy encoding.
+    return text.encode("utf-8-sig")
+
+
+def _quote_cell(cell: str) -> str:
+    return '"' + cell.replace('"', '""') + '"' if _NEEDS_QUOTES.search(cell) else cell

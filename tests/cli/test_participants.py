@@ -1,0 +1,88 @@
+"""How `pychain network link --from` turns the rows of a class list into accounts, and writes the roster."""
+
+from __future__ import annotations
+
+import pytest
+
+from pychain.base.errors import ConfigError
+from pychain.cli.network.participants import ClassList, read_participants
+
+TWO = 'Name,Class\n"Müller, Jörg",7b\nZoë O\'Neil,7b\n'
+FILES: dict[str, tuple[bytes, tuple[str, ...]]] = {
+    "csv": (TWO.encode(), ()),
+    "excel on windows": (TWO.encode("cp1252"), ()),
+    "utf-16": (TWO.encode("utf-16"), ()),
+    "decomposed accents": ("name\nMu\u0308ller Jo\u0308rg\nZoe\u0308 O\u2019Neil\n".encode(), ()),
+    "plain list": ("Müller Jörg\nZoë O'Neil\n".encode(), ()),
+    "one line": ("Müller Jörg, Zoë O'Neil\n".encode(), ()),
+    "login beside the name": ("Login;Name\njm1;Müller, Jörg\nzo2;Zoë O'Neil\n".encode(), ()),
+    "two columns": ("7b\nFirst name;Last name\nJörg;Müller\nO'Neil;Zoë\n".encode(), ("last name", "First Name")),
+    "two columns by number": ("Müller, Jörg\nZoë, O'Neil\n".encode(), ("1", "2")),
+    "heading above commas": ("Name\nMüller, Jörg\nZoë, O'Neil\n".encode(), ("1", "2")),
+    "empty accounts": ("Account,Name\n,Müller Jörg\n,Zoë O'Neil\n".encode(), ()),
+}
+
+
+def read(content: str | bytes, *columns: str) -> ClassList:
+    return read_participants(content if isinstance(content, bytes) else content.encode(), columns, lambda line: None)
+
+
+def accounts_of(class_list: ClassList) -> list[str]:
+    assert class_list.problems == []
+    return [each.account for each in class_list.participants]
+
+
+@pytest.mark.parametrize("form", FILES)
+def test_list_and_its_roster_give_the_same_accounts_in_every_format(form: str) -> None:
+    content, columns = FILES[form]
+    class_list = read(content, *columns)
+    roster = class_list.encode_roster()
+    assert accounts_of(class_list) == accounts_of(read(roster)) == ["muller-jorg", "zoe-oneil"]
+    assert read(roster, *columns).encode_roster() == roster
+
+
+def test_account_depends_only_on_its_own_row() -> None:
+    rows = ["Alex Smith,", "Alex Smith,S 1024", "王伟,20240017", "Łukasz Groß,", "Guðrún Ørsted,", f"{'a' * 31} Lee,"]
+    expected = ["alex-smith", "s-1024", "20240017", "lukasz-gross", "gudrun-orsted", f"{'a' * 31}-"]
+    for order in (1, -1):
+        class_list = read("\n".join(["name,account", *rows[::order]]))
+        assert accounts_of(class_list) == accounts_of(read(class_list.encode_roster())) == expected[::order]
+
+
+def test_all_unusable_lines_are_listed() -> None:
+    rows = [
+        "Alex Smith,",
+        "王伟,",
+        "Fine,",
+        "alex smith,",
+        "Anna Иванова,",
+        "Admin,",
+        ",",
+        "B,李",
+        "Ray, Ben,",
+        "x,y,z",
+    ]
+    problems = read("\n".join(["name,account,class", *[f"{row},7b" for row in rows]])).problems
+    assert [int(each.split()[1].rstrip(":")) for each in problems] == [2, 3, 5, 6, 7, 8, 9, 10, 11]
+
+
+@pytest.mark.parametrize(("name", "encoding"), [("Иванов", "cp1251"), ("Müller", "mac_roman"), ("Wałęsa", "cp1250")])
+def test_name_in_another_legacy_encoding_is_refused(name: str, encoding: str) -> None:
+    (problem,) = read(f"name\n{name}\n".encode(encoding)).problems
+    assert "UTF-8" in problem
+
+
+@pytest.mark.parametrize("content", ["Müller, Jörg\n", "First name,Last name\nJörg,Müller\n"])
+def test_name_in_two_cells_is_not_guessed(content: str) -> None:
+    with pytest.raises(ConfigError, match="--column"):
+        read(content)
+
+
+def test_roster_keeps_each_cell_and_defuses_formulas() -> None:
+    class_list = read("First name;Last name;Phone\nGerard;'t Hooft;+31 1²\n", "first name", "last name")
+    roster = class_list.encode_roster()
+    assert roster.decode("utf-8-sig").splitlines() == [
+        "First name,Last name,Phone,account",
+        "Gerard,''t Hooft,'+31 1²,gerard-t-hooft",
+    ]
+    assert read(roster).participants[0].real_name == "Gerard 't Hooft"
