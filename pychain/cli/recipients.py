@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import cached_property
 from typing import NamedTuple
 
@@ -94,7 +95,33 @@ class AddressBook:
     def _network(self) -> dict[str, str]:
         return network_accounts(self._context)
 
+    @cached_property
+    def _revoked(self) -> dict[str, str]:
+        return revoked_accounts(self._context)
+
+    @cached_property
+    def _names(self) -> dict[str, str]:
+        """The best name of each address, among those for which `find` returns that address."""
+        own = [name for each in named_accounts(self._context) for name in (each.name, each.qualified_name)]
+        names: dict[str, str] = {}
+        for name in (*self._network, *self._revoked, *own):
+            with suppress(click.BadParameter):
+                if (address := self.find(name)) is not None:
+                    names.setdefault(address, name)
+        return names
+
+    def name_of(self, address: str) -> str | None:
+        """Returns a name that `find` accepts for an address, or None. It prefers the name that all members know."""
+        return self._names.get(address)
+
     def find(self, text: str, parameter: str | None = None) -> str | None:
+        """Like `find_current`, but it also accepts `NAME (revoked)`, because an application still has such rows."""
+        address = self.find_current(text, parameter)
+        if address is None and (wanted := normalise_name(text)).endswith(mark_revoked("")):
+            return self._revoked.get(wanted)
+        return address
+
+    def find_current(self, text: str, parameter: str | None = None) -> str | None:
         """Returns the address with this name, or None. The user's own names hide the network's.
 
         Raises BadParameter if the name is ambiguous.
@@ -143,7 +170,7 @@ def parse_recipient(context: Context, text: str, parameter: str = "ADDRESS") -> 
     Raises BadParameter if the text is invalid, unknown or ambiguous.
     """
     text = text.strip()
-    address = AddressBook(context).find(text, parameter)
+    address = AddressBook(context).find_current(text, parameter)
     if address is None and not looks_like_address(context, text):
         raise _invalid(context, f"this is not an address, and no contact or account is called '{text}'", parameter)
     return parse_address(context, address or text, parameter)

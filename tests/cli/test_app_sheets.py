@@ -9,7 +9,7 @@ import pytest
 
 from pychain.apps.schemas import read_fields
 from pychain.base.errors import DecodeError
-from pychain.cli.app.sheets import Row, read_sheet, write_sheet
+from pychain.cli.app.sheets import Row, count_ambiguous_rows, read_sheet, write_sheet
 from tests.apps.chain import ALICE, Chain, address, sample
 
 PAIR = "class Pair(Record):\n    a: str\n    b: int | None = 7"
@@ -159,3 +159,19 @@ def test_text_survives_an_export_and_an_import() -> None:
     content = export_csv("int, str", list(enumerate(texts)))
     assert b",'=1+1\r\n" in content
     assert [row["value"] for row in parse_csv("key: int, value: str", content)] == texts
+
+
+@pytest.mark.parametrize(
+    ("types", "clear", "ambiguous"),
+    [
+        ("int, str | None", (1, None), (2, "")),
+        ("tuple[str, str], str", (["", "a"], ""), (["", ""], "")),
+        ("int, Pair | None", (1, {"a": "", "b": 0}), (2, {"a": "", "b": None})),
+        ("str, str", ("a", ""), ("", "")),
+    ],
+)
+def test_export_counts_the_rows_whose_empty_text_an_import_would_lose(
+    types: str, clear: tuple[Any, Any], ambiguous: tuple[Any, Any]
+) -> None:
+    table = read_fields(Chain(sample(f"rows: Table[{types}]", PAIR)).executor.definition.tables["rows"].schema())
+    assert [count_ambiguous_rows(table, [row]) for row in (clear, ambiguous)] == [0, 1]

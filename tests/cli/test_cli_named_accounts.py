@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import errno
 import re
 import stat
 from collections.abc import Iterator
 from pathlib import Path
 
+import click
 import pytest
 
 from pychain.api.views.codes import qr_code
@@ -25,10 +27,15 @@ SPEC_TEXT = packaged_text("dev").replace('name = "dev"', 'name = "office"')
 HRP = parse_spec(SPEC_TEXT).hrp
 URL = ("--url", "https://node.test:8443")
 APP = """
-from pychain.apps import Address, Application, Transaction, action, view
+from pychain.apps import Address, Application, Table, Transaction, action, view
 
 class Echo(Application):
     name = "echo"
+    loans: Table[tuple[int, Address], tuple[tuple[Address | None, ...], str]]
+
+    @action
+    def lend(self, tx: Transaction, key: tuple[int, Address], value: tuple[tuple[Address | None, ...], str]) -> None:
+        self.loans[key] = value
 
     @view
     def echo(self, who: Address, others: tuple[Address, ...], text: str) -> tuple[str, ...]:
@@ -52,7 +59,8 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
     assert (
         run(["network", "close", "--network", str(directory / "office.toml"), "--datadir", str(directory / "a")]) == 0
     )
-    with Daemon(directory / "a", apps=[str(directory / "echo.py")], api_tls_port=0).wait_ready() as daemon:
+    apps = [str(directory / "echo.py")]
+    with Daemon(directory / "a", apps=apps, api_tls_port=0, api_allowed_hosts=["allowed.test"]).wait_ready() as daemon:
         yield daemon
 
 
@@ -77,9 +85,10 @@ def test_link_holds_the_key_of_the_named_account(shell: Shell, node: Daemon) -> 
         key = account_key(seed_of(mnemonic_of(bytes.fromhex(secret))), 0)
         assert (len(secret), secret.encode() in stored) == (32, False)
         assert encode_address(HRP, key.public_key) == each["address"] == named_addresses(node)[each["name"]]
-        assert each["link"] in sheet
+        assert f'<a href="{each["link"]}"' in sheet
+        assert mnemonic_of(bytes.fromhex(secret)) in re.sub("<[^>]*>", "", sheet)
         assert qr_code(each["link"]).decode() in sheet
-    assert not re.search(r"src=|href=|url\(|<script", sheet)
+    assert not re.search(r"src=|<link|url\(|<script", sheet)
     assert CERTIFICATE_ADVICE not in sheet
     assert stat.S_IMODE(Path("cards.html").stat().st_mode) == 0o600
     assert shell.ok("network", "show", "--json").json["accounts"] == node.rpc("listnames")
@@ -108,6 +117,12 @@ def test_refused_link_or_name_changes_nothing(shell: Shell, node: Daemon) -> Non
         (2, "link new --url https://node.test/#/apps"),
         (2, f"name admin {address(3)}"),
         (2, "name new nonsense"),
+        (2, f"link {url}"),
+        (2, f"link new --from old.html {url}"),
+        (2, f"link new --roster new.csv {url}"),
+        (2, f"link --from old.html --roster new.html --sheet ./new.html {url}"),
+        (1, f"link --from old.html --roster new.html --sheet old.html {url}"),
+        (1, f"link --from old.html --roster old.html --sheet new.html {url}"),
         (1, "link new"),
         (1, f"link new taken {url} --sheet new.html"),
         (1, f"link new gone {url}"),
@@ -138,3 +153,78 @@ def test_commands_accept_and_show_a_name(shell: Shell, node: Daemon, monkeypatch
     # Names are shown only on a terminal.
     monkeypatch.setattr(recipients, "screen_width", lambda: 200)
     assert f"{address(4)} (dora)" in shell.ok("chain", "tx", txid).out
+
+
+def test_class_list_gives_cards_only_to_new_people(shell: Shell, node: Daemon) -> None:
+    link = ("network", "link", *URL, "--json", "--from")
+    Path("class.csv").write_text('name\n"Müller, Jörg"\n<b>Lee</b>\n', "utf-8")
+    first = shell(*link, "class.csv", "--sheet", "1.html", "--roster", "roster.csv").json
+    assert ([each["name"] for each in first["links"]], first["skipped"]) == (["muller-jorg", "b-lee-b"], [])
+    assert all(name in Path("1.html").read_text("utf-8") for name in ("Müller, Jörg", "&lt;b&gt;Lee"))
+    assert Path("roster.csv").read_bytes().decode("utf-8-sig").splitlines()[1] == '"Müller, Jörg",muller-jorg'
+
+    assert shell("network", "revoke", "b-lee-b").code == 0
+    again = shell(*link, "class.csv", "--sheet", "1.html", "--roster", "roster.csv")
+    assert (again.code, again.json) == (0, {"links": [], "skipped": ["muller-jorg", "b-lee-b"]})
+    assert "'b-lee-b' is revoked" in again.err
+
+    Path("roster.csv").write_bytes(Path("roster.csv").read_bytes().replace(b"b-lee-b", b"lee2"))
+    replaced = shell(*link, "roster.csv", "--sheet", "2.html").json
+    assert ([each["name"] for each in replaced["links"]], replaced["skipped"]) == (["lee2"], ["muller-jorg"])
+
+    Path("wrong.csv").write_text("name\nNew Person\n王伟\n", "utf-8")
+    refused = shell(*link, "wrong.csv", "--sheet", "3.html")
+    assert (refused.code, "line 3" in refused.err, "column 'account'" in refused.err) == (2, True, True)
+    assert ("new-person" in named_addresses(node), Path("3.html").exists()) == (False, False)
+
+
+def test_names_stay_free_if_the_links_cannot_be_printed(
+    shell: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def echo_to_closed_pipe(message: object, *, err: bool = False) -> None:
+        if not err:
+            raise OSError(errno.EPIPE, "Broken pipe")
+
+    monkeypatch.setattr(click, "echo", echo_to_closed_pipe)
+    assert "no account was made" in shell.fails(1, "network", "link", "piped", *URL, "--sheet", "cards.html")
+    assert ("piped" in named_addresses(node), Path("cards.html").exists()) == (False, False)
+
+
+@pytest.mark.parametrize(
+    ("name", "host", "is_refused", "advises_name"),
+    [("h1", "Allowed.test", False, False), ("h2", "other.test", True, False), ("h3", "192.0.2.1", True, True)],
+)
+def test_link_warns_about_a_host_that_will_not_work(
+    shell: Shell, name: str, host: str, is_refused: bool, advises_name: bool
+) -> None:
+    result = shell("network", "link", name, "--url", f"https://{host}:8443")
+    assert (result.code, "api_allowed_hosts" in result.err, "host name" in result.err) == (0, is_refused, advises_name)
+
+
+def test_revoked_account_keeps_its_name_in_tables_and_imports(shell: Shell, node: Daemon) -> None:
+    longest = "r" * 32
+    shell.ok("network", "name", longest, address(7))
+    shell.ok("network", "name", "stays", address(8))
+    assert shell("network", "revoke", longest).code == 0
+    shown = shell.ok("network", "show", "--json").json
+    assert {"name": longest, "address": address(7)} in shown["revoked_accounts"]
+    assert f"{longest} (revoked) {address(7)}" in shell.ok("network", "show").out
+
+    importing = ("app", "import", "echo", "lend", "loans.csv", "--dev-key", "0")
+    value = f'"[[""stays"",null,""{address(9)}""],""{address(8)}""]"'
+    Path("loans.csv").write_text(f'key,value\n"[1,""{longest}""]",{value}\n')
+    assert shell(*importing).code == 2
+    Path("loans.csv").write_text(f'key,value\n"[1,""{longest} (revoked)""]",{value}\n')
+    assert shell(*importing).code == 0
+    node.rpc("generatetoaddress", 1, address(0))
+
+    table = ("app", "table", "echo", "loans")
+    assert shell.ok(*table, "--json").json[0]["key"] == [1, address(7)]
+    named = {"key": [1, f"{longest} (revoked)"], "value": [["stays", None, address(9)], address(8)]}
+    assert shell.ok(*table, "--json", "--names").json == [named]
+    shell.ok(*table, "--names", "--csv", "named.csv")
+    assert Path("named.csv").read_text("utf-8-sig").splitlines()[1] == f"1,{longest} (revoked),{value}"
+    shell.fails(2, "faucet", f"{longest} (revoked)", "1")
+
+    assert longest in shell("network", "name", "back", address(7)).err
+    assert shell.ok(*table, "--json", "--names").json[0]["key"] == [1, "back"]

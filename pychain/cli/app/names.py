@@ -21,7 +21,7 @@ def replace_names(arguments: dict[str, Any], fields: Fields, find: FindAddress) 
 
 
 def replace_names_in(data: Any, declared: ValueType, find: FindAddress) -> Any:
-    """Like `replace_names`, for one value."""
+    """Like `replace_names`, for one value. With a `find` that returns names, it replaces addresses by names."""
     match declared, data:
         case AddressType(), str():
             return find(data) or data

@@ -5,22 +5,25 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 import click
 import msgspec
 
-from pychain.base.errors import ConfigError
+from pychain.base.errors import ConfigError, PychainError
 from pychain.base.text import did_you_mean
 from pychain.cli.app.published import read_published
 from pychain.cli.arguments import FilePath, check_directory
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.failures import MAX_QUOTED
-from pychain.cli.output import print_json, print_table, report_file, warn
-from pychain.cli.recipients import AddressBook, names_on_screen
+from pychain.cli.output import print_error, print_json, print_table, report_file, screen_width, warn
+from pychain.cli.recipients import AddressBook
 from pychain.client import Client
 from pychain.client.errors import INVALID_PARAMETER, NOT_FOUND, RefusedError
 from pychain.system.files import write_whole
+
+if TYPE_CHECKING:
+    from pychain.apps.values import Fields
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -140,15 +143,19 @@ def view(context: Context, app: str, name: str, pairs: list[tuple[str, str]]) ->
     metavar="FILE",
     help="Write the table to a file that a spreadsheet opens, instead of showing it.",
 )
+@click.option("--names", "has_names", is_flag=True, help="Write names in place of addresses, as on a terminal.")
 @common_options
 @pass_context
-def table(context: Context, app: str, name: str, file: Path | None) -> None:
+def table(context: Context, app: str, name: str, file: Path | None, has_names: bool) -> None:
     """Show all rows of a table of an application, in key order.
 
     \b
         pychain app table ballot counts
         pychain app table ballot counts --csv counts.csv
+        pychain app table ballot may_vote --names --csv voters.csv
     """
+    from pychain.apps.schemas import read_fields
+
     if file is not None:
         check_directory("--csv", file)
 
@@ -159,21 +166,39 @@ def table(context: Context, app: str, name: str, file: Path | None) -> None:
         return (before, rows) if await fetch_schema(node, app, "table", name) == before else await ask(node)
 
     schema, rows = context.query_node(ask)
+    fields = read_fields(schema)
+    if has_names:
+        rows = _with_names(context, fields, rows)
+    elif file is None and not context.json and screen_width() is not None:
+        try:
+            rows = _with_names(context, fields, rows)
+        except PychainError as error:  # the table is still useful without names
+            print_error(str(error))
     if file is not None:
-        from pychain.apps.schemas import read_fields
-        from pychain.cli.app.sheets import write_sheet
+        from pychain.cli.app.sheets import count_ambiguous_rows, write_sheet
 
-        write_whole(file, write_sheet(read_fields(schema), rows), private=False)
+        write_whole(file, write_sheet(fields, rows), private=False)
+        if count := count_ambiguous_rows(fields, rows):
+            warn(
+                f"in {count:,} of the rows, an empty text looks the same as no value, so `pychain app import` would "
+                "read None or skip the row. --json keeps the difference"
+            )
         line = f"Wrote {len(rows):,} {'row' if len(rows) == 1 else 'rows'} to {file}."
         report_file(file, {"rows": len(rows)}, line, json=context.json)
     elif context.json:
         print_json([{"key": key, "value": value} for key, value in rows])
     elif rows:
-        names = names_on_screen(context)
-        cells = ([_cell(each) for each in row] for row in rows)
-        print_table(("key", "value"), ([names.get(cell, cell) for cell in row] for row in cells), notes=["value"])
+        print_table(("key", "value"), ([_cell(each) for each in row] for row in rows), notes=["value"])
     else:
         click.echo(f"The table {name} is empty.")
+
+
+def _with_names(context: Context, table: Fields, rows: Sequence[tuple[Any, Any]]) -> list[tuple[Any, Any]]:
+    """Returns the rows with a name in place of each `Address` that has one. Raises PychainError for a damaged file."""
+    from pychain.cli.app.names import replace_names_in
+
+    find, key_type, value_type = AddressBook(context).name_of, table.types["key"], table.types["value"]
+    return [(replace_names_in(key, key_type, find), replace_names_in(value, value_type, find)) for key, value in rows]
 
 
 async def parse_for(

@@ -5,7 +5,6 @@ What is read stays on the chain, so nothing is guessed. A cell that could mean t
 
 from __future__ import annotations
 
-import csv
 import io
 import re
 from collections.abc import Iterable, Iterator, Sequence
@@ -32,17 +31,23 @@ from pychain.apps.values import (
 )
 from pychain.base.errors import DecodeError
 from pychain.base.input import decode_utf8, normalise_name
+from pychain.base.spreadsheets import (
+    SheetRow,
+    SplitError,
+    escape_formula,
+    join_rows,
+    pop_declared_separator,
+    split_rows,
+    unescape_formula,
+)
 from pychain.cli.app.names import FindAddress, replace_names_in
 
 MAX_SHEET_BYTES = 64_000_000
 """All calls are kept in memory until the last row is checked. This is enough for a spreadsheet's million rows."""
 
-_ESCAPED = ("=", "+", "-", "@", "'", "\t", "\r")
-"""A spreadsheet may run a text that begins with one of these as a formula, or drop the apostrophe."""
 _SEPARATORS = ",;\t"
 _NO_SEPARATOR = "\x1f"
 """A file with one column does not show its separator, so each of its lines is one cell."""
-_SEPARATOR_LINE = re.compile(r'"?sep=([^"\r\n])"?[,;\t]*(?=[\r\n]|\Z)', re.IGNORECASE)
 _INTEGER = re.compile(r"(-?)0*([0-9]{1,40})")
 
 
@@ -54,20 +59,33 @@ def write_sheet(table: Fields, rows: Iterable[tuple[Any, Any]]) -> bytes:
     key_type, record = table.types["key"], _fields_of(table.types["value"])
     parts = len(key_type.parts) if isinstance(key_type, TupleType) else 0
     key_columns = [f"key.{number}" for number in range(1, parts + 1)] or ["key"]
-    text = io.StringIO()
-    writer = csv.writer(text)
-    writer.writerow(key_columns + ([f"value.{field}" for field in record] or ["value"]))
+    lines = [key_columns + ([f"value.{field}" for field in record] or ["value"])]
     for key, value in rows:
         values = [value and value[field] for field in record] or [value]
-        writer.writerow(map(_write_cell, [*(key if parts else [key]), *values]))
-    # Without a byte order mark, Excel reads the file in the machine's legacy encoding.
-    return text.getvalue().encode("utf-8-sig")
+        lines.append([_write_cell(each) for each in (*(key if parts else [key]), *values)])
+    return join_rows(lines)
 
 
 def _write_cell(value: object) -> str:
     if isinstance(value, str):
-        return f"'{value}" if value.startswith(_ESCAPED) else value
+        return escape_formula(value)
     return "" if value is None else canonical_json(value).decode()
+
+
+def count_ambiguous_rows(table: Fields, rows: Iterable[tuple[Any, Any]]) -> int:
+    """Returns how many rows `write_sheet` writes with an empty cell that `read_sheet` would take for None, or skip."""
+    value_type = table.types["value"]
+    record, count = _fields_of(value_type), 0
+    for key, value in rows:
+        is_key_empty = all(part == "" for part in (key if isinstance(key, list | tuple) else [key]))
+        values = [(value and value[field], declared) for field, declared in record.items()] or [(value, value_type)]
+        is_value_empty = all(each in ("", None) for each, _ in values)
+        count += (
+            any(each == "" and isinstance(declared, OptionalType) for each, declared in values)
+            or (is_value_empty and value is not None and isinstance(value_type, OptionalType))
+            or (is_value_empty and is_key_empty)
+        )
+    return count
 
 
 def _fields_of(declared: ValueType) -> dict[str, ValueType]:
@@ -130,23 +148,17 @@ def read_sheet(
         yield Mistake(1, f"the file is empty; its first line must name the parameters of {action}")
 
 
-def _split_rows(text: str) -> Iterator[tuple[int, list[str]] | Mistake]:
-    """Yields the first line and the cells of each row with content, up to the first that is not CSV."""
-    if declared := _SEPARATOR_LINE.match(text):
-        separator, text = declared[1], text[declared.end() :]
-    else:
+def _split_rows(text: str) -> Iterator[SheetRow | Mistake]:
+    """Yields each row with content, up to the first that is not CSV."""
+    separator, text = pop_declared_separator(text)
+    if separator is None:
         # Names contain no separators, so the header shows the right one whatever the other rows contain.
         header = next((line for line in io.StringIO(text, newline="") if re.search(r'[^\s,;"]', line)), "")
         separator = max(_NO_SEPARATOR + _SEPARATORS, key=header.count)
-    reader, line = csv.reader(io.StringIO(text, newline=""), delimiter=separator, strict=True), 1
     try:
-        for cells in reader:
-            if any(map(str.strip, cells)):
-                yield line, cells
-            line = reader.line_num + 1
-    except csv.Error as error:
-        rule = 'a cell that begins with " must end with it, and write "" for each quote inside'
-        yield Mistake(line, f"this row is not valid CSV ({error}); {rule}")
+        yield from (row for row in split_rows(text, separator, is_typed=False) if any(map(str.strip, row.cells)))
+    except SplitError as error:
+        yield Mistake(error.line, error.reason)
 
 
 class _Header:
@@ -224,7 +236,7 @@ def _read_cell(text: str, declared: ValueType, column: str, find_address: FindAd
 def _parse_cell(text: str, declared: ValueType) -> Any:
     match declared:
         case StrType() | AddressType():
-            return text[1:] if text.startswith("'") and text.startswith(_ESCAPED, 1) else text
+            return unescape_formula(text)
         case IntType():
             if number := _INTEGER.fullmatch(text):
                 return int(number[1] + number[2])
