@@ -24,6 +24,7 @@ from pychain.api.services.richest import RichestAccounts
 from pychain.api.services.search import AbbreviationSearch
 from pychain.api.services.waiting_transfers import WaitingTransfers
 from pychain.api.views.stratum import StratumInfo, stratum_info
+from pychain.native.second_opinion import CoreFaults
 
 if TYPE_CHECKING:
     from pychain.api.apps.application import RunningApp
@@ -61,6 +62,7 @@ class Context:
         self.block_summaries = BlockSummaryCache(backend)
         self.block_index = BlockIndex(backend)
         self.automine = Automine(backend)
+        self._core_faults = CoreFaults()
         self._waiting_transfers = WaitingTransfers(backend)
         self.apps: Sequence[RunningApp] = ()
         """The node's applications. The runtime sets them before it serves the API."""
@@ -85,6 +87,7 @@ class Context:
         too_fast = instamine_warnings(self.queries, self.clock.now().wall_s)
         return [
             *self.queries.warnings(),
+            *self._core_faults.warnings(),
             *too_fast,
             *self._waiting_transfers.warnings(),
             *self.process.warnings,

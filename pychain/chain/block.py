@@ -1,20 +1,22 @@
 """Blocks, framed as in Bitcoin: `80 header | CompactSize tx_count (minimal form) | transactions`.
 
 The C core reads the offsets, ids and fields of a block's transactions in bulk. `Transaction` objects are created only
-on request, so validating and connecting a block does not create one per transfer.
+on request, so validating and connecting a block does not create one per transfer. If the core finds
+something malformed, the Python reference reads it again and decides.
 """
 
 from __future__ import annotations
 
 import struct
 from array import array
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Sequence
+from types import ModuleType
+from typing import NamedTuple, TypeVar
 
 from pychain import native
 from pychain.base.codec import Reader, compact_size
 from pychain.base.errors import DecodeError
-from pychain.chain.hashes import HASH_BYTES, split_hashes
+from pychain.chain.hashes import HASH_BYTES, hash_hex, split_hashes
 from pychain.chain.header import HEADER_BYTES, Header, decode_header
 from pychain.chain.transaction import (
     COINBASE_TYPE,
@@ -29,6 +31,8 @@ from pychain.chain.transaction import (
     transaction_end,
     transaction_ids,
 )
+from pychain.native import reference
+from pychain.native.second_opinion import report_fault
 
 Move = tuple[int, int, int, int, int]
 """The effect of a transfer: sender and recipient as indexes into a block's `accounts`, sequence, amount, fee."""
@@ -43,6 +47,7 @@ _FIRST = HEADER_BYTES + 1
 _ONLY_A_COINBASE = bytes((1, COINBASE_TYPE))
 
 _MOVE = struct.Struct("=IIQQQ")
+_T = TypeVar("_T")
 
 
 class Columns(NamedTuple):
@@ -89,6 +94,7 @@ class Block:
         "offsets",
         "raw",
         "txids",
+        "uses_reference",
     )
 
     def __init__(self, raw: bytes, header: Header, offsets: array[int], txids: bytes) -> None:
@@ -97,6 +103,8 @@ class Block:
         self.hash = header.hash
         self.offsets = offsets
         self.txids = txids
+        self.uses_reference = False
+        """Whether the Python reference reads and checks this block, because the C core has rejected it."""
         self.count = len(offsets) - 1
         """The number of transactions."""
         first = self.transaction(0) if self.count and raw[offsets[0]] == COINBASE_TYPE else None
@@ -109,6 +117,33 @@ class Block:
         self._types = _COINBASE_ONLY_TYPES if self.count == 1 and first is not None else None
         self._locks: tuple[int, int] | None = None if self.count > 1 else (0, 0)
         """The highest height lock and latest time lock of the multisig transfers. None until needed."""
+
+    @property
+    def name(self) -> str:
+        """The block's name in messages."""
+        return f"block {hash_hex(self.hash)}"
+
+    @property
+    def core(self) -> ModuleType:
+        """The module that reads and checks this block: `native`, or its Python reference."""
+        return reference if self.uses_reference else native
+
+    def use_reference(self) -> None:
+        """Forget what the C core has read from the transfers, and use the Python reference from now on."""
+        self.uses_reference = True
+        if self.count > 1:
+            self._types = self._locks = self._columns = self._moves_and_keys = None
+
+    def _read(self, read: Callable[[ModuleType], _T]) -> _T:
+        """Returns the result of `read` for `core`. Its ValueError is raised only if the reference agrees."""
+        try:
+            return read(self.core)
+        except ValueError:
+            if self.uses_reference:
+                raise
+        result = read(reference)
+        report_fault(f"a transfer in {self.name} as malformed")
+        return result
 
     @property
     def transactions(self) -> tuple[Transaction, ...]:
@@ -129,8 +164,9 @@ class Block:
 
     def _scan_types(self) -> tuple[bytes, int]:
         """Compute and cache the transaction types and the size of the longest single-key transfer."""
-        self._types = native.transaction_types(self.raw, self.offsets)
-        return self._types
+        types: tuple[bytes, int] = self._read(lambda core: core.transaction_types(self.raw, self.offsets))
+        self._types = types
+        return types
 
     @property
     def locks(self) -> tuple[int, int]:
@@ -138,9 +174,12 @@ class Block:
 
         Raises ValueError if one of these transfers is malformed.
         """
-        if self._locks is None:
-            self._locks = native.shared_locks(self.raw, self.offsets) if SHARED_TYPE in self.types else (0, 0)
-        return self._locks
+        locks = self._locks
+        if locks is None:
+            has_shared = SHARED_TYPE in self.types
+            locks = self._read(lambda core: core.shared_locks(self.raw, self.offsets)) if has_shared else (0, 0)
+            self._locks = locks
+        return locks
 
     @property
     def is_marked(self) -> bool:
@@ -174,7 +213,7 @@ class Block:
         columns = self._columns
         if columns is None:
             # `offsets[0]` is the coinbase, which is not a transfer.
-            columns = self._columns = Columns(*native.transfer_rows(self.raw, self.offsets[1:]))
+            columns = self._columns = Columns(*self._read(lambda core: core.transfer_rows(self.raw, self.offsets[1:])))
         return columns
 
     @property
@@ -236,13 +275,21 @@ def decode_block(raw: bytes, header: Header | None = None) -> Block:
     if count > reader.remaining // MIN_TRANSACTION_BYTES:
         raise DecodeError(f"{count} transactions cannot fit in {reader.remaining} bytes")
     offsets = native.transaction_offsets(raw, reader.position, count)
-    # The C core stops at the first malformed transaction, so it returned fewer offsets than expected.
-    if len(offsets) <= count:
-        transaction_end(raw, offsets[-1])  # raises the error that says what is wrong
-        raise AssertionError("the core and the decoder see different transactions")
+    # The C core stops at the first malformed transaction, and then returns fewer offsets than expected.
+    if len(offsets) <= count or offsets[-1] != len(raw):
+        offsets = _find_offsets(raw, reader.position, count)
+        report_fault(f"the encoding of block {hash_hex(header.hash)}")
+    return Block(raw, header, offsets, native.sha256d_many(raw, offsets))
+
+
+def _find_offsets(raw: bytes, start: int, count: int) -> array[int]:
+    """Find the offsets of a block's transactions without the C core. Raises DecodeError if the block is malformed."""
+    offsets = array("I", (start,))
+    for _ in range(count):
+        offsets.append(transaction_end(raw, offsets[-1]))
     if offsets[-1] != len(raw):
         raise DecodeError(f"{len(raw) - offsets[-1]} trailing bytes after the last transaction")
-    return Block(raw, header, offsets, native.sha256d_many(raw, offsets))
+    return offsets
 
 
 def transactions_at(raw: bytes, positions: Sequence[int]) -> list[Transaction]:

@@ -26,6 +26,7 @@ from pychain.chain.hashes import split_hashes
 from pychain.native import SharedError, SharedFault, SharedParts
 from pychain.native.reference.shared import HEAD as _SHARED_HEAD
 from pychain.native.reference.shared import account_of, signed_parts
+from pychain.native.second_opinion import read_shared
 
 COINBASE_TYPE = 0
 TRANSFER_TYPE = 1
@@ -104,7 +105,7 @@ class SharedTransfer(Transfer, frozen=True, gc=False):
     @property
     def parts(self) -> SharedParts:
         """The offsets of the condition and signatures in `raw`, with the signers and the timelock."""
-        return native.read_shared(self.raw)
+        return read_shared(self.raw)
 
     @property
     def recipient(self) -> bytes:
@@ -290,7 +291,7 @@ def build_transaction(raw: bytes, txid: bytes) -> Transaction:
         return Transfer(raw, txid, sender, sequence, amount, fee)
     if raw[0] == SHARED_TYPE:
         try:
-            parts = native.read_shared(raw)
+            parts = read_shared(raw)
         except SharedError as error:
             raise FaultySharedError(error) from None
         _, _, sequence, _, amount, fee, _ = _SHARED_HEAD.unpack_from(raw)

@@ -37,17 +37,20 @@ from pychain.chain.transaction import (
     transaction_ids,
 )
 from pychain.consensus.rules import Rule, RuleError
+from pychain.consensus.second_opinion import with_second_opinion
 from pychain.consensus.structure import (
+    check_known_rules,
     check_mark,
     check_sizes,
     claimed_height,
-    find_unknown_rule,
     memo_length_error,
     parse_block,
     parse_transaction,
     parse_transfer,
 )
 from pychain.consensus.upgrades import rules_at
+from pychain.native import reference
+from pychain.native.second_opinion import TransferSignatures, report_fault, verify_strict_batch
 
 ReadTransfer = tuple[bytes, Transfer | RuleError]
 """A txid with either the decoded transfer or the error that rejects it."""
@@ -71,16 +74,26 @@ def check_body(block: Block) -> None:
         raise RuleError(Rule.MERKLE_ROOT, "no transactions")
     # The root of a single transaction is its txid.
     root, mutated = (block.txids, False) if block.count == 1 else native.merkle_root_checked(block.txids)
+    if root == block.header.merkle_root and not mutated:
+        return
+    # The reference decides, with its own txids.
+    txids = reference.sha256d_many(block.raw, block.offsets)
+    root, mutated = reference.merkle_root_checked(txids)
     if root != block.header.merkle_root:
         raise RuleError(Rule.MERKLE_ROOT)
     # Repeating the last transactions can leave the root unchanged (CVE-2012-2459).
     if mutated:
         raise RuleError(Rule.MERKLE_MUTATION)
+    block.txids = txids
+    report_fault(f"the merkle root of {block.name}")
 
 
 def check_bounds(transfer: Transfer) -> None:
     """Raises RuleError if the transfer's sequence is 2^64 - 1, or if amount + fee overflows 64 bits."""
-    _check_bounds(transfer.sequence, transfer.amount, transfer.fee)
+    if transfer.sequence == U64_MAX:
+        raise RuleError(Rule.TX_SEQUENCE_LIMIT)
+    if transfer.amount + transfer.fee > U64_MAX:
+        raise RuleError(Rule.TX_AMOUNT_OVERFLOW)
 
 
 def read_transfers(raws: Sequence[bytes]) -> Sequence[ReadTransfer]:
@@ -101,13 +114,6 @@ def _read_transfer(raw: bytes, txid: bytes) -> Transfer | RuleError:
     return transfer
 
 
-def _check_bounds(sequence: int, amount: int, fee: int) -> None:
-    if sequence == U64_MAX:
-        raise RuleError(Rule.TX_SEQUENCE_LIMIT)
-    if amount + fee > U64_MAX:
-        raise RuleError(Rule.TX_AMOUNT_OVERFLOW)
-
-
 def coinbase_of(block: Block) -> Coinbase:
     """Returns the block's coinbase. Raises RuleError if the first transaction is not a coinbase."""
     if block.coinbase is None:
@@ -120,10 +126,12 @@ def check_transactions(spec: ChainSpec, block: Block, height: int) -> None:
 
     Signatures are not checked. Raises RuleError for the first violation.
     """
+    with_second_opinion(block, lambda: _check_transactions(spec, block, height))
+
+
+def _check_transactions(spec: ChainSpec, block: Block, height: int) -> None:
     # This comes first, because a newer pychain version may have changed any of the rules below.
-    later = find_unknown_rule(rules_at(spec, height), block)
-    if later is not None:
-        raise RuleError(Rule.NEEDS_NEWER, later)
+    check_known_rules(rules_at(spec, height), block)
     coinbase = coinbase_of(block)
     second = block.types.find(COINBASE_TYPE, 1)
     if second > 0:
@@ -136,12 +144,11 @@ def check_transactions(spec: ChainSpec, block: Block, height: int) -> None:
         _check_memos(block)
     if SHARED_TYPE in block.types:
         _check_shared(block)
-    # The C core counts the leading transfers that are within bounds. The first bad one is checked again here, to raise
-    # the matching error.
-    valid_count = native.transfers_in_bounds(block.columns.transfers)
+    # The core counts the leading transfers that are within bounds, and the next one shows which bound it exceeds.
+    valid_count = block.core.transfers_in_bounds(block.columns.transfers)
     if valid_count < block.count - 1:
-        _, _, sequence, amount, fee = block.columns.move(valid_count)
-        _check_bounds(sequence, amount, fee)
+        _, _, sequence, _, _ = block.columns.move(valid_count)
+        raise RuleError(Rule.TX_SEQUENCE_LIMIT if sequence == U64_MAX else Rule.TX_AMOUNT_OVERFLOW)
 
 
 def _check_memos(block: Block) -> None:
@@ -171,7 +178,8 @@ class KnownTxids(Container[bytes], Sized, Protocol):
 def check_signatures(
     spec: ChainSpec, blocks: Sequence[Block], known: KnownTxids | None = None
 ) -> list[RuleError | None]:
-    """Verify the signatures of all blocks in one batch, under ZIP-215.
+    """Verify the signatures of all blocks in one batch, under ZIP-215. The reference confirms each block's first
+    invalid signature.
 
     known: txids whose signatures are already verified and can be skipped.
 
@@ -185,7 +193,7 @@ def check_signatures(
     raws, base = b"".join([block.raw for block in blocks]), 0
     for block in blocks:
         positions.append(_unverified_positions(block, known))
-        offsets = native.transaction_offsets(raws, base + block.offsets[0], block.count) if base else block.offsets
+        offsets = array("I", [base + offset for offset in block.offsets]) if base else block.offsets
         if len(positions[-1]) == block.count - 1:
             # All transfers need checking. `offsets` has each transaction's start and then the block's end, and index 0
             # is the coinbase, which has no signature.
@@ -198,13 +206,12 @@ def check_signatures(
     if not starts:
         return [None] * len(blocks)
     prefix, shared_prefix = signing_message(spec.genesis_hash, b""), shared_signing_message(spec.genesis_hash, b"")
-    valid = native.verify_transfers(raws, starts, ends, prefix, shared_prefix=shared_prefix)
+    signatures = TransferSignatures(raws, starts, ends, prefix, shared_prefix)
     verdicts: list[RuleError | None] = []
     first = 0
-    for chosen in positions:
-        # `valid` has one byte for each checked transfer, in block order, and 0 means an invalid signature.
-        bad = valid.find(0, first, first + len(chosen))
-        error = None if bad < 0 else RuleError(Rule.TX_SIGNATURE, f"transfer {chosen[bad - first]} of the block")
+    for block, chosen in zip(blocks, positions, strict=True):
+        bad = signatures.find_invalid(first, first + len(chosen), block.name)
+        error = None if bad is None else RuleError(Rule.TX_SIGNATURE, f"transfer {chosen[bad - first]} of the block")
         verdicts.append(error)
         first += len(chosen)
     return verdicts
@@ -224,7 +231,7 @@ def check_strict_signatures(spec: ChainSpec, transfers: Sequence[Transfer], thre
             keys += [key for key, _ in others]
             signatures += [signature for _, signature in others]
             messages += [messages[at]] * len(others)
-    valid = native.verify_strict_batch(keys, messages, signatures, threads=threads)
+    valid = verify_strict_batch(keys, messages, signatures, threads)
     for at, others_at in further.items():
         valid[at] = valid[at] and all(valid[others_at])
     return valid[: len(transfers)]

@@ -8,9 +8,8 @@ credits it.
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
-from pychain import native
 from pychain.base.codec import Reader, compact_size
 from pychain.base.errors import DecodeError
 from pychain.chain.block import Block
@@ -23,6 +22,7 @@ from pychain.consensus.accounts import Account as Account
 from pychain.consensus.accounts import AccountReader as AccountReader
 from pychain.consensus.accounts import BulkAccountReader as BulkAccountReader
 from pychain.consensus.rules import Rule, RuleError
+from pychain.consensus.second_opinion import with_second_opinion
 from pychain.consensus.semantic import coinbase_of
 from pychain.consensus.subsidy import subsidy
 
@@ -76,14 +76,19 @@ class BlockConnection:
         self._spec = spec
         self._accounts = accounts
         self._credit = _reward_to_credit(spec, self.coinbase, matured)
-        self._columns, self._transfers = block.columns, block.count - 1
-        self._keys = self._columns.keys
-        # The recipient of the maturing reward changes too, so it must be read and be part of the undo record.
-        if self._credit is not None and find_hash_index(self._keys, self._credit.recipient) < 0:
-            self._keys += self._credit.recipient
+        self._block = block
+        self._columns = block.columns
+        self._keys = self._touched_keys()
         self._before = b""
         self.rows = b""
         """The touched accounts after the block, as packed rows. Empty until `advance` returns True."""
+
+    def _touched_keys(self) -> bytes:
+        keys = self._columns.keys
+        # The recipient of the maturing reward changes too, so it must be read and be part of the undo record.
+        if self._credit is not None and find_hash_index(keys, self._credit.recipient) < 0:
+            keys += self._credit.recipient
+        return keys
 
     @property
     def changes(self) -> AccountTable:
@@ -114,10 +119,7 @@ class BlockConnection:
         self._before += read_rows(self._accounts, self._keys[start:end])
         if end < len(self._keys):
             return False
-        rows, applied, fees = native.apply_transfers(self._before, self._columns.transfers)
-        if applied < self._transfers:
-            raise self._transfer_error(rows, applied)
-        _check_coinbase_amount(self._spec, self.coinbase, fees)
+        rows = with_second_opinion(self._block, self._apply_transfers)
         # The reward is credited after the transfers, so this block cannot spend it.
         if self._credit is not None:
             at = ROW.size * find_hash_index(self._keys, self._credit.recipient)
@@ -125,6 +127,19 @@ class BlockConnection:
             rows = b"".join((rows[:at], ROW.pack(key, balance + self._credit.amount, sequence), rows[at + ROW.size :]))
         self.rows = rows
         return True
+
+    def _apply_transfers(self) -> bytes:
+        """Returns the touched accounts after the transfers. Raises RuleError."""
+        block = self._block
+        if block.uses_reference:  # it has read the transfers anew, and may have found other accounts in them
+            self._columns = block.columns
+            if (keys := self._touched_keys()) != self._keys:
+                self._keys, self._before = keys, read_rows(self._accounts, keys)
+        rows, applied, fees = block.core.apply_transfers(self._before, self._columns.transfers)
+        if applied < block.count - 1:
+            raise self._transfer_error(rows, applied)
+        _check_coinbase_amount(self._spec, self.coinbase, fees)
+        return cast("bytes", rows)
 
     def _transfer_error(self, rows: bytes, applied: int) -> RuleError:
         """Returns the error (wrong sequence or low balance) for the transfer after the `applied` valid ones."""

@@ -22,6 +22,7 @@ from pychain.chain.transaction import (
     decode_transaction,
 )
 from pychain.consensus.rules import Rule, RuleError
+from pychain.consensus.second_opinion import with_second_opinion
 from pychain.consensus.upgrades import HeightRules, rules_at
 from pychain.native import SharedFault
 
@@ -86,6 +87,13 @@ def find_unknown_rule(rules: HeightRules, block: Block) -> str | None:
     return f"the coinbase marks new rules by {len(extra)} bytes of extra"
 
 
+def check_known_rules(rules: HeightRules, block: Block) -> None:
+    """Raises RuleError if a block needs a newer pychain version."""
+    later = find_unknown_rule(rules, block)
+    if later is not None:
+        raise RuleError(Rule.NEEDS_NEWER, later)
+
+
 def check_mark(spec: ChainSpec, coinbase: Coinbase, height: int) -> None:
     """Raises RuleError if an upgrade activates at this height and the coinbase lacks its mark.
 
@@ -103,9 +111,8 @@ def check_rules_of_height(spec: ChainSpec, block: Block, height: int) -> None:
     """
     rules = rules_at(spec, height)
     check_length(rules, block.raw)
-    later = find_unknown_rule(rules, block)
-    if later is not None:
-        raise RuleError(Rule.NEEDS_NEWER, later)
+    if find_unknown_rule(rules, block) is not None:
+        with_second_opinion(block, lambda: check_known_rules(rules, block))
     if rules.mark and block.coinbase is not None:
         check_mark(spec, block.coinbase, height)
 

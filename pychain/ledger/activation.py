@@ -29,6 +29,7 @@ from pychain.chain.hashes import hash_hex
 from pychain.consensus.accounts import ROW
 from pychain.consensus.contextual import check_locks
 from pychain.consensus.rules import Blame, RuleError
+from pychain.consensus.second_opinion import with_second_opinion
 from pychain.consensus.semantic import coinbase_of
 from pychain.consensus.state import (
     BlockConnection,
@@ -261,7 +262,8 @@ class Activation:
             # Locks are checked against the block's parent, not against our tip, because during a reorganisation the
             # tip is on another branch. Using the tip would accept blocks that other nodes reject.
             if any(block.locks) and entry.parent is not None:
-                check_locks(block.locks, EntryBranch(entry.parent))
+                branch = EntryBranch(entry.parent)
+                with_second_opinion(block, lambda: check_locks(block.locks, branch))
             transition.connecting = block
             matured = self._maturing_reward(transition, entry)
             transition.connection = BlockConnection(self._spec, block, entry.height, transition.layer, matured)

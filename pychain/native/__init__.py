@@ -17,6 +17,8 @@ from pychain.native._libsodium import verify_strict
 from pychain.native.cpu import CpuInfo, SearchBound
 from pychain.native.shared import SharedError, SharedFault, SharedParts, Way
 from pychain.native.signatures import (
+    LIBSODIUM_KERNEL,
+    Selection,
     is_canonical_large_order,
     verify,
     verify_batch,
@@ -46,9 +48,9 @@ try:
         sha256d,
         sha256d_many,
         sha256d_records,
-        use,
         waits,
     )
+    from pychain.native._compiled import use as _use_kernel
     from pychain.native._compiled_records import (
         filled_slots,
         numbered,
@@ -102,9 +104,9 @@ except ImportError as error:
         transaction_types,
         transfer_rows,
         transfers_in_bounds,
-        use,
         waits,
     )
+    from pychain.native.reference import use as _use_kernel
 
     if not TYPE_CHECKING:  # type checkers would treat the fallback's class as a different type
         from pychain.native.reference import Table, look_up
@@ -170,8 +172,24 @@ if not TYPE_CHECKING:  # hidden from type checkers, which would otherwise accept
 
     def __getattr__(name: str) -> str:
         if name == "kernel":
-            return kernel_in_use()
+            return _kernel_names()
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+def use(name: str) -> None:
+    """Switch all threads to the kernel `name`, from their next call on. Raises `KernelError` if it is not available.
+
+    `name` may also be a pair of SHA-256 kernels as in `kernel`, or "ed25519:libsodium" for no Ed25519 kernel at all.
+    """
+    if name != LIBSODIUM_KERNEL:
+        _use_kernel(name)
+    if name.startswith("ed25519:"):
+        Selection.uses_libsodium = name == LIBSODIUM_KERNEL
+
+
+def _kernel_names() -> str:
+    names = kernel_in_use()
+    return f"{names.partition(',')[0]},{LIBSODIUM_KERNEL}" if Selection.uses_libsodium else names
 
 
 def _force(names: str) -> None:

@@ -1,9 +1,9 @@
 """Ed25519 verification under the consensus rule, ZIP-215, for single signatures and batches.
 
 The C core checks a batch as one random linear combination of its equations, and finds invalid signatures by bisection
-(docs/signatures.md). Without the core, libsodium checks first, because ZIP-215 accepts everything that libsodium
-accepts. Only its rejections go to the slow Python implementation. This code handles public data only, so nothing in it
-is constant-time.
+(docs/signatures.md). Without a kernel, or with `ed25519:libsodium`, libsodium checks first, because ZIP-215 accepts
+everything that libsodium accepts. Only its rejections go to the slow Python implementation. This code handles public
+data only, so nothing in it is constant-time.
 """
 
 from __future__ import annotations
@@ -47,8 +47,23 @@ else:
     _is_built = True
 
 
+LIBSODIUM_KERNEL = "ed25519:libsodium"
+"""The name that selects the path without a kernel. It is available everywhere, so `kernels` does not list it."""
+
+
+class Selection:
+    """The process's choice of a verifier."""
+
+    uses_libsodium = False
+
+
+def has_signature_kernel() -> bool:
+    """Returns whether the C core verifies signatures."""
+    return not Selection.uses_libsodium and _is_kernel_available()
+
+
 @cache
-def _in_core() -> bool:
+def _is_kernel_available() -> bool:
     """Returns whether the C core has an Ed25519 kernel.
 
     The self-test runs on first use, because most commands need none.
@@ -63,7 +78,7 @@ def verify(public_key: Bytes, message: Bytes, signature: Bytes) -> bool:
     The call releases the GIL.
     """
     public_key, message, signature = check_signature_arguments(public_key, message, signature)
-    if _in_core() and len(message) <= BUFFER_MAX:
+    if has_signature_kernel() and len(message) <= BUFFER_MAX:
         return verify_signature(public_key, message, signature)
     return verify_strict(public_key, message, signature) or ed25519.verify(public_key, message, signature)
 
@@ -84,7 +99,7 @@ def verify_batch(
     The messages must total less than 4 GiB. The call releases the GIL.
     """
     arguments = _batch(public_keys, messages, signatures, entropy, threads)
-    if not _in_core():
+    if not has_signature_kernel():
         return [verify(*each) for each in zip(public_keys, messages, signatures, strict=True)]
     return verify_signatures(*arguments)
 
@@ -101,7 +116,7 @@ def verify_strict_batch(
     The C core decides if the key and R are canonical points of the prime-order group, as all honest ones are, because
     the two rules agree there. libsodium checks the other signatures one at a time.
     """
-    if not _in_core():
+    if not has_signature_kernel():
         return _libsodium.verify_strict_batch(public_keys, messages, signatures, entropy, threads)
     answers = verify_signatures_strictly(*_batch(public_keys, messages, signatures, entropy, threads))
     return [
@@ -115,7 +130,7 @@ def is_canonical_large_order(public_key: Bytes) -> bool:
 
     Anyone can forge signatures for a key of small order, so coins must not be paid to one.
     """
-    if not _in_core():
+    if not has_signature_kernel():
         return ed25519.is_canonical_large_order(public_key)
     return is_safe_key(require_size(public_key, PUBLIC_KEY_SIZE, "public key"))
 
@@ -153,5 +168,5 @@ def verify_transfers(
 
     Raises `ValueError` if an item is not a complete transfer.
     """
-    check = verify_transfers_in_core if _in_core() else verify_transfers_one_by_one
+    check = verify_transfers_in_core if has_signature_kernel() else verify_transfers_one_by_one
     return check(data, starts, ends, prefix, entropy, threads, shared_prefix)

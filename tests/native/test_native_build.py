@@ -51,7 +51,7 @@ def test_unknown_attribute_raises_attribute_error() -> None:
         getattr(native, "kern" + "al")
 
 
-@pytest.mark.parametrize("name", KERNELS)
+@pytest.mark.parametrize("name", [*KERNELS, "ed25519:libsodium"])
 def test_environment_variable_forces_a_kernel(name: str) -> None:
     done = run_python("from pychain import native; print(native.kernel)", PYCHAIN_KERNEL=f" {name} ,")
     assert name in done.stdout.strip().split(","), done.stderr

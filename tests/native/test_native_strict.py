@@ -120,7 +120,7 @@ def test_small_batches_match_libsodium(kernel: str) -> None:
 
 
 def test_fallback_without_the_core_matches_libsodium(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(signatures, "_in_core", lambda: False)
+    monkeypatch.setattr(signatures.Selection, "uses_libsodium", True)
     rng = random.Random(5)
     batch = [random_case(rng)[0] for _ in range(50)]
     verify_like_libsodium(batch)

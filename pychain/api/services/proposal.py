@@ -6,6 +6,7 @@ from pychain.api.backend import Backend
 from pychain.chain.block import Block
 from pychain.consensus.contextual import check_header_in_context, check_locks, check_not_too_new
 from pychain.consensus.rules import RuleError
+from pychain.consensus.second_opinion import with_second_opinion
 from pychain.consensus.semantic import check_body, check_signatures, check_transactions
 from pychain.consensus.state import BlockConnection, maturing_height
 from pychain.consensus.structure import parse_block
@@ -66,7 +67,7 @@ async def _check_on_tip(backend: Backend, block: Block) -> str | None:
         return NOT_ON_TIP
     check_header_in_context(rulebook, block.header, EntryBranch(tip))
     check_not_too_new(rulebook, block.header, backend.clock.now().wall_s)
-    check_locks(block.locks, EntryBranch(tip))
+    with_second_opinion(block, lambda: check_locks(block.locks, EntryBranch(tip)))
     height = tip.height + 1
     matures = maturing_height(queries.spec, height)
     matured = None if matures in (None, height) else backend.store.reward(tip.ancestor(matures).hash)
