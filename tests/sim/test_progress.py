@@ -8,19 +8,23 @@ from typing import Any
 import pytest
 
 from pychain.base.rate import Rate
+from pychain.base.running_time import RunningTime
 from pychain.base.time import Now
 from pychain.ledger.mempool import Policy
 from pychain.ledger.mempool.held import HeldTransfers
+from pychain.ledger.mempool.intake import TransferIntake
 from pychain.ledger.mempool.local import LocalTransfers
 from pychain.node.local_table import LocalTable
 from pychain.p2p.buckets import Buckets
 from pychain.p2p.messages import Ping
+from pychain.p2p.outage import PeerOutage
 from pychain.p2p.sync import SyncManager
 from pychain.p2p.targets import Targets
 from pychain.p2p.transfers.announcer import TransferAnnouncer
 from pychain.p2p.transfers.inv_window import InvWindow
 from pychain.sim.play import play
 from pychain.sim.scenarios.swarm import SWARM
+from pychain.sim.swarm.plan import Plan
 from tests.sim.genes import LARGE_BLOCKS, PLAIN, episodes, gene
 from tests.sim.planted import do_nothing
 
@@ -31,6 +35,8 @@ ORIGINAL_DROP = LocalTransfers.drop
 ORIGINAL_SELECT_UNHELD = HeldTransfers.select_unheld
 ORIGINAL_ON_REMOVED = HeldTransfers.on_removed
 ORIGINAL_RECOVER = LocalTable.recover
+ORIGINAL_WRITE_KEYS = LocalTable.write_log_with_keys
+ORIGINAL_IN_TRANSIT = TransferIntake.raws_in_transit
 
 CRASH_AFTER_ANSWER = episodes("crash after answer")
 UNDO_FUNDING = episodes("undo funding")
@@ -45,6 +51,34 @@ ENCRYPTED = gene("settings", lambda plan: plan.is_encrypted and not plan.discove
 SPOILER = gene("forgeries", lambda plan: plan.has_spoiler and not plan.forged)
 LINE = gene("links", lambda plan: plan.links == [[], [0], [1], [2]] and plan.delay_ms <= 30)
 LONG_FORK = gene("upgrade", lambda plan: plan.fork and plan.fork.past and plan.fork.upgrade.max_block_bytes)
+
+ORDERS = f"{TWO_NODES}/{NO_FAULTS}/{ENCRYPTED}"
+"""A small network that is not for development, on which only the node of the programs has faults."""
+
+
+def orders(*faults: str, moves: bool = False) -> str:
+    """Returns the genes for a program that pays singly and one that pays in batches, with exactly these faults."""
+
+    def is_wanted(plan: Plan) -> object:
+        found = plan.orders
+        return found and found.batches == [1, 3] and found.faults == [*faults, None, None] and found.moves == moves
+
+    return f"{gene('orders', is_wanted)}/{ORDERS}"
+
+
+def save_submissions(self: TransferIntake) -> list[bytes]:
+    return [*ORIGINAL_IN_TRANSIT(self), *[each.transfer.raw for each in self._checks.candidates()]]
+
+
+def log_without_sync(self: LocalTable, *arguments: Any) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(self._log, "sync", do_nothing)
+        ORIGINAL_WRITE_KEYS(self, *arguments)
+
+
+def read_wall_clock(self: RunningTime, now: Now) -> int:
+    self.seconds = now.wall_s
+    return self.seconds
 
 
 def drop_without_log(self: LocalTransfers, *arguments: Any) -> None:
@@ -172,6 +206,28 @@ FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
         cancel_all_requests,
         f"{SPOILER}/{LINE}/{NO_FAULTS}",
         "block-relay",
+    ),
+    "a stop saves submissions": (
+        TransferIntake,
+        "raws_in_transit",
+        save_submissions,
+        orders("stop"),
+        "order-paid-twice",
+    ),
+    "keys are not synced": (
+        LocalTable,
+        "write_log_with_keys",
+        log_without_sync,
+        orders("power cut"),
+        "order-paid-twice",
+    ),
+    "keys age by the wall clock": (RunningTime, "read", read_wall_clock, orders("clock"), "order-paid-twice"),
+    "an outage ends with the chain": (
+        PeerOutage,
+        "_download_mempool",
+        lambda self, now: True,
+        orders(moves=True),
+        "order-lost",
     ),
     "pings count as a flood": (Buckets, "allow", refuse_pings, TWO_NODES, "honest-peer-penalised"),
 }

@@ -13,6 +13,7 @@ from pychain.sim.checkers.hostility import HostilityChecker
 from pychain.sim.checkers.links import Links
 from pychain.sim.checkers.memory import MemoryChecker
 from pychain.sim.checkers.oracle import Oracle
+from pychain.sim.checkers.orders import OrderChecker
 from pychain.sim.checkers.payments import PaymentChecker
 from pychain.sim.checkers.relay import RelayChecker
 from pychain.sim.checkers.transfers import TransferChecker
@@ -47,6 +48,7 @@ class Inspector:
         self.hostility = HostilityChecker(case, self.links)
         self.memory = MemoryChecker(case)
         self.payments = PaymentChecker(case)
+        self.orders = OrderChecker(case)
         self.best_chain = BestChainChecker(case, self.links, self.chains)
         self.checks_progress = False
         """Set it before the start to also check accepted payments, the best chain and penalties. These checks visit

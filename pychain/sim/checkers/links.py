@@ -84,7 +84,7 @@ class Links:
         for host in hosts:
             # An operation of 1 ns takes longer than that only while the disk is slow.
             if not host.is_running or host.is_paused or host.disk.store.full or host.disk.takes_ns(1) > 1:
-                self._disturbed_ns[host.name] = now_ns
+                self.excuse(host, 0)
             elif (queries := host.node.queries).best_header is not queries.tip and queries.sync().behind:
                 self._caught_up_ns[host.name] = now_ns
         if self._case.scene.network.has_cuts:
@@ -92,6 +92,10 @@ class Links:
                 for link in self.links_of(host):
                     if self._case.scene.network.is_cut(host.name, link.other.name):
                         self._cut_ns[host.name, link.other.name] = now_ns
+
+    def excuse(self, host: Host, span_ns: int) -> None:
+        """Count a host as disturbed from now on, for at least `span_ns`."""
+        self._disturbed_ns[host.name] = max(self._disturbed_ns.get(host.name, 0), self._case.now_ns + span_ns)
 
     def check_penalties(self, hosts: Iterable[Host]) -> None:
         """Report honest nodes that have given an honest peer penalty points for flooding or for invalid data.

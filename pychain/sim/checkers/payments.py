@@ -108,13 +108,22 @@ class PaymentChecker:
 
         def answered(answer: Answer) -> None:
             if not isinstance(answer, Refused):
-                tracked = self._payments_of(host)
-                accepted = _Accepted(transfer, self._case.now_ns, host.started_ns)
-                tracked.accepted[transfer.txid] = tracked.unmined[transfer.txid] = accepted
-                self._holders.setdefault(transfer.txid, {})[host.name] = None
+                self._track(host, transfer)
             then(not isinstance(answer, Refused))
 
         host.ask(SubmitTransfer(raw), answered)
+
+    def on_accepted(self, host: Host, raw: bytes) -> None:
+        """Record that a node has acknowledged a transfer that was submitted through its API."""
+        transfer = self._case.oracle.judge_transfer(raw, ANY_HEIGHT)
+        self._history.add(transfer)
+        self._track(host, transfer)
+
+    def _track(self, host: Host, transfer: Payment) -> None:
+        tracked = self._payments_of(host)
+        accepted = _Accepted(transfer, self._case.now_ns, host.started_ns)
+        tracked.accepted[transfer.txid] = tracked.unmined[transfer.txid] = accepted
+        self._holders.setdefault(transfer.txid, {})[host.name] = None
 
     def cancel(self, host: Host, txid: bytes, then: Callable[[], None]) -> None:
         """Drop a submitted transfer as the node's operator would. `then` is called when the node has answered."""

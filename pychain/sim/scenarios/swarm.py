@@ -2,7 +2,8 @@
 
 It has three phases. Without faults, blocks and transfers must propagate in time. During faults and forged blocks, no
 node may accept anything invalid or lose committed data. After the faults, all nodes must reach the best chain of their
-rules, and every accepted payment must be mined or dropped for a true reason.
+rules, and every accepted payment must be mined or dropped for a true reason. Every order that a program has
+paid under an idempotency key must be in the chain exactly once.
 """
 
 from __future__ import annotations
@@ -26,6 +27,8 @@ from pychain.sim.swarm.payers import EPISODES, Payers
 from pychain.sim.swarm.plan import Plan, parse_genes, plan_of
 
 CALM_BLOCKS = 12
+CALL_BLOCKS = 6
+"""The most block intervals between two calls of a program with idempotency keys."""
 REST_S = 600
 PATIENCE = 10
 """Blocks may take this many times longer than planned, because forged timestamps can raise the difficulty."""
@@ -67,7 +70,7 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     """Draw a configuration from the seed, run it without faults, with faults and through recovery, and check it."""
     plan = plan_of(stage.seed, parse_genes(swarm.genes), len(FAULTS))
     layout = Layout(stage, plan)
-    world, payments = stage.world, stage.inspector.payments
+    world, payments, shop = stage.world, stage.inspector.payments, layout.shop
     stage.inspector.checks_progress = True
     forger = Forger(stage.inspector, stage.random)
     payers = Payers(world, payments, forger, stage.random, layout.rich_keys)
@@ -78,9 +81,13 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     # Phase 1: no faults.
     world.start()
     traffic = stage.pay(layout.hosts, 1 / plan.payments_s if plan.payments_s else 0)
+    if shop is not None:
+        shop.start(CALL_BLOCKS * plan.interval_s * NS)
     world.run_for(CALM_BLOCKS * plan.interval_s)
     # Phase 2: faults, forged blocks and payment episodes.
     payers.crashes = True
+    if shop is not None:
+        shop.is_calm = False
     run_fault_phase(stage, plan, layout.hosts, forger, payers, faults, coverage)
     # Phase 3: recovery. All faults end, and the nodes must converge and mine the accepted payments.
     payers.crashes = False
@@ -97,12 +104,16 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     for host in miners:
         host.ask(SetMining(reward_key(0)))
     hosts = layout.end_fork()
+    if shop is not None:
+        shop.close()
+        hosts = [*hosts, *shop.hosts]
     world.run_for(3 * plan.interval_s)
     payers.is_over = True
     if traffic is not None:
         traffic.is_over = True
     stage.settle(miners, PATIENCE * plan.interval_s, [host for host in hosts if host not in miners])
     mine_waiting_payments(stage, hosts, miners[-1], max(plan.interval_s, MIN_STEP_S))
+    stage.inspector.orders.check_final(stage.inspector.chains.tip(miners[-1]))
     if plan.rests:
         check_idle_memory(stage, hosts)
     figures = stage.close(hosts)

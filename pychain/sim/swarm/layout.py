@@ -18,6 +18,7 @@ from pychain.sim.entropy import SeededEntropy
 from pychain.sim.host import Host
 from pychain.sim.stage import GENESIS_WORK, TRAVEL_S, Stage, reward_key
 from pychain.sim.swarm.hostile import Liar, Spoiler
+from pychain.sim.swarm.orders import Shop, program_keys
 from pychain.sim.swarm.past import store_with_past
 from pychain.sim.swarm.payers import ALLOCATION, rich_keys
 from pychain.sim.swarm.plan import Plan
@@ -40,7 +41,8 @@ class Layout:
         self._stage = stage
         self._plan = plan
         self.rich_keys = rich_keys(len(plan.payers.episodes) + plan.payers.flood)
-        allocations = (*plan.spec.allocations, *[(key.public_key, ALLOCATION) for key in self.rich_keys])
+        funded = [*self.rich_keys, *(program_keys(plan.orders) if plan.orders else [])]
+        allocations = (*plan.spec.allocations, *[(key.public_key, ALLOCATION) for key in funded])
         before = replace(plan.spec, allocations=allocations)
         fork = plan.fork
         upgrades = replace(before.upgrades, all=(*before.upgrades.all, *([fork.upgrade] if fork else [])))
@@ -70,6 +72,7 @@ class Layout:
             ]
         self.paying = [*self.hosts, *self._old[1:]] if fork and fork.follows else self.hosts
         """The nodes that will have the current rules in the end."""
+        self.shop = None if plan.orders is None else Shop(stage, plan.orders, self._add_leaf, self.hosts)
         if plan.has_liar:
             victims = self.hosts[:2]
             world.add(LIAR, [host.name for host in victims], participant=Liar(stage.inspector, victims))
@@ -100,6 +103,10 @@ class Layout:
         config = replace(config, mempool=limits)
         mine_to = reward_key(len(world.hosts)) if hash_rate else None
         return world.add(name, connect, discover=plan.discovers, mine_to=mine_to, hash_rate=hash_rate, config=config)
+
+    def _add_leaf(self, name: str, peer: Host) -> Host:
+        """Add a node that does not mine, and on which no other node depends for a connection."""
+        return self._add(name, [peer.name], self._stage.world.rulebook)
 
     def _until(self, condition: Callable[[], bool], limit_s: float) -> None:
         """Run until a condition holds, or until a checker has failed, since it may then never hold."""

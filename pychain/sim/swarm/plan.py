@@ -16,9 +16,10 @@ from pychain.base.errors import ConfigError
 from pychain.chain.spec import ChainSpec
 from pychain.chain.upgrades import NO_UPGRADES, NewRetarget, Upgrade
 from pychain.sim.stage import spec_of
+from pychain.sim.swarm.orders import TILL_FAULTS, Orders
 from pychain.sim.swarm.payers import EPISODES, MAX_PENDING_PER_ACCOUNT
 
-GENES = ("rules", "links", "mining", "traffic", "faults", "forgeries", "payers", "upgrade", "settings")
+GENES = ("rules", "links", "mining", "traffic", "faults", "forgeries", "payers", "upgrade", "settings", "orders")
 MAX_NODES = 7
 LONG_PAST = 1_002
 """From this many blocks before an upgrade, nodes disconnect peers with the old rules.
@@ -71,6 +72,7 @@ class Plan(Struct, frozen=True):
     has_liar: whether there is a peer that sends invalid headers.
     has_spoiler: whether there is also a peer that repeats wrong bodies.
     rests: whether the run ends with an idle period.
+    orders: the programs that pay under idempotency keys, or None if there are none.
     fork: the hard fork, or None if the rules never change.
     is_encrypted, discovers: whether nodes encrypt their connections and discover peers, as daemons do.
     """
@@ -89,6 +91,7 @@ class Plan(Struct, frozen=True):
     has_spoiler: bool
     rests: bool
     payers: Payments
+    orders: Orders | None
     fork: HardFork | None
     is_encrypted: bool
     discovers: bool
@@ -146,6 +149,7 @@ def plan_of(seed: int, genes: dict[str, int], faults: int) -> Plan:
         has_spoiler=has_liar and forgeries.below(3) > 0 and not is_daemon,
         rests=trouble.below(4) == 0 and not discovers,  # a node that looks for peers is never idle
         payers=_payments(stream("payers"), spec),
+        orders=_orders(stream("orders")),
         fork=fork,
         is_encrypted=is_daemon,
         discovers=discovers,
@@ -164,6 +168,15 @@ def _payments(random: Random, spec: ChainSpec) -> Payments:
     floods = has_room and random.below(16) == 0
     pause_s, has_long_queues = (0, 3, 30)[random.below(3)], has_room and random.below(3) == 0
     return Payments(episodes, reorganisations, flood * floods, pause_s, overflows and floods, has_long_queues)
+
+
+def _orders(random: Random) -> Orders | None:
+    """Draw the programs with idempotency keys for a quarter of the runs. Returns None for the others."""
+    if random.below(4):
+        return None
+    batches = [(1, 1, 3, 20)[random.below(4)] for _ in range(1 + random.below(2))]
+    faults: list[str | None] = [name for name in TILL_FAULTS if random.below(3)]
+    return Orders(batches, [*faults, None, None], moves=random.below(2) == 0, seed=random.below(2**32))
 
 
 def _fork(random: Random, spec: ChainSpec) -> HardFork | None:
