@@ -13,7 +13,7 @@ import os
 import signal
 import socket
 import time
-from contextlib import AsyncExitStack, ExitStack, nullcontext
+from contextlib import AsyncExitStack, ExitStack, nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
@@ -88,7 +88,7 @@ STOP_TIMEOUT_S = 60.0
 MAX_ACCEPTED = MAX_INBOUND + MAX_HALF_OPEN
 """The most inbound connections: the peer slots, plus connections that are still in their handshake."""
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
-"""Ctrl-C and `kill`. SIGHUP only reopens the log, so a node outlives its terminal."""
+"""Ctrl-C and `kill`. SIGHUP only reloads the log and the certificate, so a node outlives its terminal."""
 STRATUM_SHARE = 4
 """Stratum connections may use at most a quarter of the file descriptors."""
 API_SHARE = 2
@@ -232,8 +232,10 @@ class Daemon:
         self._stop_wanted = asyncio.Event()
         self._lookups: dict[asyncio.Task[None], None] = {}
         self._loop.set_exception_handler(_log_loop_exception)
-        if unignored_signals([signal.SIGHUP]):
-            self._loop.add_signal_handler(signal.SIGHUP, reopen_log)
+        self._has_hangup = asyncio.Event()
+        # A node with TLS needs the signal under `nohup` too. The handler never stops the node.
+        if unignored_signals([signal.SIGHUP]) or settings.web.tls_port is not None:
+            self._loop.add_signal_handler(signal.SIGHUP, self._on_hangup)
         # Opening a long chain blocks the event loop for a while. Until then, let these signals raise
         # KeyboardInterrupt, so that the operator can abort the start.
         for number in unignored_signals(_STOP_SIGNALS):
@@ -362,18 +364,30 @@ class Daemon:
         self._directory.write_ready_file(ready)
         for line in startup_lines(ready, self._directory.path):
             _log.info("%s", line)
-        if self._api_ports.has_changing_address:
-            self._stack.callback(self.context.backend.spawn(self._follow_api_address(ready)).cancel)
+        if self._api_ports.has_changing_address or self._api_ports.certificate is not None:
+            self._stack.callback(self.context.backend.spawn(self._follow_api_ports(ready)).cancel)
 
-    async def _follow_api_address(self, ready: Ready) -> None:
-        """Keep the URLs for other machines in `ready.json` up to date, because commands print them."""
+    def _on_hangup(self) -> None:
+        reopen_log()
+        self._has_hangup.set()
+
+    async def _follow_api_ports(self, ready: Ready) -> None:
+        """Reload the certificate on SIGHUP. Keep it and the URLs current in `ready.json`, which commands read."""
         while True:
-            await asyncio.sleep(ADDRESS_CHECK_S)
-            if (present := self._api_ports.add_to(ready)) != ready:
-                ready = present
+            with suppress(TimeoutError):
+                async with asyncio.timeout(ADDRESS_CHECK_S):
+                    await self._has_hangup.wait()
+            if (certificate := self._api_ports.certificate) is not None:
+                if self._has_hangup.is_set():
+                    certificate.reload()
+                certificate.log_new_warnings()
+            self._has_hangup.clear()
+            before, ready = ready, self._api_ports.add_to(ready)
+            if (ready.api_remote, ready.api_tls_remote) != (before.api_remote, before.api_tls_remote):
                 _log.info("explorer from other machines: %s", ready.api_tls_remote or ready.api_remote or "no address")
                 for line in self._api_ports.warnings():
                     _log.warning("%s", line)
+            if ready != before:
                 self._directory.write_ready_file(ready)
 
     async def _load_apps(self) -> AppService | None:

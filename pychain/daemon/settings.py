@@ -138,7 +138,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     default is then `api_port` + 1, or 0 if that is 0.
     """
     api_tls_cert: Text | None = None
-    """A PEM file with the certificate for HTTPS, followed by its chain. It is read at the start.
+    """A PEM file with the certificate for HTTPS, followed by its chain. It is read at the start and on SIGHUP.
 
     Default: a self-signed certificate, which the node keeps as `api.crt` in the data directory.
     """

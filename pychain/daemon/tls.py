@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import ssl
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from pychain.base.errors import ConfigError
+from pychain.base.errors import ConfigError, format_os_error
 from pychain.system.files import atomic_replace
 
 _log = logging.getLogger(__name__)
@@ -26,6 +26,8 @@ LIFETIME = timedelta(days=825)
 """The longest lifetime that Apple's systems accept."""
 RENEWAL = timedelta(days=30)
 """The certificate is kept until this long before its end, because a browser's exception is bound to it."""
+NOTICE = timedelta(days=14)
+"""The node warns this long before the end. Automatic renewals usually come earlier, so they cause no warning."""
 BACKDATING = timedelta(days=1)
 """A new certificate is valid at once, also for a client whose clock is slow."""
 MAX_PEM_BYTES = 1024 * 1024
@@ -37,19 +39,76 @@ class Certificate:
     """A certificate and its key, ready to serve.
 
     fingerprint: the certificate's SHA-256 in lowercase hex.
-    expires: the end of its validity.
+    begins, expires: the start and the end of its validity.
     """
 
     context: ssl.SSLContext
     fingerprint: str
+    begins: datetime
     expires: datetime
 
-    def warnings(self) -> list[str]:
-        """Returns a warning if the certificate has expired."""
-        if datetime.now(UTC) < self.expires:
-            return []
-        remedy = "renew api_tls_cert if it is set, and restart the node"
-        return [f"the HTTPS certificate expired on {self.expires:%Y-%m-%d}: {remedy}"]
+
+class ServedCertificate:
+    """The certificate that the node presents, which can be replaced while it runs."""
+
+    def __init__(
+        self, datadir: Path, files: tuple[Path, Path] | None, find_addresses: Callable[[], Iterable[str]]
+    ) -> None:
+        """Load or make the certificate. Raises ConfigError or OSError if that fails.
+
+        files: the operator's certificate and its key, or None for a self-signed one.
+        find_addresses: returns the IP addresses that a new self-signed certificate names.
+        """
+        self._datadir, self._files, self._find_addresses = datadir, files, find_addresses
+        self._reload_failure: str | None = None
+        self._logged: list[str] = []
+        self.current = self._load()
+        self.log_new_warnings()
+
+    def _load(self) -> Certificate:
+        return load_certificate(*self._files) if self._files else own_certificate(self._datadir, self._find_addresses())
+
+    def reload(self) -> None:
+        """Read the files again. If they are unusable, as in the middle of a renewal, the old certificate stays."""
+        before = self.current
+        try:
+            self.current, self._reload_failure = self._load(), None
+        except (ConfigError, OSError) as error:
+            cause = format_os_error(error) if isinstance(error, OSError) else error
+            self._reload_failure = f"the old HTTPS certificate stays in use, because {cause}. Fix it, and send SIGHUP"
+        if self.current.fingerprint != before.fingerprint:
+            text = "loaded a new HTTPS certificate with the SHA-256 %s, which is valid until %s"
+            _log.info(text, self.current.fingerprint, self.current.expires.date())
+        self._logged = []
+        self.log_new_warnings()
+
+    def warnings(self, now: datetime | None = None) -> list[str]:
+        """Returns warnings if the certificate is not valid or expires soon, and if the last reload has failed."""
+        problems = (self._explain_validity(now or datetime.now(UTC)), self._reload_failure)
+        return [line for line in problems if line is not None]
+
+    def _explain_validity(self, now: datetime) -> str | None:
+        begins, expires = self.current.begins, self.current.expires
+        if now < begins:
+            # A self-signed one is not replaced unasked, because the clock may be what is wrong.
+            step = "replace api_tls_cert" if self._files else f"delete {CERTIFICATE_FILE} in the data directory"
+            return (
+                f"the HTTPS certificate is not valid yet, but only from {begins:%Y-%m-%d %H:%M} UTC. Check this "
+                f"machine's clock. If it is right, {step}, and send the node SIGHUP or restart it"
+            )
+        if now < expires - NOTICE:
+            return None
+        step = "renew api_tls_cert, and send the node SIGHUP" if self._files else "send the node SIGHUP for a new one"
+        verb = "expires" if now < expires else "expired"
+        return f"the HTTPS certificate {verb} on {expires:%Y-%m-%d}: {step}, or restart it"
+
+    def log_new_warnings(self) -> None:
+        """Log the warnings that have appeared since the last call."""
+        lines = self.warnings()
+        for line in lines:
+            if line not in self._logged:
+                _log.warning("%s", line)
+        self._logged = lines
 
 
 def load_certificate(certificate_file: Path, key_file: Path) -> Certificate:
@@ -70,7 +129,8 @@ def load_certificate(certificate_file: Path, key_file: Path) -> Certificate:
     except OSError as error:
         reason = (getattr(error, "reason", None) or "the file is damaged").lower().replace("_", " ")
         raise ConfigError(f"api_tls_key: {key_file} is not a usable key for {certificate_file} ({reason})") from None
-    return Certificate(context, leaf.fingerprint(hashes.SHA256()).hex(), leaf.not_valid_after_utc)
+    fingerprint = leaf.fingerprint(hashes.SHA256()).hex()
+    return Certificate(context, fingerprint, leaf.not_valid_before_utc, leaf.not_valid_after_utc)
 
 
 def _read_pem(setting: str, path: Path) -> bytes:

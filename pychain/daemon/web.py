@@ -80,9 +80,9 @@ class ApiServer:
         self._context.start()
         for listener in self._ports.plain:
             await self._server.start(listener)
-        for listener in self._ports.tls:
-            assert self._ports.certificate is not None
-            self._server.start_tls(listener, self._ports.certificate.context)
+        if (certificate := self._ports.certificate) is not None:
+            for listener in self._ports.tls:
+                self._server.start_tls(listener, lambda: certificate.current.context)
 
     async def close(self) -> None:
         self._context.close()

@@ -1,4 +1,4 @@
-"""The settings for TLS and for browsers, after validation. Their files are read only when the node starts."""
+"""The settings for TLS and for browsers, after validation. Their files are not read here."""
 
 from __future__ import annotations
 

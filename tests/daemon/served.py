@@ -42,7 +42,7 @@ def serving(
         async def start() -> None:
             await server.start(plain)
             if context is not None:
-                server.start_tls(tls, context)
+                server.start_tls(tls, lambda: context)
 
         runner = stack.enter_context(asyncio.Runner(loop_factory=loop_factory()))
         runner.run(start())

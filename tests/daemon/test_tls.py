@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import signal
 import socket
 import ssl
 from collections.abc import Iterator
@@ -23,11 +24,11 @@ from pychain.api.http.message import Request, Response, RouteDef
 from pychain.base.errors import ConfigError
 from pychain.client import BlockingClient, Client, UnreachableError
 from pychain.daemon.settings import load_settings
-from pychain.daemon.tls import load_certificate, own_certificate
+from pychain.daemon.tls import ServedCertificate, load_certificate, own_certificate
 from tests.api.node import ApiNode
 from tests.api.visitor import BrowserClient, unverified_tls_context
 from tests.cli.run import EXIT_USAGE, Shell
-from tests.daemon.process import TIMEOUT_S
+from tests.daemon.process import TIMEOUT_S, Daemon
 from tests.daemon.served import serving
 from tests.support.waiting import wait_until
 
@@ -143,11 +144,29 @@ def test_own_certificate_without_its_key_is_replaced_with_a_warning(
     assert "api.key" in caplog.text
 
 
-def test_expired_certificate_causes_a_warning(tmp_path: Path) -> None:
-    assert own_certificate(tmp_path, [], datetime(2020, 1, 2, tzinfo=UTC)).warnings() == [
-        "the HTTPS certificate expired on 2022-04-05: renew api_tls_cert if it is set, and restart the node"
-    ]
-    assert own_certificate(tmp_path, []).warnings() == []
+@pytest.mark.parametrize("is_self_signed", [False, True])
+def test_certificate_causes_a_warning_unless_it_is_valid_for_two_more_weeks(
+    tmp_path: Path, is_self_signed: bool
+) -> None:
+    made = own_certificate(tmp_path, [])
+    served = ServedCertificate(tmp_path, None if is_self_signed else (tmp_path / "api.crt", tmp_path / "api.key"), list)
+    assert served.warnings(made.begins) == served.warnings(made.expires - timedelta(days=15)) == []
+    for now, text in (
+        (made.begins - timedelta(minutes=1), "not valid yet"),
+        (made.expires - timedelta(days=13), f"expires on {made.expires.date()}"),
+        (made.expires, f"expired on {made.expires.date()}"),
+    ):
+        (line,) = served.warnings(now)
+        assert (text in line, "api_tls_cert" in line) == (True, not is_self_signed)
+
+
+def test_own_certificate_from_the_future_is_kept_until_it_is_deleted(tmp_path: Path) -> None:
+    future = own_certificate(tmp_path, [], datetime.now(UTC) + timedelta(days=400))
+    served = ServedCertificate(tmp_path, None, list)
+    assert (served.current.fingerprint, "delete api.crt" in served.warnings()[0]) == (future.fingerprint, True)
+    (tmp_path / "api.crt").unlink()
+    served.reload()
+    assert served.warnings() == []
 
 
 # --- the server
@@ -233,12 +252,30 @@ def test_node_shows_its_https_url_and_fingerprint(node: ApiNode, capsys: pytest.
     assert (reply.json["web"], "strict-transport-security" in reply.headers) == (False, False)
 
 
-@pytest.mark.wide
-def test_status_warns_about_an_expired_certificate(tmp_path: Path) -> None:
+def test_sighup_loads_a_renewed_certificate_and_keeps_the_old_one_if_that_fails(tmp_path: Path) -> None:
     expired = own_certificate(tmp_path, [], datetime(2020, 1, 2, tzinfo=UTC))
-    flags = {"api_tls_cert": str(tmp_path / "api.crt"), "api_tls_key": str(tmp_path / "api.key")}
-    with ApiNode(tmp_path / "node", **flags) as node:
-        assert expired.warnings()[0] in BrowserClient(node.base).get("/api/v1/status").json["warnings"]
+    flags: dict[str, Any] = {"api_tls_cert": str(tmp_path / "api.crt"), "api_tls_key": str(tmp_path / "api.key")}
+    nohup = ("sh", "-c", 'trap "" HUP; exec "$@"', "sh")
+    with Daemon(tmp_path / "node", prefix=nohup, network="dev", **flags).wait_ready() as node:
+
+        def warnings() -> str:
+            return str(node.rpc("getnetworkinfo")["warnings"])
+
+        def served_fingerprint() -> str:
+            assert node.ready is not None
+            pem = ssl.get_server_certificate(("127.0.0.1", int(node.ready["api_tls"].rpartition(":")[2])))
+            return hashlib.sha256(ssl.PEM_cert_to_DER_cert(pem)).hexdigest()
+
+        assert "expired on 2022-04-05" in warnings()
+        (tmp_path / "api.key").write_text("half written")
+        node.process.send_signal(signal.SIGHUP)
+        node.wait_until(lambda: "no private key" in warnings())
+        assert served_fingerprint() == expired.fingerprint
+
+        renewed = own_certificate(tmp_path, [])
+        node.process.send_signal(signal.SIGHUP)
+        node.wait_until(lambda: renewed.fingerprint in (node.datadir / "ready.json").read_text())
+        assert (served_fingerprint(), "certificate" in warnings()) == (renewed.fingerprint, False)
 
 
 def test_doctor_checks_the_https_port(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

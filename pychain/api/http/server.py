@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
 from pychain.api.http.connection import Connection
@@ -60,12 +60,15 @@ class HttpServer:
         self._servers.append(await loop.create_server(lambda: Connection(self), sock=listener, backlog=BACKLOG))
         self._sweeper = self._sweeper or loop.call_later(SWEEP_S, self._sweep)
 
-    def start_tls(self, listener: socket.socket, context: SSLContext) -> None:
-        """Also accept TLS connections, on a socket that the caller closes after the server. Call `start` first."""
-        listener.listen(BACKLOG)
-        self._spawn_tls_task(self._accept_tls(listener, context))
+    def start_tls(self, listener: socket.socket, get_context: Callable[[], SSLContext]) -> None:
+        """Also accept TLS connections, on a socket that the caller closes after the server. Call `start` first.
 
-    async def _accept_tls(self, listener: socket.socket, context: SSLContext) -> None:
+        get_context: is called for each connection, so that the certificate can change.
+        """
+        listener.listen(BACKLOG)
+        self._spawn_tls_task(self._accept_tls(listener, get_context))
+
+    async def _accept_tls(self, listener: socket.socket, get_context: Callable[[], SSLContext]) -> None:
         """Accept sockets, and give each a slot before its handshake.
 
         The event loop's own TLS server reports only finished handshakes, so silent clients would escape the limits.
@@ -80,7 +83,7 @@ class HttpServer:
             connection = Connection(self, is_tls=True)
             connection.set_source(address[0])
             if self.acquire_slot(connection):
-                self._spawn_tls_task(self._shake_hands(connection, client, context))
+                self._spawn_tls_task(self._shake_hands(connection, client, get_context()))
             else:
                 client.close()  # A 503 would need a handshake.
             await asyncio.sleep(0)  # `sock_accept` does not yield while more clients are waiting.
