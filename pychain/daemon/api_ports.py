@@ -7,7 +7,6 @@ if another machine takes over this one's address.
 from __future__ import annotations
 
 import errno
-import logging
 import socket
 from contextlib import AsyncExitStack
 from ipaddress import ip_address
@@ -23,9 +22,7 @@ from pychain.p2p.netaddress import NetAddress
 from pychain.system.sockets import is_own_address
 
 if TYPE_CHECKING:
-    from pychain.daemon.tls import Certificate
-
-_log = logging.getLogger(__name__)
+    from pychain.daemon.tls import ServedCertificate
 
 
 class ApiPorts:
@@ -40,16 +37,16 @@ class ApiPorts:
         host, self._web = settings.options.api_host, settings.web
         self.plain = _bind_with_loopback(host, settings.api_port, stack)
         self.tls: list[socket.socket] = []
-        self.certificate: Certificate | None = None
+        self.certificate: ServedCertificate | None = None
         if self._web.tls_port is not None:
-            from pychain.daemon.tls import load_certificate, own_certificate  # slow to import, and few nodes have TLS
+            from pychain.daemon.tls import ServedCertificate  # slow to import, and few nodes have TLS
 
             self.tls = _bind_with_loopback(host, self._web.tls_port, stack)
-            files, remote = self._web.tls_files, _remote_address(self.tls[0])
-            addresses = [] if remote is None else [remote.host]
-            self.certificate = load_certificate(*files) if files else own_certificate(settings.datadir, addresses)
-            for line in self.certificate.warnings():
-                _log.warning("%s", line)
+            self.certificate = ServedCertificate(settings.datadir, self._web.tls_files, self._remote_tls_hosts)
+
+    def _remote_tls_hosts(self) -> list[str]:
+        remote = _remote_address(self.tls[0])
+        return [] if remote is None else [remote.host]
 
     @property
     def has_changing_address(self) -> bool:
@@ -79,7 +76,7 @@ class ApiPorts:
             ready,
             api_tls=f"https://{local_host_port(self.tls[-1])}",
             api_tls_remote=_remote_url("https", self.tls[0]),
-            api_tls_fingerprint=self.certificate.fingerprint,
+            api_tls_fingerprint=self.certificate.current.fingerprint,
             api_tls_self_signed=self._web.tls_files is None,
         )
 
