@@ -216,6 +216,17 @@ def test_old_transfer_left_out_of_a_block_is_announced_again(age_s, has_room, an
     assert announced_to(listener) == [txid(raw)] * announcements
 
 
+def test_transfer_from_a_time_of_a_wrong_clock_is_announced_again(harness):
+    listener, raw = harness.connect_peer(), pay(ALICE, 0)
+    harness.wall_s += 86_400
+    harness.connect_peer().say("txs", [raw])
+    harness.wall_s -= 86_400
+    harness.wait(30)
+    harness.request(SubmitBlock(forge(NETWORK, "block", ROOT).raw))
+    harness.wait(60)
+    assert announced_to(listener) == [txid(raw)] * 2
+
+
 def test_mined_transfer_causes_no_replay(harness):
     listener, raws = harness.connect_peer(), [pay(ALICE, 0), pay(BOB, 0)]
     for raw, wait_s in zip(raws, (30, 5), strict=True):

@@ -67,7 +67,7 @@ class TransferGossip(Manager):
         self._requests = requests
         self._recovery = recovery
         self._last_block_space = (0, 0)
-        """The unused bytes of the last block, and the Unix time at which it arrived."""
+        """The unused bytes of the last block, and the node's running time when it arrived."""
         self._check_ns: int | None = None
         """When to check whether that block has left out an old transfer."""
         self._next_replay_ns = 0
@@ -179,12 +179,12 @@ class TransferGossip(Manager):
 
     def _schedule_overlooked_check(self, block: Block, now: Now) -> None:
         """If the mempool has old transfers, record a new block's unused space and schedule a check for them."""
-        oldest = self._oldest()
-        if oldest is None or oldest.since > now.wall_s - limits.OVERLOOKED_S or block.coinbase is None:
+        oldest, running_s = self._oldest(), self._ledger.mempool.running.read(now)
+        if oldest is None or oldest.running_s > running_s - limits.OVERLOOKED_S or block.coinbase is None:
             return
         max_bytes = rules_at(self._ledger.tree.rulebook.spec, block.coinbase.height).max_block_bytes
         # A template reserves space for the longest coinbase.
-        self._last_block_space = max_bytes - len(block.raw) - MAX_EXTRA_BYTES, now.wall_s
+        self._last_block_space = max_bytes - len(block.raw) - MAX_EXTRA_BYTES, running_s
         if self._check_ns is None:
             self._check_ns = max(now.mono_ns + _MEMPOOL_UPDATE_NS, self._next_replay_ns)
             self.wake(self._check_ns)
@@ -198,7 +198,7 @@ class TransferGossip(Manager):
             return
         self._check_ns = None
         oldest, (room, block_s) = self._oldest(), self._last_block_space
-        if oldest is not None and oldest.since <= block_s - limits.OVERLOOKED_S and len(oldest.transfer.raw) <= room:
+        if oldest and oldest.running_s <= block_s - limits.OVERLOOKED_S and len(oldest.transfer.raw) <= room:
             self._announcer.replay_to_all(now)
             # A replay of a large mempool is much traffic, so the pause before the next one grows with the mempool.
             pause_s = max(limits.OVERLOOKED_S, len(self._pending) // limits.REPLAYED_A_SECOND)
