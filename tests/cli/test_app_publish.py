@@ -242,7 +242,7 @@ def test_rewrite_does_not_execute_a_version_that_the_node_does_not_run(office: O
     mine(office.admin, {"item": "a"}, {"item": "b"})
     trace.unlink()
     Path("registry.py").write_text(FIRST)
-    out = office.shell().ok("app", "publish", "registry.py", "--no-check", "--height", "1", "--rewrite").out
+    out = office.shell()("app", "publish", "registry.py", "--no-check", "--height", "1", "--rewrite").out
     assert ("Up to 2 calls" in out, trace.exists()) == (True, False)
 
 
