@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pychain.api.events.ring import CHUNK_EVENTS, KEPT, Ring
+from pychain.api.events.ring import CHUNK_EVENTS, KEPT, MAX_CACHED_CHUNKS, Ring
 from pychain.api.events.views import KINDS, Kind, PeerEvent
 
 SMALL_CAPACITY: dict[Kind, int] = {"tip": 3, "reorg": 2, "tx": 5, "peer": 1}
@@ -73,6 +73,15 @@ def test_event_is_rendered_lazily_and_only_once() -> None:
     assert ring.chunk(0, ("peer",)).data == first.data
     assert renderings == [1]
     assert first.data == b'id: run-1\nevent: peer\ndata: {"id":7,"addr":"192.0.2.1:1","status":"up"}\n\n'
+
+
+def test_cached_chunks_are_bounded_between_two_events() -> None:
+    ring = Ring("run")
+    for number in range(MAX_CACHED_CHUNKS + 1):
+        ring.add("peer", lambda: peer_event(number))  # noqa: B023
+    chunks = [ring.chunk(since, ("peer",)) for since in range(MAX_CACHED_CHUNKS + 1)]
+    assert ring.chunk(1, ("peer",)) is chunks[1]
+    assert ring.chunk(0, ("peer",)) is not chunks[0]
 
 
 def test_event_that_fails_to_render_becomes_a_reset(caplog: pytest.LogCaptureFixture) -> None:

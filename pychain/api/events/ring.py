@@ -11,6 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from pychain.api.events.views import KINDS, EventView, Kind, ResetEvent
+from pychain.base.rolling import drop_oldest
 
 _log = logging.getLogger(__name__)
 
@@ -20,6 +21,8 @@ KEPT: dict[Kind, int] = {"tip": 1024, "reorg": 64, "tx": 4096, "peer": 256}
 """How many events of each kind are kept, a few megabytes in all. A flood of one kind cannot evict the other kinds."""
 CHUNK_EVENTS = 256
 """The maximum number of events in one write to a listener, about 80 KB."""
+MAX_CACHED_CHUNKS = 64
+"""Listeners choose their positions, so without this bound the cache could grow for as long as no event comes."""
 
 
 class Chunk(NamedTuple):
@@ -93,6 +96,7 @@ class Ring:
         known = self._chunks.get((since, kinds))
         if known is None:
             known = self._chunks[since, kinds] = self._render(since, kinds)
+            drop_oldest(self._chunks, keep=MAX_CACHED_CHUNKS)
         return known
 
     def _render(self, since: int, kinds: tuple[Kind, ...]) -> Chunk:
