@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from pychain.base.entropy import Random
 from pychain.base.time import seconds
 from pychain.libp2p.connection import Event
@@ -11,7 +13,7 @@ from pychain.libp2p.kademlia_link import KademliaLink
 from pychain.libp2p.keys import PeerId
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.node.config import Libp2pConfig, NodeConfig
-from pychain.node.libp2p.dht import PROTOCOL, network_name, provided_names
+from pychain.node.libp2p.dht import PROTOCOL, DhtMember, network_name, provided_names
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LIBP2P_SERVICE
 from pychain.p2p.libp2p_channel import PROTOCOL as PEERS
@@ -79,6 +81,19 @@ def test_bootstrap_peer_with_a_wrong_identity_is_refused() -> None:
     world = start_world("ab", bootstrap="b", expected_identity=9)
     world.run_for(5)
     assert not list(world.hosts["b"].node.queries.peers())
+
+
+def test_peer_whose_dial_failed_is_dialled_again_for_a_later_query(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = start_world("abc", bootstrap="bc")
+    _, b, c = world.hosts.values()
+    b.crash()
+    world.run_for(5)
+    c.crash()  # the bootstrap peer still names it
+    dialled: list[PeerId] = []
+    dial = DhtMember._dial
+    monkeypatch.setattr(DhtMember, "_dial", lambda self, contact: dialled.append(contact.peer) or dial(self, contact))
+    b.start()
+    world.run_until(lambda: dialled.count(identity(3).peer_id) == 2, 600)
 
 
 class DhtClient(Libp2pClient):

@@ -29,11 +29,13 @@ from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LIBP2P_SERVICE
 from pychain.p2p.libp2p_channel import Libp2pChannel
 from pychain.p2p.libp2p_peers import Libp2pPeers, dialable_addresses, network_of, scope_filter
+from pychain.p2p.limits import CHANNEL_TIMEOUT_NS, DIAL_TIMEOUT_NS
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.peer import Peer
 from pychain.p2p.peers import Peers
+from pychain.p2p.timers import Timers
 
 PROTOCOL: Final = "/pychain/kad/1.0.0"
 SEARCH_NS: Final = seconds(600)
@@ -85,6 +87,8 @@ class DhtMember(Manager):
         """The DHT link of each connection. One libp2p peer may have several connections."""
         self._waiting: dict[PeerId, list[Question]] = {}
         """Queries that wait for their peer to be dialled."""
+        self._dial_timeouts: Timers[PeerId] = Timers()
+        """When the dial of each of those peers counts as failed."""
         self._search: int | None = None
         self._search_ns = 0
         self._pause_ns = FIRST_SEARCH_NS
@@ -166,6 +170,9 @@ class DhtMember(Manager):
         """Send the DHT's pending queries, dialling peers if needed, and process the results of finished searches."""
         if not self._searches:
             return
+        # The queries for a peer that could not be reached have timed out. A later query dials it again.
+        for peer in self._dial_timeouts.due(now.mono_ns):
+            self._waiting.pop(peer, None)
         for question in self._dht.output(now.mono_ns):
             peer = question.receiver.peer
             links = [each for each in self._links.values() if each[0].identity == peer and each[0].is_open]
@@ -177,6 +184,7 @@ class DhtMember(Manager):
                 self._waiting[peer].append(question)
             elif self._dial(question.receiver):
                 self._waiting[peer] = [question]
+                self._dial_timeouts.set(peer, now.mono_ns + DIAL_TIMEOUT_NS + CHANNEL_TIMEOUT_NS)
             else:
                 self._dht.failed(question.number)
         for found in self._dht.results():
