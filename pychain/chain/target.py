@@ -9,15 +9,16 @@ from functools import lru_cache
 
 from pychain.base.errors import DecodeError
 
-MAX_TARGET = 2**256 - 1
+_HASHES = 2**256
+MAX_TARGET = _HASHES - 1
 DIFFICULTY_1_TARGET = 0xFFFF << 208
 """Bitcoin's easiest target, bits 0x1d00ffff: difficulty 1."""
 _SIGN = 0x0080_0000
 _DIGITS = 0x007F_FFFF
-_CACHE_SIZE = 1024
-"""The cache size for targets and work.
+_CACHE_SIZE = 128
+"""The cache size for targets and work. It holds the bits of a retarget window, or of the headers of one turn.
 
-A header's bits are decoded several times, and again for each later header in a retarget window.
+Most rules change the bits with every block, so a larger cache would only make each miss slower.
 """
 
 
@@ -47,7 +48,7 @@ def bits_from_target(target: int) -> int:
 
 def work_from_target(target: int) -> int:
     """Expected number of hashes to meet the target: floor(2^256 / (target + 1))."""
-    return 2**256 // (target + 1)
+    return _HASHES // (target + 1)
 
 
 @lru_cache(maxsize=_CACHE_SIZE)

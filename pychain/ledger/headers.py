@@ -156,7 +156,7 @@ class HeaderIntake:
         if row is None:
             check_proof_of_work(self._tree.rulebook.spec, header)
             branch = self._parent_branch(header)
-            self._check_and_append(header, wall_s)
+            self._check_and_append(header, branch, wall_s)
             row = self._add_to_tree([header], branch)
         return row
 
@@ -180,9 +180,10 @@ class HeaderIntake:
             raise RuleError(Rule.PREVIOUS_INVALID)
         return branch
 
-    def _check_and_append(self, header: Header, wall_s: int) -> None:
-        """Check a new header that extends the cached branch, and append it to the branch. Raises RuleError."""
-        rulebook, branch = self._tree.rulebook, self._branch
+    def _check_and_append(self, header: Header, branch: EntryBranch, wall_s: int) -> None:
+        """Check a new header in the context of the cached branch, and append it to that branch. Raises RuleError."""
+        assert branch is self._branch, "the retarget window belongs to another branch"
+        rulebook = self._tree.rulebook
         try:
             check_header_in_context(rulebook, header, branch, self._retargeting.next_bits())
         except RuleError as error:
@@ -267,7 +268,7 @@ class HeaderIntake:
                 check_proof_of_work(spec, header)
                 if not fresh:
                     branch = self._parent_branch(header)
-                self._check_and_append(header, wall_s)
+                self._check_and_append(header, branch, wall_s)
                 fresh.append(header)
                 headers.checked += 1
         finally:

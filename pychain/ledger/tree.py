@@ -53,6 +53,7 @@ class BlockTree:
         self.headers.set(0, _READY | _CONNECTED | LINKED)
         self._entries: dict[int, ref[Entry]] = {}
         """The entries that are alive, by row."""
+        self._drop_entry = self._entries.pop
         self._held: deque[Entry] = deque(maxlen=HELD_ENTRIES)
         self._active = array("I", (0,))
         """Rows of the active chain, by height."""
@@ -140,7 +141,7 @@ class BlockTree:
         entry = None if known is None else known()
         if entry is None:
             entry = Entry(self, row, header)
-            self._entries[row] = ref(entry, partial(self._entries.pop, row))  # removed with the entry
+            self._entries[row] = ref(entry, partial(self._drop_entry, row))  # removed with the entry
             self._held.append(entry)
         return entry
 

@@ -626,6 +626,11 @@ SYNC_BLOCKS_MAX: Final = 512
 SYNC_BLOCKS_A_PEER: Final = 128
 """The most blocks in flight from one peer, so that several peers share even a short window."""
 
+SYNC_SMALL_BLOCKS_A_PEER: Final = 256
+SMALL_BLOCK_BYTES: Final = KIB
+"""The same limit while a peer delivers runs of blocks whose mean size is at most this. For such blocks, a round trip
+costs more than the bytes do."""
+
 SYNC_BLOCKS_START: Final = 16
 """The initial quota of blocks in flight from a new peer.
 

@@ -99,6 +99,11 @@ class Source:
         return self.best is not None and self.peer.is_open and len(self.in_flight) < self.quota
 
     @property
+    def has_larger_quota(self) -> bool:
+        """Whether runs of small blocks have raised the quota above the limit for other blocks."""
+        return self.quota > limits.SYNC_BLOCKS_A_PEER
+
+    @property
     def is_busy(self) -> bool:
         """Whether requests for headers or blocks are pending."""
         return self.headers_due_ns is not None or bool(self.in_flight)
@@ -127,10 +132,11 @@ class Source:
         before, self._received = self._received, self.peer.received.bytes
         return self._received - before >= SENDING_BYTES
 
-    def record_delivery(self, blocks: int = 1) -> None:
+    def record_delivery(self, blocks: int = 1, *, are_small: bool = False) -> None:
         """Raise the peer's quota and reset its stall count, because it delivered requested blocks in time."""
         self.has_delivered = True
-        self.quota = min(self.quota + blocks, limits.SYNC_BLOCKS_A_PEER)
+        most = limits.SYNC_SMALL_BLOCKS_A_PEER if are_small else limits.SYNC_BLOCKS_A_PEER
+        self.quota = min(self.quota + blocks, most)
         self.stalls = 0
         self._stalled_ns = None
 
@@ -167,7 +173,7 @@ class Source:
         drop_oldest(self.late, keep=limits.SYNC_BLOCKS_MAX)
         # Blocks that were requested close together time out close together. They count as one stall per timeout period.
         if overdue and (self._stalled_ns is None or mono_ns >= self._stalled_ns + timeout_ns):
-            self.quota = max(1, self.quota // 2)
+            self.quota = max(1, min(self.quota, limits.SYNC_BLOCKS_A_PEER) // 2)
             self.stalls += 1
             self._stalled_ns = mono_ns
         return overdue

@@ -254,7 +254,8 @@ class SyncManager(Manager):
         if source is not None and block_hash in source.in_flight:
             # An exponential moving average, in which the new block has a weight of one eighth.
             self._average_size += (size - self._average_size) // 8
-            source.record_delivery()
+            # The last block of an answer is not part of its run, and must not take the larger quota away.
+            source.record_delivery(are_small=size <= limits.SMALL_BLOCK_BYTES and source.has_larger_quota)
         elif source is not None:
             source.late.pop(block_hash, None)
         for asked in self._asked.pop(block_hash, ()):
@@ -277,7 +278,7 @@ class SyncManager(Manager):
         # This is the moving average after that many blocks of the run's mean size.
         mean = size // len(hashes)
         self._average_size = mean + (self._average_size - mean) * 7 ** len(hashes) // 8 ** len(hashes)
-        source.record_delivery(len(hashes))
+        source.record_delivery(len(hashes), are_small=mean <= limits.SMALL_BLOCK_BYTES)
         self.schedule_requests()
         return True
 

@@ -5,6 +5,7 @@ The specification's rules are compared with them in test_differential.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from fractions import Fraction
 
 import pytest
@@ -13,10 +14,13 @@ from hypothesis import strategies as st
 
 from pychain.base.errors import ConfigError
 from pychain.chain.header import Header, decode_header
+from pychain.chain.spec import ChainSpec
 from pychain.chain.target import bits_from_target, target_from_bits, work_from_bits
+from pychain.chain.upgrades import NewRetarget, Upgrade
+from pychain.consensus.branch import Branch
 from pychain.consensus.contextual import check_header_in_context, latest_time, least_time
-from pychain.consensus.retarget import RETARGET_RULES, asert_target
-from pychain.consensus.rulebook import Rulebook
+from pychain.consensus.retarget import RETARGET_RULES, Lwma, asert_target
+from pychain.consensus.rulebook import Retargeting, Rulebook
 from pychain.testing.chainspec.network import GENESIS_TIME, Network
 from tests.chain.bitcoin import HEADERS
 from tests.support.branches import SparseBranch, bare_header, timed_branch
@@ -229,6 +233,39 @@ def test_lwma_weights_the_latest_solve_time_most() -> None:
     middle = target_from_bits(MEDIUM_BITS)
     assert first == target_from_bits(bits_from_target(middle * 80 // 60))  # 1*30 + 2*10 + 3*10
     assert last == target_from_bits(bits_from_target(middle * 120 // 60))  # 1*10 + 2*10 + 3*30
+
+
+@given(
+    steps=st.lists(st.integers(-100, 100), min_size=30, max_size=30),
+    window=st.integers(2, 8),
+    upgrade_height=st.integers(2, 31),
+    asked=st.sets(st.integers(0, 29), min_size=10),
+)
+def test_sliding_window_gives_the_same_bits_as_a_new_one(
+    steps: list[int], window: int, upgrade_height: int, asked: set[int]
+) -> None:
+    """The branch may grow by several headers between two questions, and an upgrade replaces the window."""
+    spec = spec_of(Network(retarget="lwma", retarget_params={"window": window}, genesis_bits=MEDIUM_BITS))
+    upgrade = Upgrade(upgrade_height, retarget=NewRetarget("lwma", {"window": 3}, spec.half_life_s))
+    rulebook = Rulebook(replace(spec, upgrades=replace(spec.upgrades, all=(upgrade,))))
+    headers = {0: bare_header(T0, MEDIUM_BITS)}
+    branch = SparseBranch(headers)
+    retargeting = Retargeting(rulebook, branch)
+    for height, step in enumerate(steps):
+        bits = rulebook.next_bits(branch)
+        if height in asked:
+            assert retargeting.next_bits() == retargeting.next_bits() == bits
+        headers[height + 1] = bare_header(headers[height].time + step, bits)
+
+
+def test_subclass_of_lwma_is_asked_for_every_header(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Easy(Lwma):
+        def next_bits(self, spec: ChainSpec, branch: Branch) -> int:
+            return EASY_BITS
+
+    monkeypatch.setattr("pychain.consensus.rulebook._retarget_rule", lambda spec, plugins: Easy())
+    rulebook = rulebook_of(Network(retarget="lwma", genesis_bits=MEDIUM_BITS))
+    assert Retargeting(rulebook, timed_branch([T0], MEDIUM_BITS)).next_bits() == EASY_BITS
 
 
 # --- parameters

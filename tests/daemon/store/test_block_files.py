@@ -138,3 +138,28 @@ def test_unwritable_directory_gives_a_clear_error(tmp_path: Path) -> None:
     files = BlockFiles(tmp_path / "gone")
     with pytest.raises(StoreError, match=r"^cannot write blocks in .*gone: No such file or directory$"):
         files.append(START, by_hash(b"body"))
+
+
+def test_run_is_read_in_the_requested_order_up_to_another_file(tmp_path: Path) -> None:
+    files, bodies = BlockFiles(tmp_path, roll_bytes=4 * (HEAD_BYTES + 6)), [b"body %d" % number for number in range(6)]
+    locations = list(files.append(START, by_hash(*bodies)).locations.values())
+    assert files.read_run([locations[at] for at in (2, 0, 3, 4, 1)]) == [bodies[2], bodies[0], bodies[3]]
+
+
+def test_run_ends_before_a_large_body(tmp_path: Path) -> None:
+    files = BlockFiles(tmp_path)
+    locations = files.append(START, by_hash(b"first", b"second", bytes(1 << 20), b"last")).locations.values()
+    assert files.read_run(locations) == [b"first", b"second"]
+
+
+def test_run_ends_before_any_damaged_byte(tmp_path: Path) -> None:
+    files, bodies = BlockFiles(tmp_path), [b"first", b"other", b"third"]
+    locations = files.append(START, by_hash(*bodies)).locations.values()
+    intact = files.path(0).read_bytes()
+    for at in range(len(intact)):
+        before = bodies[: at // (HEAD_BYTES + 5)]
+        for damaged in (intact[:at], intact[:at] + bytes([intact[at] ^ 1]) + intact[at + 1 :]):
+            files.path(0).write_bytes(damaged)
+            assert files.read_run(locations) == before
+    files.path(0).unlink()
+    assert files.read_run(locations) == []
