@@ -1,6 +1,6 @@
 """A long chain of empty blocks under the rules of `pychain network create`, which is what a private network has.
 
-    python bench/long_chain.py [--against PYTHON] [--only sync] [--blocks N] [--rounds N] [--keep DIR]
+    python bench/long_chain.py [--against PYTHON] [--only sync application] [--blocks N] [--rounds N] [--keep DIR]
     python bench/long_chain.py --once [--blocks N] [--keep DIR]
 
 The first form measures the costs for each block in alternating rounds. PYTHON is the interpreter of another
@@ -24,13 +24,14 @@ from pathlib import Path
 import daemons
 import idle_chain
 from daemons import Daemon, cache_bytecode, pychain_command, run_node, wait_until
-from processes import anonymous_bytes, children, cpu_seconds, peak_resident_bytes
+from processes import anonymous_bytes, children, cpu_seconds, exact_cpu_seconds, peak_resident_bytes
 from rounds import Results, compare
 
 POLL_S = 0.1
 """A node is polled rarely, because each call adds to the CPU time that is measured."""
 BLOCKS_A_SECOND = 200
 """A step that is slower than this counts as hung."""
+SHORT_BLOCKS = 100
 BALLOT = Path(__file__).resolve().parents[1] / "examples/ballot/ballot.py"
 
 
@@ -104,7 +105,34 @@ def measure_sync(side: Side, datadir: Path) -> Results:
     }
 
 
-MEASUREMENTS: dict[str, Callable[[Side, Path], Results]] = {"sync": measure_sync}
+def run_application(side: Side) -> tuple[float, float, int]:
+    """Start a node with the ballot. Returns the CPU seconds of the node and its child, and the child's peak memory."""
+    with side.run_node(side.source, f"--app={BALLOT}") as node:
+        side.wait_for_application(node)
+        (child,) = children(node.process.pid)
+        return cpu_seconds(node.process.pid), exact_cpu_seconds(child), peak_resident_bytes(child)
+
+
+def measure_application(side: Side, datadir: Path) -> Results:
+    """Rebuild the ballot's tables, and start on them. The costs of the same start on a short chain are subtracted."""
+    short = Side(side.name, side.python, side.source.parents[1] / str(SHORT_BLOCKS), SHORT_BLOCKS)
+    idle_chain.write(short.source.parent, SHORT_BLOCKS)
+    short.import_chain()
+    shutil.rmtree(side.source / "apps", ignore_errors=True)
+    rebuild, start = run_application(side), run_application(side)
+    run_application(short)
+    short_start = run_application(short)
+    shutil.rmtree(side.source / "apps")
+    more_blocks = side.blocks - SHORT_BLOCKS
+    rebuild_s = rebuild[0] - start[0] + rebuild[1] - short_start[1]
+    return {
+        "an application's rebuild, CPU µs a block": 1e6 * rebuild_s / side.blocks,
+        "growth of its start, CPU µs a block": 1e6 * (start[1] - short_start[1]) / more_blocks,
+        "growth of its start, bytes of peak memory a block": (start[2] - short_start[2]) / more_blocks,
+    }
+
+
+MEASUREMENTS: dict[str, Callable[[Side, Path], Results]] = {"sync": measure_sync, "application": measure_application}
 
 
 # --- each step once

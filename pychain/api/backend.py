@@ -6,7 +6,7 @@ uses no clock and no threads of its own, so the same calls return the same resul
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from pychain.api.hub import Subscription
@@ -227,6 +227,13 @@ class Backend(Protocol):
         """Read a serialised block like `body`, but blocking. Use it in functions that `run_in_thread` runs.
 
         Returns None if the block is not stored.
+        """
+        ...
+
+    def read_bodies(self, hashes: Sequence[bytes], /) -> list[bytes]:
+        """Read the first of these blocks like `read_body`, and the next ones as far as the same read finds them.
+
+        Returns an empty list if the first block is not stored.
         """
         ...
 

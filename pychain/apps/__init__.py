@@ -11,7 +11,7 @@ An application follows the chain and never validates it. Its file imports the na
 - `executor`: executes blocks, views and dry runs
 - `versions`, `upgrades`: choose the file for each height, and decide which changes of a table its old rows can follow
 - `jobs`: the messages with which a node drives an executor
-- `history`: compares a rebuild with the tables that it replaces
+- `digest_log`, `history`: keep the recent digests, and compare a rebuild with the tables that it replaces
 
 Only these modules use the operating system:
 

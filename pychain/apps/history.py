@@ -34,9 +34,7 @@ def explain_previous(path: str) -> str:
 
 def last_heads(storage: Storage) -> list[Head]:
     """Returns the last blocks of tables that are about to be discarded, newest first."""
-    head = storage.head()
-    heights = range(0 if head is None else head.height, 0, -1)[:COMPARED_BLOCKS]
-    return [each for each in map(storage.head_at, heights) if each is not None]
+    return storage.last_heads(COMPARED_BLOCKS)
 
 
 class History:
@@ -60,8 +58,11 @@ class History:
         self._discarded = discarded or self._discarded
         self._previous = previous
 
-    def on_moved(self, height: int) -> None:
-        """Make the comparisons that are possible now that the application has reached a height."""
+    def on_moved(self, height: int, first_known_height: int) -> None:
+        """Make the comparisons that are possible now that the application has reached a height.
+
+        first_known_height: the lowest height for which `digest_at` still has an answer.
+        """
         discarded, previous = self._discarded, self._previous
         if discarded is not None and (is_equal := self._compare(discarded.heads, height)) is not None:
             self._discarded = None
@@ -70,7 +71,9 @@ class History:
                 self._warn(self.change)
         if previous is not None and not self._is_previous_settled and height >= previous.heads[0].height:
             self._is_previous_settled = True
-            previous.settle(is_back=bool(self._compare(previous.heads, height)))
+            # Otherwise an earlier run has passed these blocks long ago, and its verdict stands.
+            if previous.heads[0].height >= first_known_height:
+                previous.settle(is_back=bool(self._compare(previous.heads, height)))
             if (path := self.previous_path(is_stalled=False)) is not None:
                 self._warn(explain_previous(path))
 

@@ -20,14 +20,21 @@ class Message(Struct, frozen=True, tag=True, array_like=True):
     """The base class of jobs and results."""
 
 
+class EmptyBlocks(Struct, frozen=True, array_like=True):
+    """Consecutive blocks without transfers. They change no row and no digest, so the worker only moves its head."""
+
+    count: int
+    last_hash: bytes
+
+
 class Connect(Message, frozen=True):
     """Execute consecutive raw blocks that follow the head. Result: `Moved`."""
 
-    blocks: list[bytes]
+    blocks: Sequence[bytes | EmptyBlocks]
 
 
 class Rewind(Message, frozen=True):
-    """Undo all blocks above a height. Result: `Moved`."""
+    """Undo all blocks above a height. Result: `Moved`, whose head is lower if the storage has none at that height."""
 
     height: int
 
@@ -119,14 +126,14 @@ class Discarded(Struct, frozen=True):
 class Moved(Message, frozen=True):
     """The worker's head after it has opened its storage, or has connected or undone blocks.
 
-    digests: the concatenated digests of the last blocks up to the head, as far as the follower does not have them.
+    heads: the head after each item of a `Connect`. After opening, the last heads of the storage, oldest first.
     warnings: lines for the node's log.
     error: why the block after the head cannot be executed on this machine, or None.
     discarded: the tables that the opened storage replaces, until the rebuild has reached their height.
     """
 
     head: Head
-    digests: bytes = b""
+    heads: Sequence[Head] = ()
     warnings: tuple[str, ...] = ()
     error: str | None = None
     discarded: Discarded | None = None

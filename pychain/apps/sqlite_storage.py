@@ -32,8 +32,12 @@ from pychain.apps.versions import Version
 from pychain.chain.hashes import HASH_BYTES
 from pychain.system.files import sync_directory
 
-FORMAT_VERSION: Final = 1
-"""Stored as SQLite's `user_version`. Raise it when the schema changes so that older tables cannot be read."""
+FORMAT_VERSION: Final = 2
+"""Stored as SQLite's `user_version`. Version 1 has the same tables, with a head for every block."""
+KEPT_HEADS: Final = 4_000
+"""Of the older heads only those with receipts stay, so the file and its check do not grow with empty blocks. A deeper
+reorganisation goes back to the last block with a receipt, and passes the blocks from there again.
+"""
 RULES_VERSION: Final = 2
 """Increase it when the same files and blocks can give other rows or receipts than before."""
 MAX_LOG_BYTES: Final = 8_000_000
@@ -68,8 +72,12 @@ class SqliteStorage:
         self._execute = database.execute
         self._lookup = database.cursor()
         self._checksum: int = self._execute("SELECT checksum FROM origin").fetchone()[0]
-        self._head = self.head_at(self._execute("SELECT max(height) FROM heads").fetchone()[0] or 0)
+        self._head = next(iter(self.last_heads(1)), None)
         self._is_writing = False
+        self._thinned_height = 0
+        """All heads up to this height have receipts."""
+        self._appended = KEPT_HEADS
+        """The number of heads that were added since old ones were deleted. The first transaction deletes some."""
         self.discarded = _read_discarded(database)
         """The tables that these replace. They are stored until the rebuild reaches their height, even over restarts."""
         self._encoded_receipts = lru_cache(CACHED_BLOCKS)(self._read_receipts)
@@ -85,8 +93,25 @@ class SqliteStorage:
         # The executor turns a MemoryError into a stall, even if it comes from the middle of a write.
         if self._is_writing:
             raise sqlite3.OperationalError("a block was written only in part")
+        if self._appended >= KEPT_HEADS:
+            self._delete_old_heads()
         self._execute("UPDATE origin SET checksum = ?", (self._checksum,))
         self._execute("COMMIT")
+
+    def _delete_old_heads(self) -> None:
+        self._appended = 0
+        self._execute(f"PRAGMA user_version = {FORMAT_VERSION}")  # release 0.5 cannot read tables with missing heads
+        found = self._execute(
+            "SELECT height FROM heads ORDER BY height DESC LIMIT 1 OFFSET ?", (KEPT_HEADS,)
+        ).fetchone()
+        if found is not None:
+            old = "FROM heads WHERE height > ? AND height <= ? AND height NOT IN (SELECT height FROM changes)"
+            bounds = self._thinned_height, found[0]
+            self._checksum -= sum(
+                starmap(_block_checksum, self._execute(f"SELECT height, hash_and_digest {old}", bounds))
+            )
+            self._execute(f"DELETE {old}", bounds)
+            self._thinned_height = found[0]
 
     # --- reading
 
@@ -95,7 +120,11 @@ class SqliteStorage:
 
     def head_at(self, height: int) -> Head | None:
         found = self._execute("SELECT hash_and_digest FROM heads WHERE height = ?", (height,)).fetchone()
-        return None if found is None else Head(height, found[0][:HASH_BYTES], found[0][HASH_BYTES:])
+        return None if found is None else _decode_head(height, found[0])
+
+    def last_heads(self, count: int) -> list[Head]:
+        found = self._execute("SELECT height, hash_and_digest FROM heads ORDER BY height DESC LIMIT ?", (count,))
+        return list(starmap(_decode_head, found))
 
     def get(self, key: bytes) -> bytes:
         # `sqlite3` binds a bytearray directly, but first searches for an adapter for bytes.
@@ -141,6 +170,7 @@ class SqliteStorage:
         record = head.height, head.blockhash + head.digest
         self._execute("INSERT INTO heads VALUES (?, ?)", record)
         self._checksum += _block_checksum(*record)
+        self._appended += 1
         if self.discarded is not None and head.height >= self.discarded.heads[0].height:
             self._checksum -= _discarded_checksum(self.discarded)
             self._execute("DELETE FROM discarded")
@@ -165,7 +195,8 @@ class SqliteStorage:
             self._execute("DELETE FROM changes WHERE height = ?", (head.height,))
             self._checksum -= _block_checksum(*block)
             self._write_rows(undo, {key: self.get(key) for key in undo})
-        self._head = self.head_at(head.height - 1)
+        self._head = next(iter(self.last_heads(1)), None)
+        self._thinned_height = min(self._thinned_height, self._head.height if self._head else 0)
 
     def _write_rows(self, new: dict[bytes, bytes], old: dict[bytes, bytes]) -> None:
         """Replace the `old` values of some rows by their `new` values. An empty value stands for no row."""
@@ -175,6 +206,10 @@ class SqliteStorage:
         self._database.executemany("INSERT OR REPLACE INTO rows VALUES (?, ?)", records)
         self._database.executemany("DELETE FROM rows WHERE key = ?", [(key,) for key in new if not new[key]])
         self._checksum += _rows_checksum(written) - _rows_checksum([row for row in old.items() if row[1]])
+
+
+def _decode_head(height: int, record: bytes) -> Head:
+    return Head(height, record[:HASH_BYTES], record[HASH_BYTES:])
 
 
 def _position_of(receipt: Raw) -> int:
@@ -275,7 +310,7 @@ def _read_origin(path: Path) -> tuple[bytes, str] | None:
     try:
         with closing(_connect(path)) as database:
             execute = database.execute
-            if execute("PRAGMA user_version").fetchone() != (FORMAT_VERSION,):
+            if execute("PRAGMA user_version").fetchone() not in ((1,), (FORMAT_VERSION,)):
                 return None
             if execute("PRAGMA integrity_check(1)").fetchone() != ("ok",):
                 return None

@@ -53,13 +53,20 @@ class BlockChanges(msgspec.Struct, frozen=True):
 
 
 class Storage(Protocol):
-    """The rows and receipts of one application, as a stack of blocks that begins with block 1."""
+    """The rows and receipts of one application, as a stack of blocks.
+
+    The stack has every block with a receipt. Other blocks change nothing, so they may be missing: a run of empty blocks
+    is appended as its last block, and a storage may forget old blocks without receipts.
+    """
 
     def head(self) -> Head | None:
         """Returns the last block, or None if there is none."""
 
     def head_at(self, height: int) -> Head | None:
-        """Returns the block at a height, or None if there is none."""
+        """Returns the block at a height, or None if the stack has none."""
+
+    def last_heads(self, count: int) -> list[Head]:
+        """Returns the last blocks of the stack, newest first."""
 
     def get(self, key: bytes) -> bytes:
         """Returns a row's value, which is empty if the row does not exist."""
@@ -77,7 +84,7 @@ class Storage(Protocol):
         """Returns up to `limit` receipts, newest first. `before` is an exclusive bound on their height and position."""
 
     def append(self, changes: BlockChanges) -> None:
-        """Adds the next block."""
+        """Adds a block above the last one."""
 
     def pop(self) -> None:
         """Removes the last block and its receipts, and restores the rows that it changed."""
@@ -103,7 +110,12 @@ class MemoryStorage:
         return self._blocks[-1].head if self._blocks else None
 
     def head_at(self, height: int) -> Head | None:
-        return self._blocks[height - 1].head if 1 <= height <= len(self._blocks) else None
+        index = bisect_left(self._blocks, height, key=lambda block: block.head.height)
+        head = self._blocks[index].head if index < len(self._blocks) else None
+        return head if head is not None and head.height == height else None
+
+    def last_heads(self, count: int) -> list[Head]:
+        return [block.head for block in reversed(self._blocks[-count:])]
 
     def get(self, key: bytes) -> bytes:
         return self._values.get(key, b"")

@@ -14,7 +14,7 @@ import msgspec
 
 from pychain.apps.definition import Definition
 from pychain.apps.executor import Executor, first_head
-from pychain.apps.storage import Head, Storage
+from pychain.apps.storage import BlockChanges, Head, Storage
 from pychain.apps.upgrades import add_defaults
 from pychain.apps.values import canonical_json
 
@@ -59,13 +59,13 @@ class VersionedExecutor:
         self.name = loaded.name
         self.storage = storage
         self._versions = loaded.versions
-        self._first_head = first_head(loaded.name, genesis_hash)
+        self.first_head = first_head(loaded.name, genesis_hash)
         self._executors = [Executor(each, genesis_hash, storage, on_start) for each in loaded.definitions]
 
     @property
     def head(self) -> Head:
         """The last connected block, or the genesis block if there is none."""
-        return self.storage.head() or self._first_head
+        return self.storage.head() or self.first_head
 
     @property
     def index(self) -> int:
@@ -76,6 +76,12 @@ class VersionedExecutor:
     def current(self) -> Executor:
         """The executor of the next block, which also runs views and dry runs. That block's version must have loaded."""
         return self._executors[self.index]
+
+    def skip(self, count: int, last_hash: bytes) -> Head:
+        """Passes blocks that have no transfer, and returns the new head. `last_hash` is the hash of the last one."""
+        head = Head(self.head.height + count, last_hash, self.head.digest)
+        self.storage.append(BlockChanges(head, {}, {}, []))
+        return head
 
     def rows(self, table: str, after: str | None, limit: int) -> tuple[list[tuple[bytes, bytes]], str | None]:
         """Returns the page of `Executor.rows`, in which old rows have the defaults of the fields that they lack."""

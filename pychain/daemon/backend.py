@@ -121,6 +121,7 @@ class DaemonBackend:
         self.ask = engine.driver.ask
         self.body = engine.workers.body
         self.read_body = engine.workers.read_body
+        self.read_bodies = engine.workers.read_bodies
         self.listen = events.listen
         self.subscribe = events.subscribe
         self.signal = LoopSignal

@@ -242,6 +242,13 @@ class Workers:
             self._loop.call_soon_threadsafe(self._deliver, BodyDamaged(block_hash))
             raise
 
+    def read_bodies(self, hashes: Sequence[bytes]) -> list[bytes]:
+        """Read the first of these blocks like `read_body`, and the next ones as far as the same read finds them."""
+        if run := self._store.body_run(hashes):
+            return run
+        raw = self.read_body(hashes[0])
+        return [] if raw is None else [raw]
+
     def _write_batch(self, job: int, batch: Batch) -> Input:
         """Write a batch to the store. Returns `CommitDone`, or `CommitFailed` after a disk error."""
         try:

@@ -45,7 +45,8 @@ class HostApps:
     def _tables_for(self, loaded: LoadedList) -> _Tables:
         """Returns an application's tables, which are new if its list has changed."""
         versions, storage, discarded = self._stored.get(loaded.name, ((), MemoryStorage(), None))
-        if discarded is not None and storage.head_at(discarded.heads[0].height) is not None:
+        head = storage.head()
+        if discarded is not None and head is not None and head.height >= discarded.heads[0].height:
             discarded = None  # the rebuild has been compared with them
         if versions != loaded.versions:
             if discarded is None and (heads := last_heads(storage)):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from pychain.api.backend import NodeEndedError
@@ -174,6 +174,10 @@ class HostBackend:
 
     def read_body(self, block_hash: bytes) -> bytes | None:
         return self._host.body(block_hash)
+
+    def read_bodies(self, hashes: Sequence[bytes]) -> list[bytes]:
+        raw = self.read_body(hashes[0])
+        return [] if raw is None else [raw]
 
     def run_in_thread(self, work: Callable[[], T]) -> Future[T]:
         """Simulate running `work` in a thread: it runs after a fixed span of virtual time."""

@@ -12,6 +12,7 @@ import jsonschema_rs
 import pytest
 
 from pychain.api.apps import follower
+from pychain.api.apps.worker import Worker
 from pychain.api.errors import RpcError as ApiError
 from pychain.client import CallError
 from pychain.p2p.messages import MessageType
@@ -203,7 +204,7 @@ def test_blocks_precede_reads_and_the_read_queue_is_bounded(node: Node, monkeypa
     monkeypatch.setattr(simulated_apps, "JOB_S", 3)
     monkeypatch.setattr(follower, "MAX_WAITING_READS", 5)
     node.network.sleep(1)
-    reads = [simulated_api(node).begin("getapprows", "trouble", "notes") for _ in range(6)]
+    reads = [simulated_api(node).begin("getapprows", "trouble", "notes", None, limit) for limit in range(1, 7)]
     with pytest.raises(ApiError, match="too busy") as caught:
         reads.pop().wait()
     assert caught.value.code == -10
@@ -213,6 +214,41 @@ def test_blocks_precede_reads_and_the_read_queue_is_bounded(node: Node, monkeypa
     for read in reads[3:]:
         with pytest.raises(ApiError, match="after 10 seconds"):
             read.wait()
+
+
+@simulated
+def test_equal_reads_are_executed_once_for_each_block(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    executed, execute = [], Worker.read
+    monkeypatch.setattr(Worker, "read", lambda worker, job: executed.append(job) or execute(worker, job))
+
+    for text in ("first", "second"):
+        send_note(node, 1, text)
+        node.mine()
+        executed.clear()
+        reads = [simulated_api(node).begin("getapprows", "trouble", "notes") for _ in range(1_000)]
+        assert {read.wait()["rows"][0]["value"] for read in reads} == {text}
+        assert node.call("getapprows", "trouble", "notes")["rows"][0]["value"] == text
+        assert len(executed) == 1
+
+
+@simulated
+def test_reorganisation_into_a_skipped_run_of_empty_blocks(pychain_network: MakeNetwork, tmp_path: Path) -> None:
+    """A rebuild stores only the last block of a run, so the application has no head at the fork."""
+    file = tmp_path / "trouble.py"
+    file.write_text(Path(TROUBLE).read_text())
+    node = pychain_network(1, apps=[file])[0]
+    send_note(node, 1, "stays")
+    node.mine(20)
+    dropped = send_note(node, 2, "goes")
+    node.mine(5)
+    file.write_text(file.read_text() + "# another file, so the tables are rebuilt\n")
+    node.restart()
+    assert len(node.call("getapprows", "trouble", "notes")["rows"]) == 2
+
+    node.reorg(10, drop=[dropped])
+    page = node.call("getapprows", "trouble", "notes")
+    assert (page["rows"], page["height"]) == ([{"key": 1, "value": "stays"}], 26)
+    assert node.call("getapp", "trouble")["history_changed"] is False
 
 
 @simulated

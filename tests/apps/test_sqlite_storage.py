@@ -10,6 +10,7 @@ from random import Random
 import pytest
 from msgspec import msgpack
 
+from pychain.apps import sqlite_storage
 from pychain.apps.history import last_heads
 from pychain.apps.jobs import Discarded
 from pychain.apps.sqlite_storage import MAX_LOG_BYTES, open_storage
@@ -119,6 +120,32 @@ def test_tables_of_another_runtime_are_rebuilt_and_compared(tmp_path: Path, scri
         assert (storage.head(), storage.discarded) == (None, Discarded(heads, has_new_files=False))
 
 
+def test_old_heads_without_receipts_are_deleted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The tables begin in format 1, which has every head. Their rows and receipts stay, and so does their checksum."""
+    model = fill_randomly(tmp_path / "app")
+    with closing(sqlite3.connect(tmp_path / "app", isolation_level=None)) as database:
+        database.execute("PRAGMA user_version = 1")
+    monkeypatch.setattr(sqlite_storage, "KEPT_HEADS", 5)
+    with_receipts = {receipt.height for receipt in model.receipts(None, 1000)}
+    first_empty = model.last_heads(1)[0].height + 1
+
+    with closing(open_storage(tmp_path / "app", GENESIS, FIRST)) as storage:
+        for height in range(first_empty, 1000):
+            with storage.transaction():
+                storage.append(BlockChanges(Head(height, GENESIS, GENESIS), {}, {}, []))
+
+    with closing(open_storage(tmp_path / "app", GENESIS, FIRST)) as storage, storage.transaction():
+        heights = {head.height for head in storage.last_heads(1000)}
+        assert with_receipts | set(range(995, 1000)) <= heights <= with_receipts | set(range(990, 1000))
+        assert storage.receipts(None, 1000) == model.receipts(None, 1000)
+
+        # A deep reorganisation goes back to the last block that changed something.
+        while storage.last_heads(1)[0].height >= first_empty:
+            storage.pop()
+        assert storage.head() == model.head_at(max(with_receipts))
+        assert list(storage.scan(b"", b"\xff", reverse=False)) == list(model.scan(b"", b"\xff", reverse=False))
+
+
 def test_write_ahead_log_shrinks_after_a_large_block(tmp_path: Path) -> None:
     receipts = [Receipt(bytes(32), "done", None, b"null", "note", b"{}", "sender", 1, 1)]
     large = BlockChanges(Head(1, GENESIS, GENESIS), {b"key": bytes(2 * MAX_LOG_BYTES)}, {b"key": b""}, receipts)
@@ -138,7 +165,7 @@ def test_write_ahead_log_shrinks_after_a_large_block(tmp_path: Path) -> None:
         "DELETE FROM heads WHERE height = 3",
         "DROP TABLE changes",
         "DELETE FROM origin",
-        "PRAGMA user_version = 2",
+        "PRAGMA user_version = 3",
     ],
 )
 def test_modified_record_discards_the_tables(tmp_path: Path, statement: str) -> None:

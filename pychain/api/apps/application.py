@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from pychain.api.apps.follower import Follower, Log
+from pychain.api.apps.follower import Follower, Log, MakeRead, SharedRead
 from pychain.api.backend import Backend, NodeEndedError
 from pychain.api.errors import Code, RpcError, not_found, out_of_range
 from pychain.api.views.applications import (
@@ -25,7 +25,7 @@ from pychain.apps.calls import encode_call, parse_arguments
 from pychain.apps.errors import ArgumentError, BadCallError
 from pychain.apps.executor import MAX_DRY_RUN_PENDING
 from pychain.apps.history import explain_previous
-from pychain.apps.jobs import DryRun, Failure, GetReceipt, GetRows, ListReceipts, Read, RunView, WorkerHost
+from pychain.apps.jobs import DryRun, Failure, GetReceipt, GetRows, ListReceipts, RunView, WorkerHost
 from pychain.apps.versions import index_at
 from pychain.chain.hashes import hash_hex
 from pychain.node.events import Event, NewTip, Notice
@@ -137,16 +137,15 @@ class RunningApp:
     # --- reads
 
     async def view(self, view: str, arguments: Mapping[str, Any]) -> AppViewResult:
-        job = RunView(view, msgspec.json.encode(arguments))
-        result: AppViewResult = await self._read(lambda: job)
+        result: AppViewResult = await self._read(RunView(view, msgspec.json.encode(arguments)))
         return result
 
     async def rows(self, table: str, after: str | None, limit: int) -> AppRows:
-        result: AppRows = await self._read(lambda: GetRows(table, after, limit))
+        result: AppRows = await self._read(GetRows(table, after, limit))
         return result
 
     async def receipts(self, before: str | None, limit: int) -> AppReceipts:
-        result: AppReceipts = await self._read(lambda: ListReceipts(before, limit))
+        result: AppReceipts = await self._read(ListReceipts(before, limit))
         return result
 
     async def receipt(self, txid: bytes) -> AppReceipt:
@@ -171,8 +170,8 @@ class RunningApp:
         result: AppReceipt = await self._read(make_job)
         return result
 
-    async def _read(self, make_job: Callable[[], Read]) -> Any:
-        result = await self.follower.read(make_job)
+    async def _read(self, job: SharedRead | MakeRead) -> Any:
+        result = await self.follower.read(job)
         if isinstance(result, Failure):
             raise RpcError(_CODES[result.kind], result.text)
         return msgspec.Raw(result.json)

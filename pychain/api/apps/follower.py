@@ -5,7 +5,7 @@ One task gives the worker one job at a time, and always chooses the first of the
 1. Start the worker, if it is not running.
 2. Undo blocks that have left the active chain, or whose version no longer loads.
 3. Execute the next blocks, unless the application is stalled.
-4. Serve the oldest waiting reads.
+4. Serve the oldest waiting reads. Equal reads of a table or a view are executed once for each head.
 
 A read therefore sees the tip, and reads delay a block by the time limit of one. Each choice depends only on the
 worker's head and the node's tip, never on which events were seen, so crashes and reverts need no code of their own.
@@ -15,8 +15,10 @@ Block tree entries are not kept across an `await`, because `dev_revert` deletes 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
+from itertools import groupby
 from typing import Literal, NamedTuple
 
 from pychain.api.backend import Backend
@@ -24,23 +26,44 @@ from pychain.api.consistency import must_wait_for_commit, wait_until_consistent
 from pychain.api.errors import Code, RpcError
 from pychain.api.runtime import Signal, Task
 from pychain.api.views.applications import AppState
+from pychain.apps.digest_log import DigestLog
 from pychain.apps.history import History
-from pychain.apps.jobs import Connect, Failure, Found, Moved, Read, Rewind, WorkerEndedError, WorkerHost
-from pychain.chain.hashes import HASH_BYTES
+from pychain.apps.jobs import (
+    Connect,
+    EmptyBlocks,
+    Failure,
+    Found,
+    GetRows,
+    ListReceipts,
+    Moved,
+    Read,
+    Rewind,
+    RunView,
+    WorkerEndedError,
+    WorkerHost,
+)
+from pychain.base.rolling import drop_oldest
+from pychain.chain.header import HEADER_BYTES
 
 READ_WAIT_S = 10.0
 """How long a read waits for the application to reach the tip and to serve the reads before it."""
-MAX_WAITING_READS = 256
-"""Further reads are refused at once. It is more than the threads of a busy web server, and costs little memory."""
+MAX_WAITING_READS = 8_192
+"""Further reads are refused at once. After a block, a thousand phones may each send several at the same moment."""
+MAX_ANSWERS, MAX_ANSWER_BYTES = 64, 256_000
+"""The number and the size of the answers that are kept for equal reads. A page needs a handful."""
 BATCH_READS = 16
 """The most reads in one message to the worker. A message costs more than a short view."""
 MAX_DEATHS = 3
 """The application is stalled if its worker ends this often in one block, or while it starts."""
 RETRY_S = 1.0
 """The pause before the next try, if a block cannot be read or the worker does not start."""
-BATCH_BLOCKS, BATCH_BYTES = 500, 2_000_000
+BATCH_BLOCKS, BATCH_BYTES = 2_000, 2_000_000
 """A job ends with the block that reaches one of these limits. The worker stores a job's blocks in one transaction."""
 
+SharedRead = RunView | GetRows | ListReceipts
+"""The reads whose answer depends only on the head."""
+MakeRead = Callable[[], Read]
+"""Makes a read that depends on the mempool. It is called when the read's turn comes, to see the mempool of that tip."""
 Log = Callable[[Literal["info", "warning", "error"], str], None]
 
 
@@ -52,10 +75,10 @@ class _Stall(NamedTuple):
 
 
 class _WaitingRead:
-    """A read in the queue. Its job is made when its turn comes, so that the job sees the mempool of the same tip."""
+    """A read in the queue."""
 
-    def __init__(self, make_job: Callable[[], Read], done: Signal) -> None:
-        self.make_job = make_job
+    def __init__(self, job: SharedRead | MakeRead, done: Signal) -> None:
+        self.job = job
         self.done = done
         self.result: Found | Failure | RpcError | None = None
         self.is_retry = False
@@ -94,8 +117,9 @@ class Follower:
         self.head = host.description.genesis
         self.history = History(self.digest_at, partial(self._log, "warning"))
         self.history.on_opened(None, host.previous)
-        self._digests = bytearray(self.head.digest)
-        """The digest at each height up to the head, for comparisons that cannot wait for the worker."""
+        self._digests = DigestLog(self.head)
+        self._answers: dict[SharedRead | MakeRead, Found] = {}
+        """The latest answers at this head, to reads that depend on nothing else."""
         self._stall: _Stall | None = None
         self._obstacle: str | None = None
         """Why the worker does not start or the next block cannot be read. Unlike a stall, this is tried again."""
@@ -144,21 +168,23 @@ class Follower:
         return self.host.is_open and self.head.blockhash == self._queries.tip.hash
 
     def digest_at(self, blockhash: bytes) -> bytes | None:
-        """Returns the digest after a block, or None if the block is not the head or one of its ancestors."""
+        """Returns the digest after a block, or None if the block is not the head or one of its recent ancestors."""
         head, entry = self._queries.entry(self.head.blockhash), self._queries.entry(blockhash)
         if head is None or entry is None or not head.descends_from(entry):
             return None
-        return bytes(self._digests[entry.height * HASH_BYTES : (entry.height + 1) * HASH_BYTES])
+        return self._digests.at(entry.height)
 
     # --- reads
 
-    async def read(self, make_job: Callable[[], Read]) -> Found | Failure:
+    async def read(self, job: SharedRead | MakeRead) -> Found | Failure:
         """Execute a read at the node's tip. Raises RpcError if the application is stalled, behind or too busy."""
         if self.code_error is not None:  # the worker may still be starting again after its time limit
             raise self._stalled()
+        if self._is_at_tip and not must_wait_for_commit(self._backend) and (answer := self._answers.get(job)):
+            return answer
         if len(self._reads) >= MAX_WAITING_READS:
             raise self._not_ready(f"is too busy, with {MAX_WAITING_READS} reads waiting; try again later")
-        read = _WaitingRead(make_job, self._backend.signal())
+        read = _WaitingRead(job, self._backend.signal())
         self._reads.append(read)
         self.wake()
         if not await read.done.wait(READ_WAIT_S) and read.result is None:
@@ -194,19 +220,35 @@ class Follower:
             await wait_until_consistent(self._backend)
             if not (self._reads and self._is_at_tip):
                 return
-        count = 1 if self._reads[0].is_retry else min(BATCH_READS, len(self._reads))
-        reads = self._serving = [self._reads.popleft() for _ in range(count)]
+        reads = self._serving = self._next_reads()
+        if not reads:
+            return
         try:
-            results = await self.host.read([read.make_job() for read in reads])
+            results = await self.host.read([read.job() if callable(read.job) else read.job for read in reads])
         except WorkerEndedError as error:
             # Another read or a kill from outside may be the cause, so a read is usually blamed only at a second try.
-            is_cause = count == 1 and (error.is_timeout or reads[0].is_retry)
+            is_cause = len(reads) == 1 and (error.is_timeout or reads[0].is_retry)
             results = [Failure("failed", str(error))] if is_cause else []
             for read in reads:
                 read.is_retry = True
         for read, result in zip(reads, results, strict=False):
             read.finish(result)
+            if not callable(read.job) and isinstance(result, Found) and len(result.json) <= MAX_ANSWER_BYTES:
+                self._answers[read.job] = result
+                drop_oldest(self._answers, keep=MAX_ANSWERS)
         self._requeue_unserved()
+
+    def _next_reads(self) -> list[_WaitingRead]:
+        """Pops the reads for one message to the worker, and finishes those on the way whose answer is known."""
+        count = 1 if self._reads[0].is_retry else BATCH_READS
+        reads: list[_WaitingRead] = []
+        while self._reads and len(reads) < count:
+            read = self._reads.popleft()
+            if (answer := self._answers.get(read.job)) is None:
+                reads.append(read)
+            else:
+                read.finish(answer)
+        return reads
 
     def _requeue_unserved(self) -> None:
         """Returns the reads that the worker has not served to the front of the queue, unless their time is over."""
@@ -265,6 +307,7 @@ class Follower:
             cause = "its file has" if moved.discarded.has_new_files else "the version of Python or pychain has"
             self._log("info", f"{cause} changed, so its tables are rebuilt from block 1")
         self.history.on_opened(moved.discarded, self.host.previous)
+        self._digests.replace(moved.heads)
         self._on_moved(moved)
 
     async def _wait_while_stalled(self) -> None:
@@ -278,13 +321,11 @@ class Follower:
 
     def _next_hashes(self) -> list[bytes]:
         """Returns the hashes of the active blocks after the head, up to a batch and not including a stalled block."""
-        tip, hashes = self._queries.tip, []
+        tip = self._queries.tip
         last = min(self.head.height + BATCH_BLOCKS, tip.height, self.host.description.last_height)
-        for height in range(self.head.height + 1, last + 1):
-            blockhash = tip.ancestor(height).hash
-            if self._stall is not None and blockhash == self._stall.blockhash:
-                break
-            hashes.append(blockhash)
+        hashes = list(map(tip.ancestor_hash, range(self.head.height + 1, last + 1)))
+        if self._stall is not None and self._stall.blockhash in hashes:
+            del hashes[hashes.index(self._stall.blockhash) :]
         return hashes
 
     async def _connect(self, hashes: list[bytes]) -> None:
@@ -305,10 +346,11 @@ class Follower:
     def _on_moved(self, moved: Moved) -> None:
         """Record the worker's new head."""
         self.head = moved.head
-        self._digests[(moved.head.height + 1) * HASH_BYTES - len(moved.digests) :] = moved.digests
+        self._digests.extend(moved.heads or [moved.head])
+        self._answers.clear()
         for line in moved.warnings:
             self._log("warning", line)
-        self.history.on_moved(moved.head.height)
+        self.history.on_moved(moved.head.height, self._digests.first_height)
         self._on_move()
 
     def _reset_failures(self) -> None:
@@ -336,18 +378,27 @@ class Follower:
         self._obstacle = error
 
 
-def _read_blocks(backend: Backend, hashes: list[bytes]) -> list[bytes]:
-    """Read raw blocks on a thread, until they fill a job or one is missing or damaged."""
-    blocks, size = [], 0
-    for blockhash in hashes:
-        try:
-            raw = backend.read_body(blockhash)
-        except OSError:
-            break
-        if raw is None:
-            break
-        blocks.append(raw)
-        size += len(raw)
-        if size >= BATCH_BYTES:
-            break
+def _read_blocks(backend: Backend, hashes: list[bytes]) -> list[bytes | EmptyBlocks]:
+    """Read raw blocks on a thread, until they fill a job or one is missing or damaged. Empty ones are only counted."""
+    blocks: list[bytes | EmptyBlocks] = []
+    size = 0
+    # The number of transactions follows the header, and the first one is the coinbase.
+    for is_empty, group in groupby(_read_each(backend, hashes), key=lambda block: block[1][HEADER_BYTES] == 1):
+        if is_empty:
+            empty = [blockhash for blockhash, _ in group]
+            blocks.append(EmptyBlocks(len(empty), empty[-1]))
+            continue
+        for _, raw in group:
+            blocks.append(raw)
+            size += len(raw)
+            if size >= BATCH_BYTES:
+                return blocks
     return blocks
+
+
+def _read_each(backend: Backend, hashes: list[bytes]) -> Iterator[tuple[bytes, bytes]]:
+    """Yields the hash and the bytes of each block, up to the first that is missing or damaged."""
+    with suppress(OSError):
+        while hashes and (run := backend.read_bodies(hashes)):
+            yield from zip(hashes, run, strict=False)
+            hashes = hashes[len(run) :]

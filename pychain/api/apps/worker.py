@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import msgspec
 from msgspec import Raw
 
 from pychain.api.views.applications import AppReceipt, AppReceipts, AppRow, AppRows, AppViewResult
+from pychain.apps.digest_log import KEPT_CHANGES
 from pychain.apps.errors import ArgumentError, MachineError, UnknownNameError, ViewFailedError, ViewRefusedError
 from pychain.apps.executor import first_head
 from pychain.apps.jobs import (
@@ -17,6 +18,7 @@ from pychain.apps.jobs import (
     Description,
     Discarded,
     DryRun,
+    EmptyBlocks,
     Failure,
     Found,
     GetReceipt,
@@ -57,10 +59,11 @@ class Worker:
         """For each table that has not changed since it was read, the digest at that read."""
 
     def opened(self, discarded: Discarded | None) -> Moved:
-        """Returns the stored head with the digests of all its blocks."""
-        head = self._executor.head
-        digests = b"".join([self._head_at(height).digest for height in range(1, head.height + 1)])
-        return Moved(head, digests, discarded=discarded)
+        """Returns the stored head with the last heads before it."""
+        heads = self._storage.last_heads(KEPT_CHANGES)
+        if len(heads) < KEPT_CHANGES:
+            heads.append(self._executor.first_head)
+        return Moved(self._executor.head, heads[::-1], discarded=discarded)
 
     def move(self, job: Connect | Rewind) -> Moved:
         """Connects or undoes blocks. Exceptions of the storage are not caught."""
@@ -84,17 +87,21 @@ class Worker:
         except (ViewFailedError, MachineError) as error:
             return Failure("failed", str(error))
 
-    def _connect(self, blocks: list[bytes]) -> Moved:
+    def _connect(self, blocks: Sequence[bytes | EmptyBlocks]) -> Moved:
         """Executes blocks until one meets an error of the machine."""
-        digests, failed_hooks, stall = [], [], None
-        for block in map(decode_block, blocks):
+        heads, failed_hooks, stall = [], [], None
+        for item in blocks:
+            if isinstance(item, EmptyBlocks):
+                heads.append(self._executor.skip(item.count, item.last_hash))
+                continue
+            block = decode_block(item)
             self._on_block(block.hash)
             try:
                 changes = self._executor.current.connect(block)
             except MachineError as error:
                 stall = str(error)
                 break
-            digests.append(changes.head.digest)
+            heads.append(changes.head)
             if self._revisions:
                 for table in dict.fromkeys(map(table_of, changes.rows)):
                     self._revisions.pop(table, None)
@@ -102,7 +109,7 @@ class Worker:
         warnings = [f"the hook failed for payment {hash_hex(each.txid)}: {each.reason}" for each in failed_hooks]
         if len(warnings) > MAX_WARNINGS:
             warnings[MAX_WARNINGS:] = [f"the hook failed for {len(warnings) - MAX_WARNINGS:,} more payments"]
-        return Moved(self._executor.head, b"".join(digests), tuple(warnings), stall)
+        return Moved(self._executor.head, heads, tuple(warnings), stall)
 
     def _read(self, job: Read) -> AppViewResult | AppRows | AppReceipt | AppReceipts:
         executor, head = self._executor, self._executor.head

@@ -18,7 +18,6 @@ from pychain.apps.jobs import Connect, Found, GetRows, ListReceipts, Moved, Read
 from pychain.apps.versions import index_at
 from pychain.base.errors import PychainError
 from pychain.chain.block import decode_block
-from pychain.chain.hashes import HASH_BYTES
 from pychain.daemon.apps.host import ChildHost
 
 MAX_EXAMPLES = 5
@@ -111,10 +110,10 @@ class _Replay:
             # The whole batch was one transaction, so the blocks before the stall are executed again.
             await self.open()
             before = await self.host.move(Connect(blocks[: hashes.index(error.blockhash)]))
-            moved = Moved(before.head, before.digests, error=str(error))
+            moved = Moved(before.head, before.heads, error=str(error))
         if moved.error is not None:
             self.error = f"{self._label} stalls in block {moved.head.height + 1}: {moved.error}"
-        return [moved.digests[start : start + HASH_BYTES] for start in range(0, len(moved.digests), HASH_BYTES)]
+        return [head.digest for head in moved.heads]
 
     async def open(self) -> None:
         await self.host.open(lambda: None)
