@@ -16,6 +16,8 @@ The node's state is only ever changed on the event loop's thread.
 
 from __future__ import annotations
 
+import asyncio
+import logging
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import replace
@@ -25,6 +27,8 @@ from msgspec import Struct
 
 from pychain import native
 from pychain.api.meters import Meters
+from pychain.base.units import format_coins
+from pychain.consensus.subsidy import supply_at
 from pychain.daemon.clock import Clock
 from pychain.daemon.closed import is_closed
 from pychain.daemon.driver import Driver
@@ -35,12 +39,14 @@ from pychain.daemon.store import LmdbStore
 from pychain.daemon.store.block_files import ROLL_BYTES
 from pychain.daemon.workers import Workers
 from pychain.ledger.mempool.signature_cache import SignatureCache
-from pychain.ledger.store import WritableStore
+from pychain.ledger.store import REINDEX_ADVICE, DamagedStoreError, WritableStore
 from pychain.node.config import NodeConfig
 from pychain.node.effects import Commit, Effect, Publish, ReadBlocks, VerifyBlocks, VerifyTransfers
 from pychain.node.events import NewTip
 from pychain.node.node import Node
 from pychain.system.entropy import SystemEntropy
+
+_log = logging.getLogger(__name__)
 
 MIN_ROLL_BYTES = 1 << 20
 """The smallest size limit of a block file.
@@ -110,6 +116,10 @@ class Engine:
         stack.push_async_callback(self._pruner.close)
         verified = SignatureCache()
         self.node = Node(replace(config, verified=verified), self.store, SystemEntropy())
+        self.warnings: tuple[str, ...] = ()
+        """The warnings about the store, which have been logged."""
+        if isinstance(self.store, LmdbStore) and self.store.is_unchecked:
+            self._check_balances(self.store)
         # Loading the node has read the whole header index. Those pages are not needed again.
         self.store.release_memory()
         native.release_memory()
@@ -119,10 +129,35 @@ class Engine:
         self.workers = Workers(
             spec, self.store, self.driver.feed, self.driver.fail, verifiers, meters, tuning, verified
         )
+        self._loop = asyncio.get_running_loop()
+        if isinstance(self.store, LmdbStore):
+            self.store.report_damage_to(self._on_damage)
 
     async def prune(self, below: int) -> None:
         """Delete the block files that hold only blocks below height `below`. The last `KEPT_BLOCKS` always stay."""
         await self._pruner.prune(min(below, self.node.queries.tip.height - KEPT_BLOCKS))
+
+    def _check_balances(self, store: LmdbStore) -> None:
+        """Warn unless the balances add up to the issued coins, because a migration cannot see older damage.
+
+        Each start repeats this until they do.
+        """
+        queries = self.node.queries
+        balances = sum([account.balance for part in store.scan_accounts() for account in part.values()])
+        supply, issued = balances + queries.immature(), supply_at(queries.spec, queries.tip.height)
+        if supply == issued or store.tip() is None:
+            store.mark_checked()
+            return
+        coins = f"{format_coins(supply)} coins, but {format_coins(issued)} were issued"
+        self.warnings = (f"state/data.mdb is damaged: the balances add up to {coins}. {REINDEX_ADVICE}",)
+        _log.warning("%s", *self.warnings)
+
+    def _on_damage(self, error: DamagedStoreError) -> None:
+        """Stop the node, whichever thread or request has found a damaged row."""
+        if self.driver.ended.done():  # the last sweep has found it, so nothing else would report it
+            _log.error("%s", error)
+        else:
+            self._loop.call_soon_threadsafe(self.driver.abort, str(error))
 
     def _execute_effect(self, effect: Effect) -> None:
         """Execute an effect: pass verification and disk jobs to the workers, and everything else to the owner.

@@ -311,7 +311,7 @@ class Activation:
     def _maturing_reward(self, transition: _Transition, entry: Entry) -> Reward | None:
         """Returns the earlier coinbase reward that becomes spendable at this block, or None if there is none.
 
-        Raises OSError if the store has lost the reward.
+        Raises DamagedStoreError if the store has lost the reward.
         """
         height = maturing_height(self._spec, entry.height)
         if height is None or height == entry.height:
@@ -320,7 +320,7 @@ class Activation:
         # The block that earned the reward may be part of this transition, and so not be in the overlay yet.
         reward = transition.rewards.get(matures) or self._overlay.reward(matures)
         if reward is None:
-            raise OSError(f"the reward of block {height} is not in the store")
+            raise DamagedStoreError(f"the reward of block {height} is missing")
         return reward
 
     def _finish(self, transition: _Transition) -> None:

@@ -23,6 +23,9 @@ from pychain.chain.hashes import hash_hex
 from pychain.chain.header import Header
 from pychain.consensus.state import Account, Reward
 
+REINDEX_ADVICE = "Run `pychain chain reindex` to rebuild it from the blocks"
+"""The last sentence of every message about a damaged or missing state."""
+
 
 class StoreError(OSError):
     """The store cannot be read or written, or is closed.
@@ -44,6 +47,15 @@ class StoreFullError(StoreError):
 
 class DamagedStoreError(StoreError):
     """A row of the index or state differs from what was written."""
+
+    def __init__(self, fault: str, file: object = "state/data.mdb in the data directory") -> None:
+        """`fault` describes the damage, and `file` is the path of the damaged file."""
+        super().__init__(f"{file} is damaged: {fault}. {REINDEX_ADVICE}")
+        self.fault, self._file = fault, file
+
+    def __reduce__(self) -> tuple[type[DamagedStoreError], tuple[str, object]]:
+        """Pickle the arguments, because the default would pass the whole message as `fault`."""
+        return type(self), (self.fault, self._file)
 
 
 class DamagedBlockError(StoreError):
@@ -90,7 +102,7 @@ class IndexRecord(NamedTuple):
 class IndexSlice(NamedTuple):
     """A run of known headers as concatenated columns. Each header has 80 raw bytes, a 32-byte hash and a `Status` byte.
 
-    The store has recomputed the hashes from the headers, and compared them with the keys they were stored under.
+    The store has checked the rows, and computed the hashes from the headers.
     """
 
     raw: bytes

@@ -19,7 +19,7 @@ from pychain.chain.header import (
     restore_header,
     strip_parent_hashes,
 )
-from pychain.ledger.store import IndexSlice
+from pychain.ledger.store import DamagedStoreError, IndexSlice
 
 
 class StoredIndex:
@@ -71,7 +71,7 @@ class StoredIndex:
     def path(self, tip_hash: bytes) -> list[range]:
         """Returns the ranges of positions that form the chain up to `tip_hash`, genesis first.
 
-        Raises OSError if that chain does not lead to genesis.
+        Raises DamagedStoreError if that chain does not lead to genesis.
         """
         pieces = []
         at = self._position(tip_hash, len(self))
@@ -103,14 +103,14 @@ class StoredIndex:
             yield from range(before.stop, after.start)
 
     def _position(self, block_hash: bytes, before: int) -> int:
-        """Returns the last position below `before` that has this hash. Raises OSError if there is none."""
+        """Returns the last position below `before` that has this hash. Raises DamagedStoreError if there is none."""
         end = before * HASH_BYTES
         while (at := self.hashes.rfind(block_hash, 0, end)) >= 0:
             # A match that straddles two hashes does not count.
             if not at % HASH_BYTES:
                 return at // HASH_BYTES
             end = at + HASH_BYTES - 1
-        raise OSError("the header index is damaged: a chain in it does not lead to genesis")
+        raise DamagedStoreError("a chain in the header index does not lead to genesis")
 
 
 def _select_ranges(column: bytearray, pieces: list[range], width: int) -> bytearray:

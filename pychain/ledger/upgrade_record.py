@@ -8,6 +8,7 @@ import msgspec
 
 from pychain.base.errors import ConfigError
 from pychain.base.formats import NewerFormatError
+from pychain.ledger.store import DamagedStoreError
 
 TABLE: Final = "upgrades"
 _VERSION = 1
@@ -38,7 +39,7 @@ def decode_record(content: bytes | None) -> UpgradeRecord:
     try:
         record = msgspec.msgpack.decode(content, type=UpgradeRecord)
     except msgspec.MsgspecError as error:
-        raise OSError(f"the table '{TABLE}' is damaged: {error}") from None
+        raise DamagedStoreError(f"the table '{TABLE}' cannot be decoded: {error}") from None
     if record.version > _VERSION:
         raise ConfigError(f"the table '{TABLE}': {NewerFormatError('a table', record.version)}")
     return record

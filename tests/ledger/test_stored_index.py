@@ -120,13 +120,13 @@ def test_index_with_a_missing_header_is_reported_as_damaged(seed: int) -> None:
     for missing in random.Random(seed).sample(range(1, len(records)), 20):
         if list(entries(tree))[missing].children:
             rest = [record for number, record in enumerate(records) if number != missing]
-            with pytest.raises(OSError, match=r"^the header index is damaged: "):
+            with pytest.raises(OSError, match="is damaged: "):
                 restore_tree(split_index(packed(rest), iter(lambda: 16, 0)), tree.tip.hash)
 
 
 def test_index_without_the_tip_is_reported_as_damaged() -> None:
     tree = forked_tree(0)
-    with pytest.raises(OSError, match=r"^the header index is damaged: "):
+    with pytest.raises(OSError, match="is damaged: "):
         restore_tree([packed(tree.headers.records(range(len(tree))))], bytes(32))
-    with pytest.raises(OSError, match=r"^the header index is damaged: "):
+    with pytest.raises(OSError, match="is damaged: "):
         restore_tree([], tree.tip.hash)

@@ -31,8 +31,12 @@ _WRITE_BUFFER_BYTES = 1 << 20
 _RUN_BYTES = 256 << 10
 """Bodies within this distance in one file are read with one system call."""
 
-_MAGIC = b"pyBK"
-_RECORD = struct.Struct("<4sII")
+MAGIC = b"pyBK"
+RECORD = struct.Struct("<4sII")
+
+
+class DamagedFileError(StoreError):
+    """A block file has a record that is damaged or incomplete."""
 
 
 class Position(NamedTuple):
@@ -52,6 +56,10 @@ class BodyLocation(NamedTuple):
     offset: int
     length: int
     crc: int
+
+    def end(self) -> Position:
+        """Returns the position after the body."""
+        return Position(self.file, self.offset + RECORD.size + self.length)
 
 
 class AppendResult(NamedTuple):
@@ -99,16 +107,23 @@ class BlockFiles:
         path.unlink()
         return size
 
-    def body_prefixes(self, number: int, size: int) -> Iterator[bytes]:
-        """Yields the first `size` bytes of each body in a file. Stops at the first record with a wrong magic."""
-        with self.path(number).open("rb") as file:
-            while len(head := file.read(_RECORD.size)) == _RECORD.size:
-                magic, length, _ = _RECORD.unpack(head)
-                if magic != _MAGIC:
-                    return
-                body = file.read(min(size, length))
-                yield body
-                file.seek(length - len(body), os.SEEK_CUR)
+    def records(self, number: int) -> Iterator[tuple[int, bytes]]:
+        """Yields the offset and the body of each record in a file. Raises DamagedFileError at the first bad one."""
+        path, offset = self.path(number), 0
+        with path.open("rb") as file:
+            size = os.fstat(file.fileno()).st_size
+            while offset < size:
+                magic, length, crc = RECORD.unpack(file.read(RECORD.size).ljust(RECORD.size, b"\0"))
+                end = offset + RECORD.size + length
+                if magic != MAGIC or end > size or zlib.crc32(body := file.read(length)) != crc:
+                    raise DamagedFileError(f"{path} has a damaged record at offset {offset}")
+                yield offset, body
+                offset = end
+
+    def end(self) -> Position:
+        """Returns the position after the last byte of the last file, whether it is committed or not."""
+        numbers = self.numbers()
+        return Position(numbers[-1], self.path(numbers[-1]).stat().st_size) if numbers else START
 
     def truncate(self, end: Position) -> None:
         """Delete everything after `end`, which is what an append leaves if its commit never completed."""
@@ -133,13 +148,13 @@ class BlockFiles:
         try:
             for block_hash, body in bodies.items():
                 # Start a new file if the record does not fit. An empty file accepts any record, however large.
-                if offset and offset + _RECORD.size + len(body) > self._roll_bytes:
+                if offset and offset + RECORD.size + len(body) > self._roll_bytes:
                     self._write(file, start, records)
                     file, start, offset, records = file + 1, 0, 0, []
                 crc = zlib.crc32(body)
                 locations[block_hash] = BodyLocation(file, offset, len(body), crc)
-                records += (_RECORD.pack(_MAGIC, len(body), crc), body)
-                offset += _RECORD.size + len(body)
+                records += (RECORD.pack(MAGIC, len(body), crc), body)
+                offset += RECORD.size + len(body)
             self._write(file, start, records)
         except OSError as error:
             kind = StoreFullError if error.errno in NO_ROOM else StoreError
@@ -156,11 +171,11 @@ class BlockFiles:
             # A `Path` and a buffered file would cost several times as much as reading a small block.
             descriptor = os.open(f"{self._directory}/{_name(location.file)}", os.O_RDONLY)
             try:
-                if os.pread(descriptor, _RECORD.size, location.offset) != _RECORD.pack(
-                    _MAGIC, location.length, location.crc
+                if os.pread(descriptor, RECORD.size, location.offset) != RECORD.pack(
+                    MAGIC, location.length, location.crc
                 ):
                     raise damaged("the record header does not match the index")
-                body = os.pread(descriptor, location.length, location.offset + _RECORD.size)
+                body = os.pread(descriptor, location.length, location.offset + RECORD.size)
             finally:
                 os.close(descriptor)
         # DamagedBlockError is an OSError too, so it must not reach the next clause and be wrapped again.
@@ -181,7 +196,7 @@ class BlockFiles:
         start = end = 0
         for location in locations:
             file, offset, length, _ = location
-            low, high = min(start, offset) if run else offset, max(end, offset + _RECORD.size + length)
+            low, high = min(start, offset) if run else offset, max(end, offset + RECORD.size + length)
             if high - low > _RUN_BYTES or (run and file != run[0].file):
                 break
             run.append(location)
@@ -192,8 +207,8 @@ class BlockFiles:
                 data = os.pread(source.fileno(), end - start, start)
                 for _, offset, length, crc in run:
                     at = offset - start
-                    body = data[at + _RECORD.size : at + _RECORD.size + length]
-                    if not data.startswith(_RECORD.pack(_MAGIC, length, crc), at) or zlib.crc32(body) != crc:
+                    body = data[at + RECORD.size : at + RECORD.size + length]
+                    if not data.startswith(RECORD.pack(MAGIC, length, crc), at) or zlib.crc32(body) != crc:
                         break
                     bodies.append(body)
         return bodies

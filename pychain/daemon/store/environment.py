@@ -23,15 +23,19 @@ import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from itertools import islice
+from itertools import pairwise
 from pathlib import Path
 from typing import TypeVar
 
 import lmdb
 
+from pychain.daemon.store.checked_table import CheckedTable, Row
 from pychain.daemon.store.deferred import DeferredRows, TableRows
 from pychain.daemon.store.errors import NO_ROOM
 from pychain.ledger.store import DamagedStoreError, StoreError, StoreFullError
+
+DATA_FILE = "data.mdb"
+LOCK_FILE = "lock.mdb"
 
 MAP_BYTES = 64 << 30
 """The initial map size. It holds a billion transactions, and 1,000 such maps still fit in a 47-bit address space."""
@@ -45,7 +49,7 @@ _MAP_STEP = 1 << 20
 _SPARE_BYTES = 32 << 20
 """Address space that a growing map leaves for the rest of the process."""
 
-_MAX_DATABASES = 16
+_MAX_DATABASES = 20
 
 _FULL_BELOW_BYTES = 1 << 20
 """LMDB reports a short write as an I/O error. With less free space than this, the disk was full."""
@@ -57,7 +61,17 @@ _UNSUPPORTED_FILE_SYSTEM = (errno.EINVAL, errno.ENODEV, errno.ENOLCK, errno.EOPN
 """The errors of file systems that lack locks or shared memory maps, such as some network drives and VM shared folders.
 """
 
-_DAMAGE = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError, lmdb.VersionMismatchError)
+_DAMAGE = (
+    lmdb.CorruptedError,
+    lmdb.PageNotFoundError,
+    lmdb.InvalidError,
+    lmdb.VersionMismatchError,
+    lmdb.IncompatibleError,
+    lmdb.CursorFullError,
+    lmdb.PageFullError,
+    lmdb.BadTxnError,
+)
+"""The errors that only damaged pages cause here."""
 
 T = TypeVar("T")
 
@@ -65,56 +79,90 @@ T = TypeVar("T")
 class Snapshot:
     """A read transaction that stays open until it is renewed. Any thread may use it.
 
-    Every read raises StoreError if LMDB fails.
+    Every read raises StoreError if LMDB fails, and DamagedStoreError if it meets a damaged row.
     """
 
-    def __init__(self, environment: lmdb.Environment, directory: Path) -> None:
+    def __init__(self, environment: lmdb.Environment, convert: Callable[[lmdb.Error], StoreError]) -> None:
         self.lock = threading.Lock()
         self._environment = environment
-        self._directory = directory
+        self._convert = convert
         self._transaction = environment.begin()
         self.deferred: DeferredRows | None = None
         """The deferred rows that the transaction sees. None unless the store's tables are open."""
+        self.epoch = 0
+        """Counts the transactions, so that a reader can tell whether what it has read may be outdated."""
 
-    def get(self, database: lmdb._Database, key: bytes) -> bytes | None:
+    def get(self, table: CheckedTable, key: bytes) -> bytes | None:
         """Returns the value of `key`, or None if it is missing."""
         try:
             with self.lock:
-                value = self._deferred_rows(database).get(key)
-                return self._transaction.get(key, db=database) if value is None else value
+                value = self._deferred_rows(table).get(key)
+                return table.get(self._transaction, key) if value is None else value
         except lmdb.Error as error:
-            raise to_store_error(error, self._directory) from error
+            raise self._convert(error) from error
 
-    def get_many(self, database: lmdb._Database, keys: Sequence[bytes]) -> list[bytes | None]:
-        """Returns the value of each key, with None for a missing one, from a table whose rows are never deferred."""
-        try:
-            with self.lock:
-                return [self._transaction.get(key, db=database) for key in keys]
-        except lmdb.Error as error:
-            raise to_store_error(error, self._directory) from error
+    def get_many(self, table: CheckedTable, keys: Sequence[bytes]) -> list[bytes | None]:
+        """Returns the value of each key, with None for a missing one."""
+        with self._reading() as transaction:
+            values, deferred = table.get_many(transaction, keys), self._deferred_rows(table)
+            return list(map(deferred.get, keys, values)) if deferred else values
 
-    def rows(self, database: lmdb._Database, start: bytes, limit: int) -> list[tuple[bytes, bytes]]:
+    def rows(self, table: CheckedTable, start: bytes, limit: int) -> list[Row]:
         """Returns up to `limit` rows (key, value) in ascending order, starting at the key `start`."""
-        with self.cursor(database) as cursor:
-            rows = list(islice(cursor, limit)) if cursor.set_range(start) else []
-            deferred = {key: value for key, value in self._deferred_rows(database).items() if key >= start}
+        with self._reading() as transaction:
+            rows = table.rows(transaction, start, limit)
+            deferred = {key: value for key, value in self._deferred_rows(table).items() if key >= start}
         if not deferred or (len(rows) == limit and min(deferred) > rows[-1][0]):
             return rows
         return sorted((dict(rows) | deferred).items())[:limit]
 
+    def packed_rows(self, table: CheckedTable, start: bytes, limit: int, size: int) -> bytes:
+        """Like `rows`, but concatenates them with their checksums. Each row must then have `size` bytes."""
+        with self._reading() as transaction:
+            data, deferred = table.packed_rows(transaction, start, limit, size), self._deferred_rows(table)
+            # A key is not above the row that begins with it.
+            last = data[-size:] if len(data) == limit * size else None
+            lowest = min([key for key in deferred if key >= start], default=None)
+        if lowest is None or (last is not None and lowest > last):
+            return data
+        return b"".join([key + stored for key, stored in table.add_checksums(self.rows(table, start, limit))])
+
+    def slices(self, table: CheckedTable, limit: int, start: bytes = b"\0") -> Iterator[list[Row]]:
+        """Yields the rows from `start` on, `limit` at a time. If the snapshot moves, the later slices show that."""
+        while rows := self.rows(table, start, limit):
+            yield rows
+            # Appending a zero byte gives the smallest key after the last one that was read.
+            start = rows[-1][0] + b"\0"
+
+    def complete_slices(self, table: CheckedTable, limit: int) -> Iterator[list[Row]]:
+        """Like `slices`, but also checks the order of all rows, and that LMDB has counted no others.
+
+        The snapshot must not move meanwhile.
+        """
+        with self._reading() as transaction:
+            deferred = list(self._deferred_rows(table))
+            remaining = transaction.stat(table.database)["entries"] + table.get_many(transaction, deferred).count(None)
+        for rows in self.slices(table, limit):
+            if any(row[0] >= following[0] for row, following in pairwise(rows)):
+                raise table.damaged("is out of order")
+            remaining -= len(rows)
+            yield rows
+        if remaining:
+            raise table.damaged("is missing" if remaining > 0 else "is not counted")
+
     @contextmanager
-    def cursor(self, database: lmdb._Database) -> Iterator[lmdb.Cursor[bytes]]:
+    def cursor(self, table: CheckedTable) -> Iterator[lmdb.Cursor[bytes]]:
         """Provide a cursor, which does not see deferred rows. The snapshot does not move while it is in use."""
         try:
-            with self.lock, self._transaction.cursor(database) as cursor:
+            with self.lock, self._transaction.cursor(table.database) as cursor:
                 yield cursor
         except lmdb.Error as error:
-            raise to_store_error(error, self._directory) from error
+            raise self._convert(error) from error
 
-    def count(self, database: lmdb._Database) -> int:
-        """Returns the number of rows in a table whose rows are never deferred."""
-        with self.cursor(database):
-            return self._transaction.stat(database)["entries"]
+    def count(self, table: CheckedTable) -> int:
+        """Returns the number of rows in a table, without the deferred ones. The number has no checksum."""
+        with self._reading() as transaction:
+            return transaction.stat(table.database)["entries"]
 
     def renew(self) -> None:
         """Move the snapshot to the newest commit."""
@@ -129,11 +177,20 @@ class Snapshot:
     def begin(self) -> None:
         """Start a new transaction at the newest commit, after `end`. The caller holds the lock."""
         self._transaction = self._environment.begin()
+        self.epoch += 1
         if self.deferred is not None:
             self.deferred.read(self._transaction)
 
-    def _deferred_rows(self, database: lmdb._Database) -> Mapping[bytes, bytes]:
-        return {} if self.deferred is None else self.deferred.tables.get(database, {})
+    @contextmanager
+    def _reading(self) -> Iterator[lmdb.Transaction[bytes]]:
+        try:
+            with self.lock:
+                yield self._transaction
+        except lmdb.Error as error:
+            raise self._convert(error) from error
+
+    def _deferred_rows(self, table: CheckedTable) -> Mapping[bytes, bytes]:
+        return {} if self.deferred is None else self.deferred.tables.get(table, {})
 
 
 class Environment:
@@ -141,13 +198,24 @@ class Environment:
 
     pinned: what the node reads. It moves to the newest commit on `advance`.
     newest: moves after every write.
+    on_damage: called with each error that reports damage, in the thread that has found it.
     """
 
-    def __init__(self, directory: Path, *, read_only: bool, map_bytes: int, locks: bool = True) -> None:
-        """Open the directory. Without `locks`, LMDB's lock file stays untouched, so no process may write meanwhile."""
+    def __init__(
+        self, directory: Path, *, read_only: bool, map_bytes: int, locks: bool = True, extends: bool = True
+    ) -> None:
+        """Open the directory.
+
+        locks: if False, LMDB's lock file stays untouched, so no process may write meanwhile.
+        extends: if False, a reader opens a short data file as it is, although reading it can then kill the process. If
+            it is clearly truncated, `truncation` has the error.
+        """
+        self._extends = extends
+        self.truncation: DamagedStoreError | None = None
         self._locks = locks
-        self._databases: dict[str, lmdb._Database] = {}
-        self._directory = directory
+        self._tables: dict[str, CheckedTable] = {}
+        self.directory = directory
+        self.on_damage: Callable[[DamagedStoreError], None] = lambda error: None
         self._read_only = read_only
         try:
             try:
@@ -159,15 +227,15 @@ class Environment:
                 self._extend_short_file()
                 self._lmdb.reader_check()
                 self._concurrent_read_lock = threading.Lock()
-                self.pinned = Snapshot(self._lmdb, directory)
-                self.newest = Snapshot(self._lmdb, directory)
+                self.pinned = Snapshot(self._lmdb, self._convert)
+                self.newest = Snapshot(self._lmdb, self._convert)
                 stack.pop_all()
         except lmdb.Error as error:
-            raise to_store_error(error, directory) from error
+            raise self._convert(error) from error
 
     def _open(self, map_bytes: int) -> lmdb.Environment:
         return lmdb.open(
-            os.fspath(self._directory),
+            os.fspath(self.directory),
             map_size=map_bytes,
             readonly=self._read_only,
             create=not self._read_only,
@@ -182,47 +250,74 @@ class Environment:
 
         A healthy file can be short, because LMDB does not write unused pages at its end. A truncated file is dangerous:
         reading a mapped page beyond its end kills the process with SIGBUS, whereas LMDB reports a zeroed page as
-        corruption. In read-only mode, raises DamagedStoreError if the file is clearly truncated.
+        corruption. Raises DamagedStoreError if the file is clearly truncated.
         """
-        path = self._directory / "data.mdb"
+        path = self.directory / DATA_FILE
         page = self._lmdb.stat()["psize"]
-        size, whole = path.stat().st_size, (self._lmdb.info()["last_pgno"] + 1) * page
+        # The header is read first, because another process may be adding pages.
+        whole = (self._lmdb.info()["last_pgno"] + 1) * page
+        size = path.stat().st_size
         if size >= whole:
             return
-        if not self._read_only:
+        if whole - size > _MAX_UNUSED_BYTES or (self._read_only and size % page):
+            self.truncation = self.damaged(f"it ends after {size:,} of its {whole:,} bytes")
+            if self._extends:
+                raise self.truncation
+        elif not self._read_only:
             # Drop a partial last page first, so that it reads as zeros and not as a plausible page.
             os.truncate(path, size - size % page)
             os.truncate(path, whole)
-        elif size % page or whole - size > _MAX_UNUSED_BYTES:
-            raise DamagedStoreError(f"the index in {self._directory} ends after {size:,} of its {whole:,} bytes")
-        else:
+        elif self._extends:
             # Append mode cannot overwrite pages that the writing process adds meanwhile.
             with suppress(PermissionError), path.open("ab") as file:
                 file.write(bytes(whole - size))
 
-    def open_database(self, name: str, transaction: lmdb.Transaction[bytes] | None = None) -> lmdb._Database:
-        """Open a named database. A missing one is created in `transaction`, or else lmdb.NotFoundError is raised."""
+    def damaged(self, fault: str) -> DamagedStoreError:
+        """Report damage to `on_damage`, and return the error to raise."""
+        error = DamagedStoreError(fault, self.directory / DATA_FILE)
+        self.on_damage(error)
+        return error
+
+    def is_empty(self) -> bool:
+        """Returns True if no table has been created."""
+        try:
+            return not self._lmdb.stat()["entries"]
+        except lmdb.Error as error:
+            raise self._convert(error) from error
+
+    def open_table(
+        self, name: str, kind: type[CheckedTable] = CheckedTable, transaction: lmdb.Transaction[bytes] | None = None
+    ) -> CheckedTable:
+        """Open a table. A missing one is created in `transaction`, or else DamagedStoreError is raised.
+
+        A snapshot can read the table once it has moved.
+        """
         try:
             database = self._lmdb.open_db(name.encode(), txn=transaction, create=transaction is not None)
-        except _DAMAGE as error:
-            raise to_store_error(error, self._directory) from error
-        self._databases[name] = database
-        return database
+        except lmdb.NotFoundError:
+            raise self.damaged(f"the table '{name}' is missing") from None
+        except lmdb.MapFullError:
+            raise
+        except lmdb.Error as error:
+            raise self._convert(error) from error
+        table = self._tables[name] = kind(name, database, self.damaged)
+        return table
 
-    def use_deferred_rows(self, database: lmdb._Database) -> None:
-        """Keep the rows of small commits in `database`, once all tables are open. Both snapshots move."""
+    def use_deferred_rows(self, table: CheckedTable | None) -> None:
+        """Keep the rows of small commits in `table`, if any, once all tables are open. Both snapshots move."""
         try:
             for snapshot in (self.pinned, self.newest):
-                snapshot.deferred = DeferredRows(database, self._databases)
+                snapshot.deferred = None if table is None else DeferredRows(table, self._tables)
                 snapshot.renew()
         except lmdb.Error as error:
-            raise to_store_error(error, self._directory) from error
+            raise self._convert(error) from error
 
     def put(self, rows: TableRows, delete: Callable[[lmdb.Transaction[bytes]], None] | None = None) -> None:
-        """Store rows in one durable transaction, like `write`. Each table's rows should be sorted by key.
+        """Store rows in one durable transaction, like `write`.
 
         delete: called first in the same transaction. Without it, a few rows are deferred, which writes fewer pages.
         """
+        rows = {table: table_rows for table, table_rows in rows.items() if table_rows}
         deferred = self.newest.deferred
         if delete is None and deferred is not None and deferred.has_room_for(rows):
             self._transact(partial(deferred.append, rows))
@@ -231,9 +326,8 @@ class Environment:
         def put_all(transaction: lmdb.Transaction[bytes]) -> None:
             if delete is not None:
                 delete(transaction)
-            for name, table_rows in rows.items():
-                with transaction.cursor(self._databases[name]) as cursor:
-                    cursor.putmulti(table_rows)
+            for table, table_rows in rows.items():
+                table.put(transaction, table_rows)
 
         self.write(put_all)
 
@@ -263,7 +357,7 @@ class Environment:
             except lmdb.MapFullError:
                 self._grow()
             except lmdb.Error as error:
-                raise to_store_error(error, self._directory) from error
+                raise self._convert(error) from error
             else:
                 return result
 
@@ -277,7 +371,7 @@ class Environment:
             # Another process has grown the file beyond our map.
             self._grow()
         except lmdb.Error as error:
-            raise to_store_error(error, self._directory) from error
+            raise self._convert(error) from error
 
     def remap(self) -> None:
         """Map the file again, which drops its pages from this process's resident memory but not from the OS cache.
@@ -286,22 +380,22 @@ class Environment:
         """
         self._move_map(self.map_bytes())
 
-    def read_concurrently(self, database: lmdb._Database, keys: Sequence[bytes]) -> list[bytes | None]:
+    def read_concurrently(self, table: CheckedTable, keys: Sequence[bytes]) -> list[bytes | None]:
         """Returns the newest value of each key, with None for a missing one.
 
         This uses a transaction of its own, so readers of the snapshots are not blocked while it waits for the disk.
         """
         try:
-            with self._concurrent_read_lock, self._lmdb.begin(db=database) as transaction:
-                return [transaction.get(key) for key in keys]
+            with self._concurrent_read_lock, self._lmdb.begin() as transaction:
+                return table.get_many(transaction, keys)
         except lmdb.Error as error:
-            raise to_store_error(error, self._directory) from error
+            raise self._convert(error) from error
 
     def map_bytes(self) -> int:
         try:
             return self._lmdb.info()["map_size"]
         except lmdb.Error as error:
-            raise to_store_error(error, self._directory) from error
+            raise self._convert(error) from error
 
     def close(self) -> None:
         """End the snapshots and close the environment. No write may be in progress."""
@@ -311,13 +405,17 @@ class Environment:
             self.pinned.deferred = self.newest.deferred = None
             self._lmdb.close()
 
+    def _convert(self, error: lmdb.Error) -> StoreError:
+        """Convert an LMDB error to the matching StoreError."""
+        return self.damaged(str(error)) if isinstance(error, _DAMAGE) else to_store_error(error, self.directory)
+
     def _grow(self) -> None:
         """Double the map, or grow it by less if address space is short. Raises StoreFullError if none is left."""
         size = self.map_bytes()
         extra = max(size, _MAP_STEP)
         while not _can_map(extra + _SPARE_BYTES):
             if extra <= _MAP_STEP:
-                line = f"no address space is left to map more than {size} bytes of {self._directory}"
+                line = f"no address space is left to map more than {size} bytes of {self.directory}"
                 raise StoreFullError(line, errno.ENOMEM)
             extra //= 2
         # Round the new size up to a multiple of `_MAP_STEP`.
@@ -336,7 +434,7 @@ class Environment:
                 self.pinned.begin()
                 self.newest.begin()
         except lmdb.Error as error:
-            raise to_store_error(error, self._directory) from error
+            raise self._convert(error) from error
 
 
 def _can_map(count: int) -> bool:
@@ -352,10 +450,8 @@ def _can_map(count: int) -> bool:
 
 
 def to_store_error(error: lmdb.Error, directory: Path) -> StoreError:
-    """Convert an LMDB error to the matching StoreError, with a one-line message for the operator."""
+    """Convert an LMDB error that is not damage to a StoreError, with a one-line message for the operator."""
     line = f"the index in {directory} failed: {error}"
-    if isinstance(error, _DAMAGE):
-        return DamagedStoreError(f"{line}; move it and the blocks directory away to sync again")
     # py-lmdb's errors have no errno, so the cause is recognised by its text.
     code = next((code for code in (*NO_ROOM, errno.EIO) if os.strerror(code) in str(error)), None)
     if code == errno.EIO and _is_out_of_space(directory):

@@ -12,7 +12,7 @@ Invariants:
 - Row numbers are consecutive. Commits append at the end, and a finished sweep deletes from the start.
 - Rows hold final values and not differences, so applying a row twice is harmless.
 
-The key is the row number (u64, big-endian). The value is a CRC-32, then one of these, with little-endian numbers:
+The key is the row number (u64, big-endian). The value is one of these, with little-endian numbers:
 
     1 | u32 accounts | their keys | for each: u64 balance, u64 sequence     (0, 0 means deleted)
     2 | connected blocks, each: u32 connection number | u32 transactions | u32 accounts
@@ -33,7 +33,7 @@ from pychain.consensus.accounts import accounts_to_rows
 from pychain.consensus.state import Account
 from pychain.daemon.store.block_accounts import BlockAccounts
 from pychain.daemon.store.memtable import Layer
-from pychain.daemon.store.records import add_checksum, from_little_endian, little_endian, strip_checksum
+from pychain.daemon.store.records import from_little_endian, little_endian
 from pychain.ledger.store import DamagedStoreError
 
 ROW_BYTES = 128 << 10
@@ -61,7 +61,7 @@ def account_rows(accounts: Mapping[bytes, Account]) -> Iterator[bytes]:
     for start in range(0, len(whole), step):
         piece = whole[start : start + step]
         columns = [native.record_fields(piece, _ACCOUNT_BYTES, field) for field in _ACCOUNT_FIELDS]
-        yield add_checksum(b"".join((bytes((_ACCOUNTS,)), _COUNT.pack(len(piece) // _ACCOUNT_BYTES), *columns)))
+        yield b"".join((bytes((_ACCOUNTS,)), _COUNT.pack(len(piece) // _ACCOUNT_BYTES), *columns))
 
 
 def block_rows(blocks: Iterable[tuple[BlockAccounts, bytes]]) -> Iterator[bytes]:
@@ -81,11 +81,11 @@ def block_rows(blocks: Iterable[tuple[BlockAccounts, bytes]]) -> Iterator[bytes]
         )
         size += len(head) + len(txids) + block_accounts.size
         if size >= ROW_BYTES:
-            yield add_checksum(b"".join(parts))
+            yield b"".join(parts)
             # The next row starts with the same kind byte.
             parts, size = parts[:1], 0
     if size:
-        yield add_checksum(b"".join(parts))
+        yield b"".join(parts)
 
 
 def replay(rows: Iterable[tuple[bytes, bytes]]) -> Layer:
@@ -100,11 +100,11 @@ def replay(rows: Iterable[tuple[bytes, bytes]]) -> Layer:
         what = f"row {number} of the journal"
         # The first row may have any number, because earlier rows were swept. A gap after it means lost changes.
         if len(key) != _KEY.size or expected not in (None, number):
-            raise DamagedStoreError(f"the journal is damaged: found {what} instead of row {expected}")
+            raise DamagedStoreError(f"found {what} instead of row {expected}")
         try:
-            _apply_row(layer, Reader(strip_checksum(row, what)))
+            _apply_row(layer, Reader(row))
         except DecodeError as error:
-            raise DamagedStoreError(f"{what} is damaged: {error}") from None
+            raise DamagedStoreError(f"{what} cannot be decoded: {error}") from None
         expected = layer.end = number + 1
     return layer
 

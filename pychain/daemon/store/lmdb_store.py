@@ -21,6 +21,9 @@ merges the sorted runs of the indexes (see `runs`).
 **Visibility.** The node's reads see a commit only after `advance`, so that the state does not change in the middle of a
 turn. Bodies are visible as soon as they are committed. `environment` describes one harmless exception.
 
+**Damage.** Every row has a checksum (see `checked_table`), and so has every body. A damaged body can be downloaded
+again. A damaged row is reported to `on_damage`, because the node must stop until `pychain chain reindex` has run.
+
 **Failures.** After a failed commit or sweep, nothing more is written until the store is reopened, because only
 reopening shows what reached the disk.
 
@@ -32,34 +35,33 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from itertools import chain
 from math import inf
 from pathlib import Path
 
 from pychain.consensus.accounts import decode_accounts
 from pychain.consensus.state import Account, Reward
-from pychain.daemon.store.block_files import ROLL_BYTES, START, BlockFiles, BodyLocation, Position
+from pychain.daemon.store import schema
+from pychain.daemon.store.block_files import ROLL_BYTES, START, AppendResult, BlockFiles, BodyLocation, Position
+from pychain.daemon.store.block_rows import BlockReader, BlockRows
 from pychain.daemon.store.cache import CACHED_BYTES
-from pychain.daemon.store.environment import MAP_BYTES, Environment
-from pychain.daemon.store.errors import StoreRefusedError
+from pychain.daemon.store.environment import DATA_FILE, MAP_BYTES, Environment
 from pychain.daemon.store.journal import replay
+from pychain.daemon.store.legacy_block_rows import block_reader
+from pychain.daemon.store.legacy_tables import RUNS_SCHEMA
+from pychain.daemon.store.memtable import Layer
 from pychain.daemon.store.migration import migrate
-from pychain.daemon.store.pruning import prune, pruned_below
-from pychain.daemon.store.records import (
-    decode_body_location,
-    decode_end,
-    decode_index,
-    decode_number_key,
-    decode_reward,
-    strip_checksum,
-)
-from pychain.daemon.store.schema import END, NEXT, TIP, find_databases, has_old_format, open_databases
+from pychain.daemon.store.pruning import Pruning, pruned_below
+from pychain.daemon.store.records import decode_end, decode_number_key
+from pychain.daemon.store.runs import Indexes, RunIndex
+from pychain.daemon.store.schema import CLOSED, END, NEXT, SCHEMA, TIP, UNCHECKED
 from pychain.daemon.store.state import State
 from pychain.daemon.store.sweep import Pace, sweep
 from pychain.daemon.store.transfer_log import FileLog
 from pychain.daemon.store.writing import Counters, prepare_changes, write_batch
-from pychain.ledger.store import Batch, DamagedBlockError, IndexSlice, StoreError, TransactionPlace
+from pychain.ledger.store import Batch, DamagedBlockError, DamagedStoreError, IndexSlice, StoreError, TransactionPlace
 from pychain.system.files import make_directory, sync_directory
 
 CACHE_BYTES = 256 << 20
@@ -74,8 +76,8 @@ QUIET_SWEEP_BYTES = 256 << 10
 A sweep takes four transactions, so one after every block would write more than the commits do.
 """
 
-_INDEX_SLICE = 512
-"""Headers that are read and hashed at a time. Larger slices leave megabytes of memory resident."""
+QUIET_BYTES_PER_ACCOUNT = 32
+"""With many accounts an idle node waits longer, until several changed accounts share each page that it rewrites."""
 
 _JOURNAL_SLICE = 32
 """Journal rows that are read at a time, which is a few megabytes."""
@@ -96,6 +98,8 @@ class LmdbStore:
         cache_bytes: int = CACHE_BYTES,
         map_bytes: int = MAP_BYTES,
         roll_bytes: int = ROLL_BYTES,
+        state: Path | None = None,
+        stored: Callable[[bytes], BodyLocation] | None = None,
     ) -> None:
         """Open the store in `directory`, creating it if needed. The caller must ensure that only one process writes.
 
@@ -104,80 +108,118 @@ class LmdbStore:
         cache_bytes: the approximate memory budget, not counting a commit in progress or the OS page cache.
         map_bytes: the initial size of LMDB's memory map.
         roll_bytes: the size at which a new block file is started.
+        state: the directory of the index and the state, if it is not `state/`.
+        stored: for a store that is rebuilt from its block files. Returns where a body is, by its hash. The store then
+            leaves the block files as they are.
 
         Raises StoreRefusedError if the directory holds another chain or format, and StoreError if it cannot be used.
         """
-        with _as_store_error(f"cannot open the store in {directory}"):
-            self._open(directory, genesis_hash, read_only, closed, cache_bytes, map_bytes, roll_bytes)
+        self._files = BlockFiles(directory / "blocks", roll_bytes)
+        self._stored = stored
         self._read_only = read_only
         self._memtable_limit = cache_bytes // 2
         self._pace = Pace()
         self._sweep: Iterator[None] | None = None
-        # The sweep of an earlier `close` may have filled a level.
-        self._merge = None if read_only else self._state.indexes.merge_full_levels()
         self._write_lock = threading.Lock()
         self._failure = StoreError("the store is open for reading only") if read_only else None
-
-    def _open(
-        self,
-        directory: Path,
-        genesis_hash: bytes,
-        read_only: bool,
-        closed: bool,
-        cache_bytes: int,
-        map_bytes: int,
-        roll_bytes: int,
-    ) -> None:
-        """Open the files, and recover from a crash by truncating uncommitted blocks and replaying the journal."""
-        state, blocks = directory / "state", directory / "blocks"
-        self._files = BlockFiles(blocks, roll_bytes)
+        state = state or directory / "state"
         self.transfer_log = FileLog(state)
-        if read_only and not (state / "data.mdb").exists():
-            raise StoreRefusedError(f"{directory} holds no store: no node has used it as its data directory")
-        if not read_only:
+        with _as_store_error(f"cannot open the store in {directory}"):
+            self._open_environment(directory, state, map_bytes)
+            try:
+                version = self._open_tables(directory, genesis_hash, closed)
+                self._recover(version, cache_bytes // 2 // CACHED_BYTES)
+            except BaseException:
+                self._environment.close()
+                raise
+        # The sweep of an earlier `close` may have filled a level.
+        self._merge = None if read_only else self._state.indexes.merge_full_levels()
+
+    def _open_environment(self, directory: Path, state: Path, map_bytes: int) -> None:
+        """Open LMDB's files, which are created unless that would hide the loss of an index."""
+        if not self._read_only:
+            make_directory(directory / "blocks")
+        if not schema.has_data_file(state):
+            self._require_new_store(directory)
+        if not self._read_only:
             make_directory(state)
-            make_directory(blocks)
-        self._environment = Environment(state, read_only=read_only, map_bytes=map_bytes)
-        try:
-            if read_only:
-                self._databases, indexes = find_databases(self._environment, directory, genesis_hash)
-            else:
-                orphans = self._files.exist()
-                self._databases, indexes = open_databases(
-                    self._environment, directory, genesis_hash, orphans=orphans, closed=closed
-                )
-                if has_old_format(self._environment, self._databases):
-                    migrate(self._environment, self._databases, indexes)
-            self._end, newest = self._stored_end()
-            if not read_only:
-                # LMDB syncs the contents of its file, but not the directory entry of a new file.
-                sync_directory(state)
-                # Anything after the committed end was appended by a commit that never reached its commit point.
+        self._environment = Environment(state, read_only=self._read_only, map_bytes=map_bytes)
+
+    def _require_new_store(self, directory: Path) -> None:
+        """Raises StoreRefusedError unless an empty store may be created."""
+        # Starting with an empty index would truncate the block files to nothing.
+        has_blocks = self._stored is None and self._files.exist()
+        if has_blocks or self._read_only:
+            raise schema.no_store(directory, has_blocks=has_blocks)
+
+    def _open_tables(self, directory: Path, genesis_hash: bytes, closed: bool) -> int:
+        """Open the tables, and return their format. A writer first creates them, or migrates an old format."""
+        environment = self._environment
+        version = schema.read_format(environment)
+        if version is None:
+            self._require_new_store(directory)
+            schema.create_tables(environment, genesis_hash, self._files.end())
+            version = SCHEMA
+        self._tables = tables = schema.open_tables(environment, version)
+        schema.require_genesis(environment, tables, genesis_hash)
+        if self._read_only:
+            return version
+        schema.require_closed_files(environment, tables, version, closed=closed)
+        if version != SCHEMA:
+            map_bytes = environment.map_bytes()
+            migrate(environment, tables, version, self._files)
+            self._environment = Environment(environment.directory, read_only=False, map_bytes=map_bytes)
+            return self._open_tables(directory, genesis_hash, closed)
+        if closed and not schema.was_closed(environment, tables.meta, version):
+            environment.write(lambda transaction: tables.meta.put(transaction, [(CLOSED, b"\1")]))
+        return version
+
+    def _recover(self, version: int, cached_accounts: int) -> None:
+        """Recover from a crash, by replaying the journal and truncating uncommitted blocks."""
+        environment, tables = self._environment, self._tables
+        self._blocks: BlockReader = block_reader(environment, tables, version)
+        if isinstance(self._blocks, BlockRows):
+            self._block_rows = self._blocks
+            self._pruning = Pruning(self._files, environment, tables, self._blocks)
+        runs = (tables.transaction_runs, tables.history_runs)
+        indexes = Indexes(*[RunIndex(environment, table) for table in runs]) if version >= RUNS_SCHEMA else None
+        recovered = self._replay_journal()
+        self._state = State(environment, tables, indexes, recovered, cached_accounts)
+        next_number = environment.pinned.get(tables.meta, NEXT)
+        self._counters = Counters(0 if next_number is None else decode_number_key(next_number), recovered.end)
+        self._end, newest = self._stored_end()
+        self.damaged = tuple(self._find_damaged(newest))
+        if not self._read_only:
+            # LMDB syncs the contents of its file, but not the directory entry of a new file.
+            sync_directory(environment.directory)
+            # Anything after the committed end was appended by a commit that never reached its commit point. This comes
+            # last, so that a start that finds damage leaves everything to `pychain chain reindex`.
+            if self._stored is None:
                 self._files.truncate(self._end)
-            recovered = replay(self._journal_rows())
-            self._state = State(
-                self._environment, self._databases, indexes, recovered, cache_bytes // 2 // CACHED_BYTES
-            )
-            next_number = self._environment.pinned.get(self._databases.meta, NEXT)
-            self._counters = Counters(0 if next_number is None else decode_number_key(next_number), recovered.end)
-            self.damaged = tuple(self._find_damaged(newest))
-        except BaseException:
-            self._environment.close()
-            raise
+
+    def report_damage_to(self, on_damage: Callable[[DamagedStoreError], None]) -> None:
+        """Call `on_damage` whenever a read or a write finds a damaged row, in the thread that has found it."""
+        self._environment.on_damage = on_damage
+
+    @property
+    def is_unchecked(self) -> bool:
+        """True if the rows come from a format without checksums, and `mark_checked` has not been called since."""
+        return self._environment.newest.get(self._tables.meta, UNCHECKED) is not None
+
+    def mark_checked(self) -> None:
+        """Record that the balances of a migrated store add up. Raises StoreError if the write fails."""
+        with self._write_lock:
+            self._environment.write(lambda transaction: self._tables.meta.delete(transaction, UNCHECKED))
 
     # --- reads of the pinned snapshot
 
     def tip(self) -> bytes | None:
         """Returns the hash of the committed tip, or None if nothing has been committed."""
-        return self._environment.pinned.get(self._databases.meta, TIP)
+        return self._environment.pinned.get(self._tables.meta, TIP) or None
 
     def index(self) -> Iterator[IndexSlice]:
         """Yields all stored headers in slices, ordered by height. An `advance` meanwhile affects the later slices."""
-        start = b"\0"
-        while rows := self._environment.pinned.rows(self._databases.headers, start, _INDEX_SLICE):
-            yield decode_index(rows)
-            # Appending a zero byte gives the smallest key after the last one that was read.
-            start = rows[-1][0] + b"\0"
+        return self._blocks.index()
 
     def account(self, key: bytes) -> Account:
         """Returns the account with this public key, or `ABSENT` if there is none."""
@@ -196,13 +238,11 @@ class LmdbStore:
 
     def undo(self, block_hash: bytes) -> bytes | None:
         """Returns the undo record of a block, or None if none is stored."""
-        row = self._environment.pinned.get(self._databases.undo, block_hash)
-        return None if row is None else strip_checksum(row, "an undo record")
+        return self._blocks.undo(block_hash)
 
     def reward(self, block_hash: bytes) -> Reward | None:
         """Returns the recipient and amount of a block's reward, or None if none is stored."""
-        row = self._environment.pinned.get(self._databases.rewards, block_hash)
-        return None if row is None else decode_reward(row)
+        return self._blocks.reward(block_hash)
 
     def transaction(self, txid: bytes) -> TransactionPlace | None:
         """Returns the block hash and position of a transaction, or None if it is not in the active chain."""
@@ -216,15 +256,14 @@ class LmdbStore:
 
     def table(self, name: str) -> bytes | None:
         """Returns the bytes that the node saved under `name`, such as its address table, or None."""
-        row = self._environment.pinned.get(self._databases.tables, name.encode())
-        return None if row is None else strip_checksum(row, f"table '{name}'")
+        return self._environment.pinned.get(self._tables.tables, name.encode())
 
     def advance(self) -> None:
         """Make all commits so far visible to reads."""
         self._environment.advance()
         if self._read_only:
             # The writer is another process, so its journal is the only way to learn of its latest changes.
-            self._state.memtable.replace(replay(self._journal_rows()))
+            self._state.memtable.replace(self._replay_journal())
         else:
             self._state.memtable.advance()
 
@@ -233,12 +272,12 @@ class LmdbStore:
     @property
     def pruned_below(self) -> int:
         """The height below which block bodies may have been pruned, or 0 if nothing was pruned."""
-        return pruned_below(self._files, self._environment.newest, self._databases)
+        return pruned_below(self._files, self._environment.newest, self._tables.meta)
 
     def body(self, block_hash: bytes) -> bytes | None:
         """Returns a raw block, or None if it is not stored. Raises DamagedBlockError if it cannot be read intact."""
-        row = self._environment.newest.get(self._databases.bodies, block_hash)
-        return None if row is None else self._files.read(block_hash, decode_body_location(row))
+        location = self._blocks.location(block_hash)
+        return None if location is None else self._files.read(block_hash, location)
 
     def body_run(self, hashes: Sequence[bytes]) -> list[bytes]:
         """Returns the first of these raw blocks, as far as one read finds them intact."""
@@ -247,12 +286,12 @@ class LmdbStore:
     def _locations(self, hashes: Sequence[bytes]) -> Iterator[BodyLocation]:
         """Yields the locations of blocks, up to the first that is not stored."""
         for block_hash in hashes:
-            if (row := self._environment.newest.get(self._databases.bodies, block_hash)) is None:
+            if (location := self._blocks.location(block_hash)) is None:
                 return
-            yield decode_body_location(row)
+            yield location
 
     def has_body(self, block_hash: bytes) -> bool:
-        return self._environment.newest.get(self._databases.bodies, block_hash) is not None
+        return self._blocks.location(block_hash) is not None
 
     def prefetch(self, keys: Sequence[bytes]) -> None:
         """Load accounts into the cache. Each item of `keys` is one or more concatenated public keys."""
@@ -285,7 +324,7 @@ class LmdbStore:
             try:
                 # Starting at two thirds of the limit leaves a third for the commits that arrive during the sweep.
                 busy_bytes = self._memtable_limit * 2 // 3
-                min_bytes = min(QUIET_SWEEP_BYTES, busy_bytes) if quiet else busy_bytes
+                min_bytes = min(self._quiet_bytes(), busy_bytes) if quiet else busy_bytes
                 return self._sweep_step(min_bytes) or self._merge_step()
             except StoreError as error:
                 self._failure = error
@@ -300,7 +339,7 @@ class LmdbStore:
             if self._failure is not None:
                 return 0
             with _as_store_error("cannot remove old blocks"):
-                return prune(self._files, self._environment, self._databases, self._end.file, below, keep_bytes)
+                return self._pruning.prune(self._end.file, below, keep_bytes)
 
     def release_memory(self) -> None:
         """Drop LMDB's pages from this process's resident memory. Reads then see the newest commit."""
@@ -321,15 +360,26 @@ class LmdbStore:
 
     # --- internals, called with the write lock held
 
+    def _quiet_bytes(self) -> int:
+        """Returns the size of the memtable at which an idle node sweeps it."""
+        return max(QUIET_SWEEP_BYTES, QUIET_BYTES_PER_ACCOUNT * self._environment.newest.count(self._tables.accounts))
+
+    def _append(self, bodies: Mapping[bytes, bytes]) -> AppendResult:
+        """Write bodies to the block files, unless the store is being rebuilt from them."""
+        if self._stored is None:
+            return self._files.append(self._end, bodies)
+        locations = {block_hash: self._stored(block_hash) for block_hash in bodies}
+        return AppendResult(locations, max([self._end, *map(BodyLocation.end, locations.values())]))
+
     def _commit(self, batch: Batch) -> None:
         """Write one batch: first the bodies, then the LMDB transaction, then the memtable."""
         changes = prepare_changes(batch, self._counters)
         # The batch may have local transfers, which must not become durable before their idempotency keys.
         self.transfer_log.sync()
         # The bodies are synced first, so that no crash can leave an index entry without its body.
-        appended = self._files.append(self._end, batch.bodies)
+        appended = self._append(batch.bodies)
         # The commit point.
-        write_batch(self._environment, self._databases, batch, appended, changes)
+        write_batch(self._environment, self._tables, self._block_rows, batch, appended, changes)
         # Memory is updated only after the transaction, so that it never holds anything that the disk does not.
         self._end, self._counters = appended.end, changes.next
         if changes.rows:
@@ -345,7 +395,7 @@ class LmdbStore:
         if self._sweep is None:
             if memtable.active_size < min_bytes:
                 return False
-            self._sweep = sweep(self._environment, self._databases, self._state.indexes, memtable.freeze(), self._pace)
+            self._sweep = sweep(self._environment, self._tables, self._state.indexes, memtable.freeze(), self._pace)
         if next(self._sweep, _DONE) is not _DONE:
             return True
         self._sweep = None
@@ -371,17 +421,16 @@ class LmdbStore:
 
     # --- helpers for opening
 
-    def _journal_rows(self) -> Iterator[tuple[bytes, bytes]]:
-        """Yields the journal's rows (key, value) in order."""
-        start = b"\0"
-        while rows := self._environment.pinned.rows(self._databases.journal, start, _JOURNAL_SLICE):
-            yield from rows
-            # Appending a zero byte gives the smallest key after the last one that was read.
-            start = rows[-1][0] + b"\0"
+    def _replay_journal(self) -> Layer:
+        """Returns the changes in the journal."""
+        try:
+            return replay(chain.from_iterable(self._environment.pinned.slices(self._tables.journal, _JOURNAL_SLICE)))
+        except DamagedStoreError as error:
+            raise DamagedStoreError(error.fault, self._environment.directory / DATA_FILE) from None
 
     def _stored_end(self) -> tuple[Position, list[bytes]]:
         """Returns the committed end of the block files, and the hashes of the bodies written last."""
-        row = self._environment.pinned.get(self._databases.meta, END)
+        row = self._environment.pinned.get(self._tables.meta, END)
         return (START, []) if row is None else decode_end(row)
 
     def _find_damaged(self, newest: list[bytes]) -> Iterator[DamagedBlockError]:

@@ -1,74 +1,193 @@
-"""Migrates a store of format 4, 5 or 6, which the releases up to 0.4 wrote, to the current format.
+"""Migrates a store of format 4 to 7 to the current format.
 
-Those formats keep the two indexes in B-trees:
+All rows are copied into a new LMDB file, which then replaces the old one in one rename. Until then the old file is only
+read, so an interrupted migration loses nothing, and starts again.
 
-| table | key | row |
-|---|---|---|
-| transactions | 32 txid | u64 transaction number, big-endian |
-| history | 32 public key; u64 transaction number, big-endian | the account's following transaction numbers |
-
-Each table is copied into one sorted run. A last transaction empties both tables and raises the format version. Until
-then the store is a complete store of its old format, so an interrupted migration loses nothing, and starts again.
+Most old rows have no checksum. The migration checks what it can: the sizes, the order and the number of the rows, the
+hashes of the headers, and the end of the block files. It sets `UNCHECKED`, so that the node adds up the balances.
 """
 
 from __future__ import annotations
 
+import heapq
 import logging
-from collections.abc import Callable
-
-import lmdb
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from itertools import chain, groupby, islice
+from operator import itemgetter
 
 from pychain.chain.transaction import KEY_BYTES
-from pychain.daemon.store.environment import Environment
-from pychain.daemon.store.records import LOCATION_RECORD_BYTES
-from pychain.daemon.store.runs import Indexes, RunIndex
-from pychain.daemon.store.schema import OLD_INDEX_NAMES, SCHEMA, Databases, mark_current_format
-from pychain.ledger.store import DamagedStoreError
+from pychain.consensus.accounts import ROW
+from pychain.daemon.store.block_files import START, BlockFiles, BodyLocation, Position
+from pychain.daemon.store.block_rows import BlockRows, header_rows
+from pychain.daemon.store.checked_table import CheckedTable, Row
+from pychain.daemon.store.environment import DATA_FILE, LOCK_FILE, Environment
+from pychain.daemon.store.legacy_block_rows import OldBlockRows, decode_old_header_row
+from pychain.daemon.store.legacy_tables import RUNS_SCHEMA
+from pychain.daemon.store.pruning import pruned_below
+from pychain.daemon.store.records import LOCATION_RECORD_BYTES, decode_end, encode_end, number_key
+from pychain.daemon.store.runs import RUN_ID_BYTES, RunIndex
+from pychain.daemon.store.schema import (
+    CLOSED,
+    END,
+    GENESIS,
+    NEXT,
+    PRUNED,
+    SCHEMA,
+    TIP,
+    UNCHECKED,
+    Tables,
+    create_tables,
+    open_tables,
+    was_closed,
+)
+from pychain.native import sort_records
+from pychain.system.files import make_directory, sync_directory
 
 _log = logging.getLogger(__name__)
 
 STEP_ROWS = 16_384
-"""The old rows that one transaction copies. They usually become less than a megabyte, and at most 84 MB."""
+"""The small rows that one transaction copies. They usually become a few megabytes, and at most 84 MB."""
+STEP_LONG_ROWS = 256
+"""The rows that one transaction copies from a table whose rows have kilobytes."""
+
+WORK_DIRECTORY = "converting"
+"""The directory in `state/` that has the new file until it is complete."""
 
 _TX_NUMBER_BYTES = LOCATION_RECORD_BYTES - KEY_BYTES
 
 
-def migrate(environment: Environment, databases: Databases, indexes: Indexes) -> None:
-    """Migrate a store that is open for writing. Raises StoreError if that fails, which leaves the old format intact."""
+def migrate(old: Environment, tables: Tables, version: int, files: BlockFiles) -> None:
+    """Replace the file of the environment `old`, and close it.
 
-    def begin(transaction: lmdb.Transaction[bytes]) -> list[lmdb._Database]:
-        # An interrupted migration may have left records, and the old release may have used the store since.
-        for index in indexes:
-            index.clear(transaction)
-        return [environment.open_database(name, transaction) for name in OLD_INDEX_NAMES]
+    Raises OSError if that fails, which leaves the old file as it was.
+    """
+    state, work = old.directory, old.directory / WORK_DIRECTORY
+    count = f"{old.newest.count(tables.headers):,}"
+    _log.info("converting the store to format %d, with %s headers; an interruption loses nothing", SCHEMA, count)
+    shutil.rmtree(work, ignore_errors=True)
+    try:
+        make_directory(work)
+        with closing(Environment(work, read_only=False, map_bytes=old.map_bytes())) as new:
+            create_tables(new, old.newest.get(tables.meta, GENESIS) or b"")
+            _Copy(old, tables, version, new).copy_all(files)
+        old.close()
+        # Another process may still read the old file, and the lock file has the state of that file.
+        (state / LOCK_FILE).unlink(missing_ok=True)
+        (work / DATA_FILE).replace(state / DATA_FILE)
+        sync_directory(state)
+    finally:
+        shutil.rmtree(work, ignore_errors=True)
 
-    def finish(transaction: lmdb.Transaction[bytes]) -> None:
-        transaction.drop(transactions, delete=False)
-        transaction.drop(history, delete=False)
-        mark_current_format(transaction, databases)
 
-    transactions, history = environment.write(begin)
-    count = f"{environment.newest.count(transactions):,}"
-    _log.info("converting the store to format %d, with %s transactions; an interruption loses nothing", SCHEMA, count)
-    _copy_table(environment, transactions, indexes.transactions, lambda txid, tx_number: txid + tx_number)
-    _copy_table(environment, history, indexes.history, _history_records)
-    environment.write(finish)
-    environment.advance()
+class _Copy:
+    """Copies the tables of an old store to an empty store of the current format."""
+
+    def __init__(self, old: Environment, tables: Tables, version: int, new: Environment) -> None:
+        self._old, self._old_tables, self._version = old, tables, version
+        self._old_blocks = OldBlockRows(old, tables)
+        self._new, self._tables = new, open_tables(new, SCHEMA)
+
+    def copy_all(self, files: BlockFiles) -> None:
+        old, new = self._old_tables, self._tables
+        for rows in self._slices(old.headers, STEP_ROWS):
+            self._put(new.headers, header_rows([decode_old_header_row(old.headers, *row) for row in rows]))
+        last_body_end = self._copy_blocks()
+        for rows in self._slices(old.accounts, STEP_ROWS):
+            if any(len(key) != KEY_BYTES or len(key + value) != ROW.size for key, value in rows):
+                raise old.accounts.damaged("has a wrong size")
+            self._put(new.accounts, rows)
+        for rows in self._slices(old.connections, STEP_ROWS):
+            self._put(new.connections, rows)
+        for source, target in ((old.journal, new.journal), (old.tables, new.tables)):
+            for rows in self._slices(source, STEP_LONG_ROWS):
+                self._put(target, rows)
+        if self._version >= RUNS_SCHEMA:
+            self._copy_runs(old.transaction_runs, new.transaction_runs)
+            self._copy_runs(old.history_runs, new.history_runs)
+        else:
+            self._copy_index(old.transaction_runs, new.transaction_runs, lambda txid, tx_number: txid + tx_number)
+            self._copy_index(old.history_runs, new.history_runs, _history_records)
+        self._copy_meta(files, last_body_end)
+
+    def _copy_blocks(self) -> Position:
+        """Join the old tables `bodies`, `rewards` and `undo`. Returns the position after the last body."""
+        old, blocks, end = self._old_blocks, BlockRows(self._new, self._tables), START
+        sources = (old.bodies, old.rewards, self._old_tables.undo)
+        by_block = groupby(heapq.merge(*map(self._named_rows, sources)), key=itemgetter(0))
+        while True:
+            parts: dict[str, dict[bytes, bytes]] = {source.name: {} for source in sources}
+            size = 0
+            for _, rows in islice(by_block, STEP_ROWS):
+                for block_hash, name, value in rows:
+                    parts[name][block_hash] = value
+                    size += len(value)
+                if size > STEP_LONG_ROWS << 16:
+                    break
+            if not any(parts.values()):
+                return end
+            locations = {key: old.decode_location(row) for key, row in parts["bodies"].items()}
+            rewards = {key: old.decode_reward(row) for key, row in parts["rewards"].items()}
+            end = max([end, *map(BodyLocation.end, locations.values())])
+            self._new.put(blocks.encode(locations, rewards, parts["undo"]))
+
+    def _copy_runs(self, old: CheckedTable, new: CheckedTable) -> None:
+        """Copy each run. Its chunks are cut again, because a full one has no room for a checksum."""
+        index = RunIndex(self._new, new)
+        for rows in self._slices(old, STEP_LONG_ROWS):
+            for run, run_rows in groupby(rows, key=lambda row: row[0][:RUN_ID_BYTES]):
+                chunks = dict(run_rows)
+                if any(key != run + chunk[-LOCATION_RECORD_BYTES:] for key, chunk in chunks.items()):
+                    raise old.damaged("does not match its key")
+                index.extend_run(run, _sorted_records(list(chunks.values()), old))
+
+    def _copy_index(self, old: CheckedTable, new: CheckedTable, records_of: Callable[[bytes, bytes], bytes]) -> None:
+        """Copy an index of the formats 4 to 6 into one run. `records_of` converts a row to its concatenated records."""
+        index = RunIndex(self._new, new)
+        run = index.new_run(self._old.newest.count(old))
+        for rows in self._slices(old, STEP_ROWS):
+            index.extend_run(run, _sorted_records([records_of(*row) for row in rows], old))
+
+    def _copy_meta(self, files: BlockFiles, last_body_end: Position) -> None:
+        """Copy the table `meta`. The next start truncates the block files to its row `end`, so check that first."""
+        old, meta = self._old, self._old_tables.meta
+        stored = dict(chain.from_iterable(self._slices(meta, STEP_ROWS)))
+        end, newest = decode_end(stored.get(END, encode_end(START, ())))
+        last = self._old_blocks.location(newest[-1]) if newest else None
+        # The last body that was written has no location if a development network has forgotten its block.
+        if end < last_body_end or (last is not None and last.end() != end):
+            raise meta.damaged("does not match the locations of the blocks: 'end'")
+        if (TIP in stored) != (NEXT in stored) or (NEXT in stored and self._has_connection_from(stored[NEXT])):
+            raise meta.damaged("does not match the table 'connections'")
+        rows = {key: stored[key] for key in (TIP, END, NEXT) if key in stored}
+        rows |= {PRUNED: number_key(pruned_below(files, old.newest, meta)), UNCHECKED: b"\1"}
+        if was_closed(old, meta, self._version):
+            rows[CLOSED] = b"\1"
+        self._put(self._tables.meta, sorted(rows.items()))
+
+    def _has_connection_from(self, key: bytes) -> bool:
+        return bool(self._old.newest.rows(self._old_tables.connections, key or b"\0", 1))
+
+    def _named_rows(self, table: CheckedTable) -> Iterator[tuple[bytes, str, bytes]]:
+        """Yields the key, the table's name and the value of each row."""
+        return ((key, table.name, value) for rows in self._slices(table, STEP_LONG_ROWS) for key, value in rows)
+
+    def _slices(self, table: CheckedTable, limit: int) -> Iterator[list[Row]]:
+        return self._old.newest.complete_slices(table, limit)
+
+    def _put(self, table: CheckedTable, rows: list[Row]) -> None:
+        self._new.write(lambda transaction: table.put(transaction, rows))
 
 
-def _copy_table(
-    environment: Environment, old: lmdb._Database, index: RunIndex, records_of: Callable[[bytes, bytes], bytes]
-) -> None:
-    """Copy an old table into one run. `records_of` converts a row (key, value) to its concatenated records."""
-    run = index.new_run(environment.newest.count(old))
-    start = b"\0"
-    while rows := environment.newest.rows(old, start, STEP_ROWS):
-        converted = [records_of(key, row) for key, row in rows]
-        if any(len(records) % LOCATION_RECORD_BYTES for records in converted):
-            raise DamagedStoreError("the transaction index is damaged: a row has a wrong size")
-        index.extend_run(run, b"".join(converted))
-        # Appending a zero byte gives the smallest key after the last one that was read.
-        start = rows[-1][0] + b"\0"
+def _sorted_records(parts: list[bytes], table: CheckedTable) -> bytes:
+    """Concatenate records. Raises DamagedStoreError unless they are whole and in order."""
+    if any(len(part) % LOCATION_RECORD_BYTES for part in parts):
+        raise table.damaged("has a wrong size")
+    records = b"".join(parts)
+    if bytes(sort_records([records], LOCATION_RECORD_BYTES)) != records:
+        raise table.damaged("is out of order")
+    return records
 
 
 def _history_records(key: bytes, row: bytes) -> bytes:

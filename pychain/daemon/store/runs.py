@@ -20,34 +20,37 @@ import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from functools import partial
-from itertools import count, groupby, islice
+from itertools import count, groupby
 from typing import NamedTuple
 
 import lmdb
 
 from pychain.chain.hashes import HASH_BYTES
+from pychain.daemon.store.checked_table import CheckedTable, Row
 from pychain.daemon.store.environment import Environment
 from pychain.daemon.store.records import LOCATION_RECORD_BYTES, decode_tx_number, index_record
-from pychain.ledger.store import DamagedStoreError
 from pychain.native import sort_records
 
-CHUNK_BYTES = 102 * LOCATION_RECORD_BYTES
-"""The size of a full chunk, which fills a page of 4 KiB with its header."""
+CHUNK_BYTES = 101 * LOCATION_RECORD_BYTES
+"""The size of a full chunk, which fills a page of 4 KiB with its checksum and the page's header."""
 STEP_CHUNKS = 256
 """The most chunks that one step writes. That is a megabyte, and takes a few milliseconds."""
 MERGED_RUNS = 6
 """The number of runs that are merged into one. With more, records are rewritten less often, but reads are slower."""
 
 _RUN_ID = struct.Struct(">BI")
+RUN_ID_BYTES = _RUN_ID.size
 _AFTER_ALL_RECORDS = b"\xff" * (LOCATION_RECORD_BYTES + 1)
 
 
 class RunIndex:
     """One index. Any thread may read, and the commit thread writes."""
 
-    def __init__(self, environment: Environment, database: lmdb._Database) -> None:
+    def __init__(self, environment: Environment, table: CheckedTable) -> None:
         self._environment = environment
-        self._database = database
+        self._table = table
+        self._known_runs: tuple[int, list[bytes]] = (-1, [])
+        """An epoch of the newest snapshot, and the ids of the runs in it."""
         # Numbers are not reused while the store is open, because a merge in progress knows its runs by their ids.
         self._run_numbers = count(1 + max((_RUN_ID.unpack(run)[1] for run in self._runs()), default=0))
 
@@ -55,13 +58,10 @@ class RunIndex:
         """Returns the highest `limit` transaction numbers of `key` that are below `before`, in descending order."""
         found: set[int] = set()
         # All runs are read in one snapshot, because a merge moves records between them.
-        with self._environment.newest.cursor(self._database) as cursor:
-            for run in _run_ids(cursor):
-                found.update(_newest_in_run(cursor, run, key, before, limit))
+        with self._environment.newest.cursor(self._table) as cursor:
+            for run in self._run_ids(cursor):
+                found.update(self._newest_in_run(cursor, run, key, before, limit))
         return sorted(found, reverse=True)[:limit]
-
-    def clear(self, transaction: lmdb.Transaction[bytes]) -> None:
-        transaction.drop(self._database, delete=False)
 
     def new_run(self, records: int) -> bytes:
         """Returns the id for a new run of about this many records."""
@@ -90,8 +90,39 @@ class RunIndex:
                 yield
 
     def _runs(self) -> list[bytes]:
-        with self._environment.newest.cursor(self._database) as cursor:
-            return list(_run_ids(cursor))
+        with self._environment.newest.cursor(self._table) as cursor:
+            return self._run_ids(cursor)
+
+    def _run_ids(self, cursor: lmdb.Cursor[bytes]) -> list[bytes]:
+        """Returns the id of each run in ascending order. `cursor` belongs to the newest snapshot."""
+        epoch = self._environment.newest.epoch
+        if self._known_runs[0] != epoch:
+            runs: list[bytes] = []
+            while (row := self._table.seek(cursor, runs[-1] + _AFTER_ALL_RECORDS if runs else b"\0")[1]) is not None:
+                runs.append(row[0][:RUN_ID_BYTES])
+            self._known_runs = epoch, runs
+        return self._known_runs[1]
+
+    def _newest_in_run(self, cursor: lmdb.Cursor[bytes], run: bytes, key: bytes, before: int, limit: int) -> set[int]:
+        """Returns the highest `limit` transaction numbers of `key` below `before` in one run."""
+        found: set[int] = set()
+        end = index_record(key, before)
+        for chunk in self._chunks_downwards(cursor, run, end):
+            below_end = bisect_left(_offsets(chunk), end, key=partial(_record_at, chunk))
+            for offset in reversed(_offsets(chunk)[:below_end]):
+                if len(found) == limit or not chunk.startswith(key, offset):
+                    return found
+                found.add(decode_tx_number(chunk[offset + HASH_BYTES : offset + LOCATION_RECORD_BYTES]))
+        return found
+
+    def _chunks_downwards(self, cursor: lmdb.Cursor[bytes], run: bytes, end: bytes) -> Iterator[bytes]:
+        """Yields the first chunk of a run that reaches the record `end`, if any, and then the chunks below it."""
+        row, reaching = self._table.seek(cursor, run + end)
+        if reaching is not None and reaching[0].startswith(run):
+            yield reaching[1]
+        while row is not None and row[0].startswith(run):
+            yield row[1]
+            row = self._table.step_down(cursor, row[0])
 
     def _lowest_full_level(self) -> list[bytes]:
         """Returns the ids of the runs of the lowest level that has at least `MERGED_RUNS`, or an empty list."""
@@ -100,8 +131,7 @@ class RunIndex:
 
     def _move_lowest_records(self, sources: list[bytes], target: bytes, transaction: lmdb.Transaction[bytes]) -> bool:
         """Move the lowest records of the runs `sources` to the end of `target`. Returns False if none were left."""
-        with transaction.cursor(self._database) as cursor:
-            heads = [_first_chunks(cursor, run, 1 + STEP_CHUNKS // len(sources)) for run in sources]
+        heads = [self._first_chunks(transaction, run, 1 + STEP_CHUNKS // len(sources)) for run in sources]
         last_records = [chunks[-1][1][-LOCATION_RECORD_BYTES:] for chunks in heads if chunks]
         if not last_records:
             return False
@@ -112,17 +142,23 @@ class RunIndex:
             split = _offset_after(chunk, bound)
             moved.append(chunk[:split])
             if split == len(chunk):
-                transaction.delete(key, db=self._database)
+                self._table.delete(transaction, key)
             elif split:
-                transaction.put(key, chunk[split:], db=self._database)
+                self._table.put(transaction, [(key, chunk[split:])])
+        # A chunk whose records are not sorted could make the merge run for ever.
+        if not any(moved):
+            raise self._table.damaged("is not sorted")
         self._put_chunks(target, sort_records(moved, LOCATION_RECORD_BYTES), transaction)
         return True
 
+    def _first_chunks(self, transaction: lmdb.Transaction[bytes], run: bytes, limit: int) -> list[Row]:
+        """Returns the first `limit` rows (key, chunk) of a run."""
+        return [row for row in self._table.rows(transaction, run, limit) if row[0].startswith(run)]
+
     def _put_chunks(self, run: bytes, records: bytes | memoryview, transaction: lmdb.Transaction[bytes]) -> None:
         chunks = [bytes(records[start : start + CHUNK_BYTES]) for start in range(0, len(records), CHUNK_BYTES)]
-        with transaction.cursor(self._database) as cursor:
-            # Two chunks have the same key if the second holds only duplicates of the first one's last record.
-            cursor.putmulti([(run + chunk[-LOCATION_RECORD_BYTES:], chunk) for chunk in chunks], overwrite=False)
+        # Two chunks have the same key if the second holds only duplicates of the first one's last record.
+        self._table.add(transaction, [(run + chunk[-LOCATION_RECORD_BYTES:], chunk) for chunk in chunks])
 
 
 class Indexes(NamedTuple):
@@ -137,45 +173,6 @@ class Indexes(NamedTuple):
             yield from index.merge_full_levels()
 
 
-def _run_ids(cursor: lmdb.Cursor[bytes]) -> Iterator[bytes]:
-    """Yields the id of each run in ascending order. The caller may move the cursor in between."""
-    is_found = cursor.first()
-    while is_found:
-        key = cursor.key()
-        if len(key) != _RUN_ID.size + LOCATION_RECORD_BYTES:
-            raise DamagedStoreError(f"the transaction index is damaged: a key has {len(key)} bytes")
-        run = key[: _RUN_ID.size]
-        yield run
-        is_found = cursor.set_range(run + _AFTER_ALL_RECORDS)
-
-
-def _newest_in_run(cursor: lmdb.Cursor[bytes], run: bytes, key: bytes, before: int, limit: int) -> set[int]:
-    """Returns the highest `limit` transaction numbers of `key` below `before` in one run."""
-    found: set[int] = set()
-    end = index_record(key, before)
-    # Begin with the first chunk that reaches `end`. If the run has none, begin with the run's last chunk.
-    if not cursor.set_range(run + end):
-        cursor.last()
-    elif not cursor.key().startswith(run):
-        cursor.prev()
-    while cursor.key().startswith(run):
-        chunk = _checked(cursor.value())
-        below_end = bisect_left(_offsets(chunk), end, key=partial(_record_at, chunk))
-        for offset in reversed(_offsets(chunk)[:below_end]):
-            if len(found) == limit or not chunk.startswith(key, offset):
-                return found
-            found.add(decode_tx_number(chunk[offset + HASH_BYTES : offset + LOCATION_RECORD_BYTES]))
-        if not cursor.prev():
-            break
-    return found
-
-
-def _first_chunks(cursor: lmdb.Cursor[bytes], run: bytes, limit: int) -> list[tuple[bytes, bytes]]:
-    """Returns the first `limit` rows (key, chunk) of a run."""
-    rows = islice(cursor, limit) if cursor.set_range(run) else ()
-    return [(key, _checked(chunk)) for key, chunk in rows if key.startswith(run)]
-
-
 def _offset_after(chunk: bytes, record: bytes) -> int:
     """Returns the offset in a chunk of the first record that is above `record`."""
     return LOCATION_RECORD_BYTES * bisect_right(_offsets(chunk), record, key=partial(_record_at, chunk))
@@ -187,10 +184,3 @@ def _offsets(chunk: bytes) -> Sequence[int]:
 
 def _record_at(chunk: bytes, offset: int) -> bytes:
     return chunk[offset : offset + LOCATION_RECORD_BYTES]
-
-
-def _checked(chunk: bytes) -> bytes:
-    """Returns a chunk. Raises DamagedStoreError unless it consists of whole records."""
-    if not chunk or len(chunk) % LOCATION_RECORD_BYTES:
-        raise DamagedStoreError(f"the transaction index is damaged: a row has {len(chunk)} bytes")
-    return chunk

@@ -1,9 +1,11 @@
-"""The named databases of a store, and the checks of its format version and genesis hash."""
+"""The tables of a store, how they are created and opened, and the checks of its format version and genesis hash."""
 
 from __future__ import annotations
 
 import struct
-from contextlib import closing
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 
 import lmdb
@@ -12,143 +14,172 @@ from msgspec import Struct
 from pychain.base.formats import NewerFormatError
 from pychain.chain.hashes import hash_hex
 from pychain.daemon.closed import REPAIR_ADVICE
-from pychain.daemon.store.environment import SMALL_MAP_BYTES, Environment
+from pychain.daemon.store.block_files import START, Position
+from pychain.daemon.store.checked_table import CheckedTable
+from pychain.daemon.store.environment import DATA_FILE, SMALL_MAP_BYTES, Environment
 from pychain.daemon.store.errors import StoreRefusedError
-from pychain.daemon.store.runs import Indexes, RunIndex
+from pychain.daemon.store.legacy_tables import OLD_CLOSED_SCHEMA, OLD_SCHEMAS, RUNS_SCHEMA, OldTable, old_name
+from pychain.daemon.store.records import encode_end, number_key
+from pychain.ledger.store import REINDEX_ADVICE, DamagedStoreError
 
-SCHEMA = 7
+SCHEMA = 8
 """The format version of a store. Every change to a row or file format needs a new version."""
-OLD_SCHEMAS = (4, 5, 6)
-"""The versions that `migration` converts. Version 6 also means that the store belongs to a closed network."""
-_OLD_CLOSED_SCHEMA = 6
 
 TIP = b"tip"
 END = b"end"
 NEXT = b"next"
 PRUNED = b"pruned"
+RECIPIENTS = b"recipients"
+GENESIS = b"genesis"
+CLOSED = b"closed"
+UNCHECKED = b"unchecked"
 _SCHEMA = b"schema"
-_GENESIS = b"genesis"
-_CLOSED = b"closed"
 
 _VERSION = struct.Struct("<I")
 
+_EMPTY_TABLES = ("rewards", "bodies", "transactions", "history")
+"""Tables of the old formats. Without them, an old release reports that there is no store, and not a newer format."""
 
-class Databases(Struct, frozen=True):
-    """The handles of the LMDB databases that every format has. `records` describes their rows.
 
-    `meta` has these keys, of which only the first two always exist:
+class Tables(Struct, frozen=True):
+    """The tables of a store. `records` describes their rows, except those of `meta`, which has these keys:
 
-    schema: the format version (u32).
+    schema: the format version (u32). It has no checksum, so that every release can read it.
     genesis: the genesis hash.
-    closed: present once a node of a closed network has used the store, which no other node may then serve.
-    tip: the hash of the tip.
+    tip: the hash of the tip, or nothing before the first commit.
     end: the end of the block files (see `encode_end`).
     next: the next connection number.
     pruned: the height below which bodies may have been pruned, encoded like `next`.
+    recipients: the next number in the table `recipients`, encoded like `next`.
+    closed: present once a node of a closed network has used the store, which no other node may then serve.
+    unchecked: present after a migration, until the balances have been found to add up.
     """
 
-    meta: lmdb._Database
-    headers: lmdb._Database
-    accounts: lmdb._Database
-    undo: lmdb._Database
-    rewards: lmdb._Database
-    connections: lmdb._Database
-    journal: lmdb._Database
-    bodies: lmdb._Database
-    tables: lmdb._Database
+    meta: CheckedTable
+    headers: CheckedTable
+    blocks: CheckedTable
+    recipients: CheckedTable
+    undo: CheckedTable
+    accounts: CheckedTable
+    connections: CheckedTable
+    journal: CheckedTable
+    tables: CheckedTable
+    transaction_runs: CheckedTable
+    history_runs: CheckedTable
+    deferred: CheckedTable
 
 
-_INDEX_NAMES = ("transaction_runs", "history_runs")
-_DEFERRED = "deferred"
-OLD_INDEX_NAMES = ("transactions", "history")
-"""The indexes of the old formats. They are kept empty, because without them a reader of version 0.4 reports that there
-is no store, and not that its format is newer.
-"""
+class _MetaTable(CheckedTable):
+    """The table `meta`, whose row `schema` has no checksum."""
+
+    def value(self, key: bytes, stored: bytes) -> bytes:
+        return stored if key == _SCHEMA else super().value(key, stored)
 
 
-def open_databases(
-    environment: Environment, directory: Path, genesis_hash: bytes, *, orphans: bool, closed: bool
-) -> tuple[Databases, Indexes]:
-    """Open the databases for writing, and create those that are missing. The caller must migrate an old format.
+def create_tables(environment: Environment, genesis_hash: bytes, end: Position = START) -> None:
+    """Create the tables of an empty store in one transaction. `end` is the end of the block files."""
 
-    directory: used in error messages.
-    orphans: True if block files exist. If the store then has no format version, it has lost its index.
-    closed: True if the directory has the files of a closed network.
+    def create(transaction: lmdb.Transaction[bytes]) -> None:
+        for name in (*_EMPTY_TABLES, *Tables.__struct_fields__):
+            environment.open_table(name, transaction=transaction)
+        meta, zero = environment.open_table("meta", _MetaTable, transaction), number_key(0)
+        rows = {GENESIS: genesis_hash, TIP: b"", END: encode_end(end, ()), NEXT: zero, PRUNED: zero, RECIPIENTS: zero}
+        meta.put(transaction, sorted(rows.items()))
+        transaction.put(_SCHEMA, _VERSION.pack(SCHEMA), db=meta.database)
 
-    Raises StoreRefusedError if the store has another chain or format, has lost its index, or was closed and has lost
-    those files.
+    environment.write(create)
+
+
+def read_format(environment: Environment) -> int | None:
+    """Returns the format version of a store, or None if the environment is empty.
+
+    Raises StoreRefusedError if this release cannot read the format, and DamagedStoreError if the version is missing.
     """
-
-    def open_all(transaction: lmdb.Transaction[bytes]) -> tuple[Databases, list[lmdb._Database], lmdb._Database]:
-        databases = Databases(*[environment.open_database(name, transaction) for name in Databases.__struct_fields__])
-        version = transaction.get(_SCHEMA, db=databases.meta)
-        if version is not None:
-            _check_compatible(directory, version, transaction.get(_GENESIS, db=databases.meta), genesis_hash)
-        elif orphans:
-            # Starting with an empty index would truncate the block files to nothing.
-            raise StoreRefusedError(f"{directory} has block files without their index; move them away to start again")
-        else:
-            mark_current_format(transaction, databases)
-            transaction.put(_GENESIS, genesis_hash, db=databases.meta)
-        if closed:
-            transaction.put(_CLOSED, b"\1", db=databases.meta)
-        elif version == _VERSION.pack(_OLD_CLOSED_SCHEMA) or transaction.get(_CLOSED, db=databases.meta):
-            lost = "belongs to a closed network, but its certificate and manifest are missing"
-            raise StoreRefusedError(f"{directory} {lost}. {REPAIR_ADVICE}")
-        for name in OLD_INDEX_NAMES:
-            environment.open_database(name, transaction)
-        indexes = [environment.open_database(name, transaction) for name in _INDEX_NAMES]
-        return databases, indexes, environment.open_database(_DEFERRED, transaction)
-
-    databases, indexes, deferred = environment.write(open_all)
-    environment.use_deferred_rows(deferred)
-    return databases, Indexes(*[RunIndex(environment, database) for database in indexes])
+    if environment.is_empty():
+        return None
+    meta = environment.open_table("meta", OldTable)
+    environment.advance()
+    version = environment.pinned.get(meta, _SCHEMA)
+    if version is None:
+        raise meta.damaged("is missing: the format version")
+    number = _VERSION.unpack(version)[0] if len(version) == _VERSION.size else None
+    if number in (*OLD_SCHEMAS, SCHEMA):
+        return number
+    # A flipped bit in the version cannot be told from another format.
+    directory = environment.directory.parent
+    otherwise = f"If no such version has used it, {environment.directory / DATA_FILE} is damaged. {REINDEX_ADVICE}"
+    if number is not None and number > SCHEMA:
+        raise StoreRefusedError(f"{directory}: {NewerFormatError('a store', number)}. {otherwise}")
+    found, supported = "unknown" if number is None else number, f"formats {OLD_SCHEMAS[0]} to {SCHEMA}"
+    raise StoreRefusedError(f"{directory} is in store format {found}; this version reads only {supported}. {otherwise}")
 
 
-def find_databases(environment: Environment, directory: Path, genesis_hash: bytes) -> tuple[Databases, Indexes | None]:
-    """Open the databases read-only. A store of an old format has no indexes that this version can read.
+def guess_format(environment: Environment) -> int:
+    """Returns the format that the tables of a store suggest, for a store whose version is damaged."""
+    for name, version in (("blocks", SCHEMA), ("recipients", SCHEMA), ("deferred", RUNS_SCHEMA)):
+        with suppress(DamagedStoreError):
+            environment.open_table(name)
+            return version
+    return OLD_SCHEMAS[0]
 
-    Raises StoreRefusedError if the databases are missing, or have another chain or format.
-    """
-    try:
-        databases = Databases(*map(environment.open_database, Databases.__struct_fields__))
-        environment.advance()
-        version, stored_genesis = (environment.pinned.get(databases.meta, key) for key in (_SCHEMA, _GENESIS))
-        _check_compatible(directory, version, stored_genesis, genesis_hash)
-        if has_old_format(environment, databases):
-            return databases, None
-        indexes = [environment.open_database(name) for name in _INDEX_NAMES]
-        environment.use_deferred_rows(environment.open_database(_DEFERRED))
-    except lmdb.NotFoundError:
-        raise StoreRefusedError(f"{directory} holds no store: no node has used it as its data directory") from None
-    return databases, Indexes(*[RunIndex(environment, database) for database in indexes])
+
+def table_opener(environment: Environment, version: int) -> Callable[[str], CheckedTable]:
+    """Returns a function that opens a field of `Tables` in a store of this format, or what stands in for it there."""
+    if version != SCHEMA:
+        return lambda name: environment.open_table(old_name(name, version), OldTable)
+    return lambda name: environment.open_table(name, _MetaTable if name == "meta" else CheckedTable)
+
+
+def open_tables(environment: Environment, version: int) -> Tables:
+    """Open the tables of a store of this format. Raises DamagedStoreError if one is missing."""
+    tables = Tables(*map(table_opener(environment, version), Tables.__struct_fields__))
+    environment.use_deferred_rows(tables.deferred if tables.deferred.name == "deferred" else None)
+    for key in (GENESIS, TIP, END, NEXT, PRUNED, RECIPIENTS) if version == SCHEMA else (GENESIS,):
+        if environment.newest.get(tables.meta, key) is None:
+            raise tables.meta.damaged(f"is missing: '{key.decode()}'")
+    return tables
+
+
+def require_genesis(environment: Environment, tables: Tables, genesis_hash: bytes) -> None:
+    """Raises StoreRefusedError if the store holds another chain."""
+    stored = environment.newest.get(tables.meta, GENESIS) or b""
+    if stored != genesis_hash:
+        chains = f"the chain of genesis {hash_hex(stored)}, not of {hash_hex(genesis_hash)}"
+        raise StoreRefusedError(f"{environment.directory.parent} holds {chains}")
+
+
+def was_closed(environment: Environment, meta: CheckedTable, version: int) -> bool:
+    """Returns True if a node of a closed network has used the store."""
+    return version == OLD_CLOSED_SCHEMA or environment.newest.get(meta, CLOSED) is not None
+
+
+def require_closed_files(environment: Environment, tables: Tables, version: int, *, closed: bool) -> None:
+    """Raises StoreRefusedError if the store belongs to a closed network, but the directory is not `closed`."""
+    if not closed and was_closed(environment, tables.meta, version):
+        lost = "belongs to a closed network, but its certificate and manifest are missing"
+        raise StoreRefusedError(f"{environment.directory.parent} {lost}. {REPAIR_ADVICE}")
+
+
+def no_store(directory: Path, *, has_blocks: bool) -> StoreRefusedError:
+    """Returns the error for a data directory whose `state/` is missing or empty."""
+    if has_blocks:
+        missing = f"{directory / 'state' / DATA_FILE} is missing or empty"
+        return StoreRefusedError(f"{directory} has block files without their index: {missing}. {REINDEX_ADVICE}")
+    return StoreRefusedError(f"{directory} holds no store: no node has used it as its data directory")
+
+
+def has_data_file(state: Path) -> bool:
+    """Returns True if LMDB has written to the directory `state`."""
+    return (state / DATA_FILE).exists() and (state / DATA_FILE).stat().st_size > 0
 
 
 def check_genesis(directory: Path, genesis_hash: bytes) -> None:
     """Raises StoreRefusedError if a stopped node's store has another chain or format. No file is changed."""
+    refusal = partial(no_store, directory, has_blocks=any(directory.glob("blocks/blk*.dat")))
+    if not has_data_file(directory / "state"):
+        raise refusal()
     with closing(Environment(directory / "state", read_only=True, map_bytes=SMALL_MAP_BYTES, locks=False)) as opened:
-        find_databases(opened, directory, genesis_hash)
-
-
-def has_old_format(environment: Environment, databases: Databases) -> bool:
-    return environment.pinned.get(databases.meta, _SCHEMA) != _VERSION.pack(SCHEMA)
-
-
-def mark_current_format(transaction: lmdb.Transaction[bytes], databases: Databases) -> None:
-    transaction.put(_SCHEMA, _VERSION.pack(SCHEMA), db=databases.meta)
-
-
-def _check_compatible(
-    directory: Path, version: bytes | None, stored_genesis: bytes | None, genesis_hash: bytes
-) -> None:
-    """Raises StoreRefusedError unless the stored format version is supported and the genesis hash is ours."""
-    number = _VERSION.unpack(version)[0] if version and len(version) == _VERSION.size else None
-    if number not in (*OLD_SCHEMAS, SCHEMA):
-        if number is not None and number > SCHEMA:
-            raise StoreRefusedError(f"{directory}: {NewerFormatError('a store', number)}")
-        found = "unknown" if number is None else number
-        supported = f"formats {OLD_SCHEMAS[0]} to {SCHEMA}"
-        raise StoreRefusedError(f"{directory} is in store format {found}; this version reads only {supported}")
-    if stored_genesis != genesis_hash:
-        theirs = hash_hex(stored_genesis or b"")
-        raise StoreRefusedError(f"{directory} holds the chain of genesis {theirs}, not of {hash_hex(genesis_hash)}")
+        version = read_format(opened)
+        if version is None:
+            raise refusal()
+        require_genesis(opened, open_tables(opened, version), genesis_hash)

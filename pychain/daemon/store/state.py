@@ -10,13 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
-import lmdb
-
 from pychain.chain.hashes import split_hashes
 from pychain.chain.transaction import KEY_BYTES
 from pychain.consensus.accounts import ROW, decode_rows
 from pychain.consensus.state import ABSENT, Account
 from pychain.daemon.store.cache import AccountCache
+from pychain.daemon.store.checked_table import CHECKSUM_BYTES, CheckedTable
 from pychain.daemon.store.environment import Environment
 from pychain.daemon.store.memtable import Layer, Memtable
 from pychain.daemon.store.records import (
@@ -28,9 +27,9 @@ from pychain.daemon.store.records import (
     pack_tx_number,
 )
 from pychain.daemon.store.runs import Indexes
-from pychain.daemon.store.schema import Databases
+from pychain.daemon.store.schema import Tables
 from pychain.ledger.store import StoreError, TransactionPlace
-from pychain.native import look_up
+from pychain.native import look_up, record_fields
 
 _PREFETCHED = 4_096 * KEY_BYTES
 """Bytes of keys prefetched at a time, so that the cache misses hold the GIL for less than a millisecond."""
@@ -48,7 +47,7 @@ class State:
     def __init__(
         self,
         environment: Environment,
-        databases: Databases,
+        tables: Tables,
         indexes: Indexes | None,
         recovered: Layer,
         cached_accounts: int,
@@ -60,7 +59,7 @@ class State:
         cached_accounts: the capacity of the account cache.
         """
         self._environment = environment
-        self._databases = databases
+        self._tables = tables
         self._indexes = indexes
         self.memtable = Memtable(recovered)
         self.cache = AccountCache(cached_accounts)
@@ -80,7 +79,7 @@ class State:
         for cached in self.cache.generations:
             if cached.table.count and (account := cached.find(key)) is not None:
                 return account
-        row = self._environment.newest.get(self._databases.accounts, key)
+        row = self._environment.newest.get(self._tables.accounts, key)
         return ABSENT if row is None else decode_account(row)
 
     def account_rows(self, keys: bytes) -> bytes:
@@ -100,14 +99,14 @@ class State:
                 accounts.update(piece)
                 yield _filter_accounts(piece, prefix, seen)
             seen.append(accounts)
-        start = prefix or b"\0"
-        while rows := self._environment.newest.rows(self._databases.accounts, start, _SCANNED):
-            keys, values = zip(*rows, strict=True)
-            yield _filter_accounts(dict(decode_rows(keyed_accounts(keys, values))), prefix, seen)
+        start, size = prefix or b"\0", ROW.size + CHECKSUM_BYTES
+        while data := self._environment.newest.packed_rows(self._tables.accounts, start, _SCANNED, size):
+            yield _filter_accounts(dict(decode_rows(record_fields(data, size, (0, ROW.size)))), prefix, seen)
+            last_key = data[-size:][:KEY_BYTES]
             # Keys are sorted, so no match can follow a key without the prefix.
-            if not keys[-1].startswith(prefix):
+            if not last_key.startswith(prefix):
                 return
-            start = rows[-1][0] + b"\0"
+            start = last_key + b"\0"
 
     def prefetch(self, keys: Sequence[bytes]) -> None:
         """Load accounts into the cache without blocking other readers. Each item is one or more concatenated keys."""
@@ -150,7 +149,7 @@ class State:
     # --- helpers
 
     def _look_up_accounts(
-        self, keys: bytes, read: Callable[[lmdb._Database, Sequence[bytes]], list[bytes | None]]
+        self, keys: bytes, read: Callable[[CheckedTable, Sequence[bytes]], list[bytes | None]]
     ) -> bytes:
         """Look up concatenated account keys in memory, and fetch the rest with `read` and cache them."""
         # Fetched before the read, so that the cache can reject our rows if a sweep finishes in between.
@@ -158,7 +157,7 @@ class State:
 
         def stored(missing: bytes) -> bytes:
             wanted = split_hashes(missing)
-            rows = keyed_accounts(wanted, read(self._databases.accounts, wanted))
+            rows = keyed_accounts(wanted, read(self._tables.accounts, wanted))
             self.cache.put(rows, epoch)
             return rows
 
@@ -206,7 +205,7 @@ class State:
 
     def _block_of(self, number: int) -> bytes | None:
         """Returns the hash of the block with this connection number, or None if the block was disconnected."""
-        return self._environment.pinned.get(self._databases.connections, number_key(number))
+        return self._environment.pinned.get(self._tables.connections, number_key(number))
 
 
 def _filter_accounts(

@@ -24,13 +24,13 @@ import lmdb
 
 from pychain.chain.transaction import KEY_BYTES
 from pychain.daemon.store.block_accounts import BlockAccounts
-from pychain.daemon.store.deferred import Rows
+from pychain.daemon.store.checked_table import CheckedTable, Rows
 from pychain.daemon.store.environment import Environment
 from pychain.daemon.store.journal import row_key
 from pychain.daemon.store.memtable import Layer
 from pychain.daemon.store.records import DELETED_ACCOUNT, LOCATION_RECORD_BYTES
 from pychain.daemon.store.runs import Indexes
-from pychain.daemon.store.schema import Databases
+from pychain.daemon.store.schema import Tables
 from pychain.native import Table, sort_records
 
 STEP_NS = 8_000_000
@@ -73,11 +73,11 @@ class Pace:
             self._rows = max(MIN_ROWS, self._rows // 2, min(fitting, self._rows * 2, MAX_ROWS))
 
 
-def sweep(environment: Environment, databases: Databases, indexes: Indexes, layer: Layer, pace: Pace) -> Iterator[None]:
+def sweep(environment: Environment, tables: Tables, indexes: Indexes, layer: Layer, pace: Pace) -> Iterator[None]:
     """Write a frozen layer to the tables, yielding after each step. Raises StoreError if a write fails."""
     for rows in _sorted_chunks(layer.accounts.table, pace):
         start_ns = time.monotonic_ns()
-        environment.write(partial(_write_accounts, databases.accounts, rows))
+        environment.write(partial(_write_accounts, tables.accounts, rows))
         pace.record_step(len(rows), time.monotonic_ns() - start_ns)
         yield
     yield from indexes.transactions.add_run(sort_records([layer.locations.rows()], LOCATION_RECORD_BYTES))
@@ -87,7 +87,7 @@ def sweep(environment: Environment, databases: Databases, indexes: Indexes, laye
         yield
     yield from indexes.history.add_run(sort_records(records, LOCATION_RECORD_BYTES))
     # This must come last. Until now the journal is the only complete durable copy of the layer.
-    environment.write(lambda transaction: _delete_journal_rows(transaction, databases.journal, layer.end))
+    environment.write(lambda transaction: _delete_journal_rows(transaction, tables.journal, layer.end))
 
 
 def _collect_history_records(blocks: Iterable[BlockAccounts]) -> Iterator[bytes]:
@@ -115,17 +115,15 @@ def _sorted_chunks(table: Table, pace: Pace) -> Iterator[Rows]:
         at = end
 
 
-def _write_accounts(accounts: lmdb._Database, rows: Rows, transaction: lmdb.Transaction[bytes]) -> None:
+def _write_accounts(accounts: CheckedTable, rows: Rows, transaction: lmdb.Transaction[bytes]) -> None:
     """Write rows to the table of accounts, and delete the accounts whose row is `DELETED_ACCOUNT`."""
     deleted = [key for key, row in rows if row == DELETED_ACCOUNT]
-    with transaction.cursor(accounts) as cursor:
-        cursor.putmulti([row for row in rows if row[1] != DELETED_ACCOUNT] if deleted else rows)
+    accounts.put(transaction, [row for row in rows if row[1] != DELETED_ACCOUNT] if deleted else rows)
     for key in deleted:
-        transaction.delete(key, db=accounts)
+        accounts.delete(transaction, key)
 
 
-def _delete_journal_rows(transaction: lmdb.Transaction[bytes], journal: lmdb._Database, end: int) -> None:
+def _delete_journal_rows(transaction: lmdb.Transaction[bytes], journal: CheckedTable, end: int) -> None:
     """Delete the journal rows with numbers below `end`."""
-    with transaction.cursor(journal) as cursor:
-        while cursor.first() and cursor.key() < row_key(end):
-            cursor.delete()
+    while (first := journal.rows(transaction, b"\0", 1)) and first[0][0] < row_key(end):
+        transaction.delete(first[0][0], db=journal.database)

@@ -4,8 +4,8 @@ All of it is written in one transaction, so a crash leaves either all of a batch
 twice if LMDB's map has to grow. So `prepare_changes` computes the journal rows and the memtable layer beforehand, and
 the transaction changes nothing outside LMDB.
 
-Headers, connections, undo records, rewards, body locations and named tables go to their tables, because their rows are
-few or adjacent. Changes to the three large tables go to the journal instead.
+Headers, connections, the other rows of blocks and named tables go to their tables, because their rows are few or
+adjacent. Changes to the three large tables go to the journal instead.
 
 Every block that joins the active chain gets the next *connection number*. Numbers are never reused, not even if the
 same block is connected again. Transaction locations and histories name blocks by this number, so a reorganisation
@@ -14,35 +14,25 @@ invalidates them all by deleting one row of `connections` per block.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import lmdb
 
 from pychain.daemon.store.block_accounts import collect_block_accounts
 from pychain.daemon.store.block_files import AppendResult
-from pychain.daemon.store.deferred import Rows
+from pychain.daemon.store.block_rows import BlockRows, header_rows
 from pychain.daemon.store.environment import Environment
 from pychain.daemon.store.journal import account_rows, block_rows, row_key
 from pychain.daemon.store.memtable import Layer
-from pychain.daemon.store.records import (
-    add_checksum,
-    encode_body_location,
-    encode_end,
-    encode_reward,
-    index_rows,
-    number_key,
-)
-from pychain.daemon.store.schema import END, NEXT, TIP, Databases
+from pychain.daemon.store.records import encode_end, number_key
+from pychain.daemon.store.schema import END, NEXT, TIP, Tables
 from pychain.ledger.store import Batch
 
 NEWEST_BODIES = 8
 """How many of the most recently written bodies are checked when the store opens, because a crash could have damaged
 them.
 """
-
-T = TypeVar("T")
 
 
 class Counters(NamedTuple):
@@ -80,7 +70,12 @@ def prepare_changes(batch: Batch, counters: Counters) -> JournalChanges:
 
 
 def write_batch(
-    environment: Environment, databases: Databases, batch: Batch, appended: AppendResult, changes: JournalChanges
+    environment: Environment,
+    tables: Tables,
+    blocks: BlockRows,
+    batch: Batch,
+    appended: AppendResult,
+    changes: JournalChanges,
 ) -> None:
     """Write a batch in one durable LMDB transaction. Raises StoreError if that fails.
 
@@ -88,7 +83,8 @@ def write_batch(
     changes: the result of `prepare_changes` for this batch.
     """
     next_number = changes.next.connection
-    meta = {}
+    rows = blocks.encode(appended.locations, batch.rewards, batch.undo, [record.hash for record in batch.forgotten])
+    meta = dict(rows[tables.meta])
     # The end of the block files is stored in the same transaction as the body locations, so truncating to it after a
     # crash cannot remove an indexed body.
     if appended.locations:
@@ -99,35 +95,23 @@ def write_batch(
     if batch.tip is not None:
         meta[TIP] = batch.tip
     connections = enumerate(batch.connected, next_number - len(batch.connected))
-    rows: dict[str, Rows] = {
-        "connections": [(number_key(number), block_hash) for number, block_hash in connections],
-        "journal": changes.rows,
-        "headers": index_rows(batch.index),
-        "undo": _sorted_rows(batch.undo, add_checksum),
-        "rewards": _sorted_rows(batch.rewards, encode_reward),
-        "bodies": _sorted_rows(appended.locations, encode_body_location),
-        "tables": _sorted_rows({name.encode(): table for name, table in batch.tables.items()}, add_checksum),
-        "meta": list(meta.items()),
+    rows |= {
+        tables.connections: [(number_key(number), block_hash) for number, block_hash in connections],
+        tables.journal: changes.rows,
+        tables.headers: header_rows(batch.index),
+        tables.tables: sorted([(name.encode(), table) for name, table in batch.tables.items()]),
+        tables.meta: sorted(meta.items()),
     }
     # Deletions come first, so that anything the same batch stores again is kept.
-    delete = partial(_delete_rows, databases, batch) if batch.forgotten or batch.disconnected else None
-    environment.put({name: table_rows for name, table_rows in rows.items() if table_rows}, delete)
+    delete = partial(_delete_rows, tables, blocks, batch) if batch.forgotten or batch.disconnected else None
+    environment.put(rows, delete)
 
 
-def _delete_rows(databases: Databases, batch: Batch, transaction: lmdb.Transaction[bytes]) -> None:
+def _delete_rows(tables: Tables, blocks: BlockRows, batch: Batch, transaction: lmdb.Transaction[bytes]) -> None:
     """Delete the rows of the batch's forgotten blocks, and the connections of its disconnected blocks."""
-    for key, _ in index_rows(batch.forgotten):
-        transaction.delete(key, db=databases.headers)
-    for record in batch.forgotten:
-        for database in (databases.undo, databases.rewards, databases.bodies):
-            transaction.delete(record.hash, db=database)
+    blocks.forget(transaction, batch.forgotten)
     disconnected = set(batch.disconnected)
-    with transaction.cursor(databases.connections) as cursor:
+    with transaction.cursor(tables.connections.database) as cursor:
         # Blocks leave the chain only at its tip, so their rows are the last ones in the table.
-        while cursor.last() and cursor.value() in disconnected:
+        while (last := tables.connections.last(cursor)) is not None and last[1] in disconnected:
             cursor.delete()
-
-
-def _sorted_rows(rows: Mapping[bytes, T], encode: Callable[[T], bytes]) -> Rows:
-    """Encode rows in key order, in which they are written faster because adjacent keys share pages."""
-    return [(key, encode(rows[key])) for key in sorted(rows)]

@@ -250,10 +250,10 @@ def exhaust_address_space(directory: str) -> None:
     resource.setrlimit(resource.RLIMIT_AS, (used + 200 * _MIB, resource.RLIM_INFINITY))
     environment = Environment(Path(directory), read_only=False, map_bytes=MAP_BYTES)
     first, value, keys = environment.map_bytes(), bytes(4 * _MIB), [b"0"]
-    database = environment.write(lambda transaction: environment.open_database("db", transaction))
+    database = environment.write(lambda transaction: environment.open_table("db", transaction=transaction))
     try:
         while True:
-            environment.write(lambda transaction: transaction.put(keys[-1], value, db=database))
+            environment.write(lambda transaction: database.put(transaction, [(keys[-1], value)]))
             keys.append(b"%d" % len(keys))
     except StoreFullError as error:
         message = str(error)

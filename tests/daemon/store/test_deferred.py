@@ -46,7 +46,7 @@ def test_deferred_commits_survive_a_kill(store, tmp_path, read_only):
 
 
 def test_deferred_rows_move_to_their_tables_at_the_limit(store, tmp_path):
-    commits = 2 * MAX_DEFERRED_BYTES // 10_000
+    commits = 5 * MAX_DEFERRED_BYTES // 20_000
     for number in range(commits):
         store.commit(Batch(undo={bytes((number,)) * 32: bytes(10_000)}))
     killed = copy_as_after_a_kill(tmp_path / "node", "killed")
@@ -65,7 +65,7 @@ def test_flipped_bit_in_a_deferred_row_is_reported_as_damage(store, tmp_path):
     store.commit(BatchSeries().batch(0))
     killed = copy_as_after_a_kill(tmp_path / "node", "killed")
     edit_row(killed, "deferred", flip_last_bit)
-    with pytest.raises(DamagedStoreError, match="a deferred row is damaged"):
+    with pytest.raises(DamagedStoreError, match="table 'deferred' does not match its checksum"):
         LmdbStore(killed, GENESIS)
 
 

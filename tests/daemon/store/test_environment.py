@@ -15,7 +15,9 @@ from pathlib import Path
 import lmdb
 import pytest
 
+from pychain.daemon.store.checked_table import CheckedTable
 from pychain.daemon.store.environment import SMALL_MAP_BYTES, Environment
+from pychain.daemon.store.legacy_tables import OldTable
 from pychain.ledger.store import DamagedStoreError, StoreError
 
 MIB = 1 << 20
@@ -30,17 +32,17 @@ def environment(tmp_path: Path) -> Iterator[Environment]:
 
 
 @pytest.fixture
-def database(environment: Environment) -> lmdb._Database:
-    handle = environment.write(lambda transaction: environment.open_database("db", transaction))
+def database(environment: Environment) -> CheckedTable:
+    handle = environment.write(lambda transaction: environment.open_table("db", transaction=transaction))
     environment.advance()
     return handle
 
 
-def put(environment: Environment, database: lmdb._Database, key: bytes, value: bytes) -> None:
-    environment.write(lambda transaction: transaction.put(key, value, db=database))
+def put(environment: Environment, database: CheckedTable, key: bytes, value: bytes) -> None:
+    environment.write(lambda transaction: database.put(transaction, [(key, value)]))
 
 
-def test_pinned_snapshot_changes_only_on_advance(environment: Environment, database: lmdb._Database) -> None:
+def test_pinned_snapshot_changes_only_on_advance(environment: Environment, database: CheckedTable) -> None:
     put(environment, database, b"k", b"old")
     environment.advance()
     put(environment, database, b"k", b"new")
@@ -50,7 +52,7 @@ def test_pinned_snapshot_changes_only_on_advance(environment: Environment, datab
     assert environment.pinned.get(database, b"k") == b"new"
 
 
-def test_rows_are_returned_in_order_from_a_start_key(environment: Environment, database: lmdb._Database) -> None:
+def test_rows_are_returned_in_order_from_a_start_key(environment: Environment, database: CheckedTable) -> None:
     for key in (b"c", b"a", b"d", b"b"):
         put(environment, database, key, key.upper())
     environment.advance()
@@ -58,9 +60,9 @@ def test_rows_are_returned_in_order_from_a_start_key(environment: Environment, d
     assert environment.pinned.rows(database, b"d\0", 2) == []
 
 
-def test_exception_rolls_back_the_write(environment: Environment, database: lmdb._Database) -> None:
+def test_exception_rolls_back_the_write(environment: Environment, database: CheckedTable) -> None:
     def fail(transaction: lmdb.Transaction[bytes]) -> None:
-        transaction.put(b"k", b"v", db=database)
+        database.put(transaction, [(b"k", b"v")])
         raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
@@ -70,18 +72,18 @@ def test_exception_rolls_back_the_write(environment: Environment, database: lmdb
     assert environment.newest.get(database, b"k") == b"v"
 
 
-def test_map_grows_for_one_huge_write(environment: Environment, database: lmdb._Database) -> None:
+def test_map_grows_for_one_huge_write(environment: Environment, database: CheckedTable) -> None:
     put(environment, database, b"k", bytes(9 * MIB))
     assert environment.newest.get(database, b"k") == bytes(9 * MIB)
     assert environment.map_bytes() == 16 * MIB
 
 
-def test_map_growth_keeps_the_pinned_snapshot(environment: Environment, database: lmdb._Database) -> None:
+def test_map_growth_keeps_the_pinned_snapshot(environment: Environment, database: CheckedTable) -> None:
     put(environment, database, b"k", b"old")
     environment.advance()
 
     def grow(transaction: lmdb.Transaction[bytes]) -> None:
-        transaction.put(b"k", bytes(2 * MIB), db=database)
+        database.put(transaction, [(b"k", bytes(2 * MIB))])
 
     before = environment.map_bytes()
     environment.write(grow)
@@ -97,7 +99,7 @@ def test_file_size_follows_the_data_and_not_the_map(tmp_path: Path) -> None:
 
 
 def test_reader_threads_see_consistent_snapshots_while_the_map_grows(
-    environment: Environment, database: lmdb._Database
+    environment: Environment, database: CheckedTable
 ) -> None:
     """Each write changes both rows in one transaction; a snapshot shows both equal, and never older than before."""
     stop = threading.Event()
@@ -105,7 +107,7 @@ def test_reader_threads_see_consistent_snapshots_while_the_map_grows(
     def read() -> int:
         seen = reads = 0
         while not stop.is_set():
-            rows = environment.newest.rows(database, b"", 2)
+            rows = environment.newest.rows(database, b"\0", 2)
             value = environment.newest.get(database, b"a")
             assert len({row[:8] for _, row in rows}) <= 1
             if value is not None:
@@ -118,8 +120,8 @@ def test_reader_threads_see_consistent_snapshots_while_the_map_grows(
         value = number.to_bytes(8, "big") + bytes(number * 8_000)
 
         def apply(transaction: lmdb.Transaction[bytes]) -> None:
-            transaction.put(b"a", value, db=database)
-            transaction.put(b"b", value, db=database)
+            database.put(transaction, [(b"a", value)])
+            database.put(transaction, [(b"b", value)])
 
         environment.write(apply)
         environment.advance()
@@ -133,7 +135,7 @@ def test_reader_threads_see_consistent_snapshots_while_the_map_grows(
     assert environment.map_bytes() >= 4 * MIB
 
 
-def test_reader_slots_are_released(environment: Environment, database: lmdb._Database) -> None:
+def test_reader_slots_are_released(environment: Environment, database: CheckedTable) -> None:
     """LMDB has only 126 reader slots, so these reads would fail if a slot leaked."""
     for number in range(300):
         put(environment, database, b"k", b"%d" % number)
@@ -143,7 +145,7 @@ def test_reader_slots_are_released(environment: Environment, database: lmdb._Dat
 
 
 def test_killed_reader_does_not_make_the_file_grow(
-    tmp_path: Path, environment: Environment, database: lmdb._Database
+    tmp_path: Path, environment: Environment, database: CheckedTable
 ) -> None:
     """LMDB keeps all pages that a reader may still see, until the stale reader is detected."""
     program = (
@@ -160,14 +162,14 @@ def test_killed_reader_does_not_make_the_file_grow(
 
 def test_invalid_database_file_is_reported_as_damage(tmp_path: Path) -> None:
     (tmp_path / "data.mdb").write_bytes(b"not a database at all" * 1_000)
-    with pytest.raises(DamagedStoreError, match=r"^the index in .* failed: [^\n]*$"):
+    with pytest.raises(DamagedStoreError, match=r"^\S*data.mdb is damaged: [^\n]*chain reindex[^\n]*$"):
         Environment(tmp_path, read_only=False, map_bytes=MIB)
 
 
 def read_all(directory: Path, *, read_only: bool) -> list[tuple[bytes, bytes]]:
     """Open an environment, and read its database `db`."""
     with closing(Environment(directory, read_only=read_only, map_bytes=MIB)) as environment:
-        database = environment.open_database("db")
+        database = environment.open_table("db", OldTable)
         environment.advance()
         return environment.pinned.rows(database, b"\0", 1000)
 
@@ -177,14 +179,14 @@ def test_truncated_database_file_is_reported_as_damage(tmp_path: Path, read_only
     """Reading beyond the end of a file that is mapped would kill the process."""
     path = tmp_path / "data.mdb"
     whole = Environment(tmp_path, read_only=False, map_bytes=MIB)
-    database = whole.write(lambda transaction: whole.open_database("db", transaction))
+    database = whole.write(lambda transaction: whole.open_table("db", transaction=transaction))
     for number in range(100):
         put(whole, database, number.to_bytes(2, "big"), bytes(1000))
     whole.close()
     content = path.read_bytes()
     for size in (len(content) // 2 - 5, len(content) // 2, 2 * mmap.PAGESIZE):
         path.write_bytes(content[:size])
-        with pytest.raises(DamagedStoreError, match=r"^the index in [^\n]*$"):
+        with pytest.raises(DamagedStoreError, match=r"^\S*data.mdb is damaged: [^\n]*$"):
             read_all(tmp_path, read_only=read_only)
 
 
@@ -225,7 +227,7 @@ def test_file_system_without_shared_memory_gets_a_clear_error(tmp_path: Path, mo
 
 def test_read_after_close_raises_store_error(tmp_path: Path) -> None:
     environment = Environment(tmp_path, read_only=False, map_bytes=MIB)
-    database = environment.write(lambda transaction: environment.open_database("db", transaction))
+    database = environment.write(lambda transaction: environment.open_table("db", transaction=transaction))
     environment.close()
     with pytest.raises(StoreError, match="the index in"):
         environment.pinned.get(database, b"k")

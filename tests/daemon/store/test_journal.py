@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from pychain.consensus.state import Account
 from pychain.daemon.store.block_accounts import BlockAccounts, collect_block_accounts
 from pychain.daemon.store.journal import ROW_BYTES, account_rows, block_rows, replay, row_key
-from pychain.daemon.store.records import add_checksum, index_record, pack_tx_number
+from pychain.daemon.store.records import index_record, pack_tx_number
 from pychain.ledger.store import DamagedStoreError
 from tests.support.blocks import plain_block, unsigned
 
@@ -101,16 +101,8 @@ def test_missing_row_is_reported_as_damage() -> None:
     (first,), (second,) = ROWS[:1], with_row_keys([ROWS[1][1]], 9)
     with pytest.raises(DamagedStoreError, match="found row 9 of the journal instead of row 8"):
         replay([first, second])
-    with pytest.raises(DamagedStoreError, match="the journal is damaged"):
+    with pytest.raises(DamagedStoreError, match="of the journal"):
         replay([(b"short", first[1])])
-
-
-@given(which=st.sampled_from(ROWS), bit=st.integers(0, 8 * min(len(row) for _, row in ROWS) - 1))
-def test_flipped_bit_is_reported_as_damage(which: tuple[bytes, bytes], bit: int) -> None:
-    key, row = which[0], bytearray(which[1])
-    row[bit // 8] ^= 1 << bit % 8
-    with pytest.raises(DamagedStoreError, match="of the journal is damaged: its checksum"):
-        replay([(key, bytes(row))])
 
 
 @given(
@@ -118,9 +110,9 @@ def test_flipped_bit_is_reported_as_damage(which: tuple[bytes, bytes], bit: int)
         st.binary(max_size=80), st.builds(lambda kind, rest: bytes((kind,)) + rest, st.integers(1, 3), st.binary())
     )
 )
-def test_checksummed_garbage_raises_only_damaged_store_error(content: bytes) -> None:
+def test_garbage_raises_only_damaged_store_error(content: bytes) -> None:
     with suppress(DamagedStoreError):
-        replay([(row_key(0), add_checksum(content))])
+        replay([(row_key(0), content)])
 
 
 def test_out_of_range_account_index_is_reported_as_damage() -> None:

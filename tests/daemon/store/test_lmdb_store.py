@@ -46,7 +46,7 @@ def store_directory(tmp_path: Path) -> Path:
 
 def edit_row(directory: Path, database: str, change: Callable[[bytes, bytes], bytes], prefix: bytes = b"") -> None:
     """Change the first row after a prefix, as a fault would."""
-    with lmdb.open(str(directory / "state"), max_dbs=16) as raw, raw.begin(write=True) as transaction:
+    with lmdb.open(str(directory / "state"), max_dbs=20) as raw, raw.begin(write=True) as transaction:
         handle = raw.open_db(database.encode(), txn=transaction)
         cursor = transaction.cursor(handle)
         assert cursor.set_range(prefix or b"\0")
@@ -94,7 +94,7 @@ def test_block_files_without_an_index_are_refused_and_kept(store_directory: Path
     blocks = {path: path.read_bytes() for path in (store_directory / "blocks").iterdir()}
     shutil.rmtree(store_directory / "state")
     for _ in range(2):
-        with pytest.raises(StoreRefusedError, match="block files without their index"):
+        with pytest.raises(StoreRefusedError, match=r"without their index: \S*data.mdb is missing.*chain reindex"):
             LmdbStore(store_directory, GENESIS)
     assert {path: path.read_bytes() for path in (store_directory / "blocks").iterdir()} == blocks
 
@@ -116,40 +116,7 @@ def test_file_in_place_of_a_directory_gives_a_clear_error(tmp_path: Path, name: 
     assert str(caught.value) == f"cannot open the store in {tmp_path}: File exists"
 
 
-# --- damage
-
-
-@pytest.mark.parametrize("database", ["headers", "undo", "tables"])
-def test_flipped_bit_in_a_checksummed_row_is_reported_as_damage(store_directory: Path, database: str) -> None:
-    series = BatchSeries()
-    first_undo = min(series.record(number).hash for number in range(LAST_BATCH + 1))
-    edit_row(store_directory, database, lambda key, row: bytes((row[0] ^ 1,)) + row[1:])
-    store = LmdbStore(store_directory, GENESIS)
-    reads: dict[str, Callable[[], object]] = {
-        "headers": lambda: list(store.index()),
-        "undo": lambda: store.undo(first_undo),
-        "tables": lambda: store.table("counter"),
-    }
-    with pytest.raises(DamagedStoreError, match="damaged"):
-        reads[database]()
-    store.close()
-
-
-@pytest.mark.parametrize("database", ["accounts", "rewards", "bodies"])
-def test_row_of_the_wrong_size_is_reported_as_damage(store_directory: Path, database: str) -> None:
-    key = b""
-
-    def cut(row_key: bytes, row: bytes) -> bytes:
-        nonlocal key
-        key = row_key
-        return row[:-1]
-
-    edit_row(store_directory, database, cut)
-    store = LmdbStore(store_directory, GENESIS)
-    read = {"accounts": store.account, "rewards": store.reward, "bodies": store.body}
-    with pytest.raises(DamagedStoreError, match="is damaged: its row has"):
-        read[database](key)
-    store.close()
+# --- damage, of which `test_damage.py` has more
 
 
 def test_flipped_bit_in_the_journal_is_reported_as_damage(tmp_path: Path) -> None:
@@ -159,18 +126,8 @@ def test_flipped_bit_in_the_journal_is_reported_as_damage(tmp_path: Path) -> Non
     shutil.copytree(tmp_path / "running", tmp_path, dirs_exist_ok=True)  # a copy whose journal has not been swept
     store.close()
     edit_row(tmp_path, "journal", flip_last_bit)
-    with pytest.raises(DamagedStoreError, match=r"^row 0 of the journal is damaged: its checksum"):
+    with pytest.raises(DamagedStoreError, match="table 'journal' does not match its checksum"):
         LmdbStore(tmp_path, GENESIS)
-
-
-@pytest.mark.parametrize("database", ["transaction_runs", "history_runs"])
-def test_index_row_of_another_size_is_reported_as_damage(store_directory: Path, database: str) -> None:
-    edit_row(store_directory, database, lambda key, row: row + b"?")
-    store = LmdbStore(store_directory, GENESIS)
-    reads = {"transaction_runs": store.transaction, "history_runs": lambda key: store.history(key, 1)}
-    with pytest.raises(DamagedStoreError, match="the transaction index is damaged"):
-        reads[database](bytes(32))
-    store.close()
 
 
 # --- threads and processes

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import struct
-import zlib
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -14,11 +13,11 @@ from hypothesis import strategies as st
 from pychain import native
 from pychain.chain.header import new_header
 from pychain.consensus.accounts import decode_accounts, encode_rows
-from pychain.consensus.state import ABSENT, Account, Reward
+from pychain.consensus.state import ABSENT, Account
 from pychain.daemon.store import records
-from pychain.daemon.store.block_files import BodyLocation, Position
+from pychain.daemon.store.block_files import Position
+from pychain.daemon.store.block_rows import header_rows
 from pychain.ledger.store import DamagedStoreError, IndexRecord, Status
-from tests.support.header_index import unpacked
 
 KEY = bytes(range(32))
 HEADER = new_header(1, KEY, KEY[::-1], 5, 0x207FFFFF, 6)
@@ -28,47 +27,24 @@ u16, u32, u64 = (st.integers(0, 2**bits - 1) for bits in (16, 32, 64))
 
 def test_rows_have_the_documented_bytes() -> None:
     record = IndexRecord.of(HEADER, 258, Status.BODY | Status.INVALID)
-    assert records.index_rows([record]) == [(b"\0\0\1\2" + HEADER.hash, HEADER.raw + b"\x09")]
+    assert header_rows([record]) == [(b"\0\0\1\2" + HEADER.hash[:4] + HEADER.raw, b"\x09")]
     accounts = {KEY: Account(balance=1, sequence=2), KEY[::-1]: ABSENT}
     assert encode_rows(accounts.items()) == KEY + struct.pack("<QQ", 1, 2) + KEY[::-1] + records.DELETED_ACCOUNT
-    assert records.encode_reward(Reward(KEY, 3)) == KEY + struct.pack("<Q", 3)
     assert records.number_key(258) == b"\0\0\1\2"
     assert native.numbered(KEY, records.pack_tx_number(7, 5)) == KEY + struct.pack(">II", 7, 5)
     assert records.index_record(KEY, 7 << 32 | 5) == KEY + bytes((0, 0, 0, 7, 0, 0, 0, 5))
-    assert records.encode_body_location(BodyLocation(file=1, offset=2, length=3, crc=4)) == struct.pack(
-        "<IQII", 1, 2, 3, 4
-    )
     assert records.encode_end(Position(file=1, offset=2), [KEY]) == struct.pack("<IQ", 1, 2) + KEY
-    assert records.add_checksum(b"data") == struct.pack("<I", zlib.crc32(b"data")) + b"data"
 
 
-@given(balance=u64, sequence=u64, height=u32, status=st.integers(0, 15), number=u32, position=u32)
-def test_rows_are_read_back(balance: int, sequence: int, height: int, status: int, number: int, position: int) -> None:
-    account, reward = Account(balance, sequence), Reward(KEY, balance)
+@given(balance=u64, sequence=u64, number=u32, position=u32)
+def test_rows_are_read_back(balance: int, sequence: int, number: int, position: int) -> None:
+    account = Account(balance, sequence)
     assert records.decode_account(encode_rows([(KEY, account)])[32:]) == account
-    assert records.decode_reward(records.encode_reward(reward)) == reward
-    record = IndexRecord.of(HEADER, height, Status(status))
-    part = records.decode_index(records.index_rows([record]))
-    assert unpacked(part) == [(HEADER, Status(status))]
     assert records.decode_number_key(records.number_key(number)) == number
     entry = records.pack_tx_number(number, position)
     assert records.decode_tx_number(struct.pack(">II", number, position)) == entry
-    location, end = BodyLocation(number, balance, position, height), Position(number, balance)
-    assert records.decode_body_location(records.encode_body_location(location)) == location
+    end = Position(number, balance)
     assert records.decode_end(records.encode_end(end, [KEY, KEY[::-1]])) == (end, [KEY, KEY[::-1]])
-
-
-@given(data=st.binary(max_size=200))
-def test_checksummed_bytes_are_read_back(data: bytes) -> None:
-    assert records.strip_checksum(records.add_checksum(data), "it") == data
-
-
-@given(data=st.binary(max_size=60), bit=st.integers(0, 8 * 64 - 1))
-def test_flipped_bit_in_checksummed_bytes_is_detected(data: bytes, bit: int) -> None:
-    sealed = bytearray(records.add_checksum(data))
-    sealed[bit // 8 % len(sealed)] ^= 1 << bit % 8
-    with pytest.raises(DamagedStoreError, match="the thing is damaged"):
-        records.strip_checksum(bytes(sealed), "the thing")
 
 
 @given(st.lists(st.none() | st.tuples(u64, u64), max_size=9))
@@ -80,41 +56,21 @@ def test_accounts_are_read_back_together(accounts: list[tuple[int, int] | None])
 
 def test_one_damaged_account_among_many_is_found() -> None:
     rows = [bytes(16)] * 9 + [bytes(15), None, bytes(17)]
-    with pytest.raises(DamagedStoreError, match="its row has 15 bytes"):
+    with pytest.raises(DamagedStoreError, match="has 15 bytes"):
         records.keyed_accounts([KEY] * len(rows), rows)
-    with pytest.raises(DamagedStoreError, match="its row has 0 bytes"):
+    with pytest.raises(DamagedStoreError, match="has 0 bytes"):
         records.keyed_accounts([KEY], [b""])
 
 
 DECODERS: list[Callable[[bytes], object]] = [
     records.decode_account,
-    records.decode_reward,
     records.decode_number_key,
     records.decode_tx_number,
-    records.decode_body_location,
     records.decode_end,
-    lambda row: records.strip_checksum(row, "it"),
-    lambda row: records.decode_index([(row[:36], row[36:])]),
 ]
 
 
-@given(row=st.one_of(st.binary(max_size=130), st.binary(min_size=117, max_size=117)), which=st.sampled_from(DECODERS))
+@given(row=st.binary(max_size=130), which=st.sampled_from(DECODERS))
 def test_garbage_raises_only_damaged_store_error(row: bytes, which: Callable[[bytes], object]) -> None:
     with suppress(DamagedStoreError):
         which(row)
-
-
-def test_header_with_a_wrong_hash_is_reported_as_damage() -> None:
-    record = IndexRecord.of(HEADER, 3, Status.HEADER)
-    ((key, row),) = records.index_rows([record])
-    damaged = bytearray(row)
-    damaged[10] ^= 1
-    with pytest.raises(DamagedStoreError, match="height 3"):
-        records.decode_index([(key, bytes(damaged))])
-
-
-def test_unknown_status_is_reported_as_damage() -> None:
-    record = IndexRecord.of(HEADER, 3, Status.HEADER)
-    ((key, _),) = records.index_rows([record])
-    with pytest.raises(DamagedStoreError):
-        records.decode_index([(key, HEADER.raw + b"\x10")])

@@ -8,6 +8,7 @@ from pychain.daemon.store import runs
 from pychain.daemon.store.environment import Environment
 from pychain.daemon.store.records import MAX_TX_NUMBER, index_record
 from pychain.daemon.store.runs import MERGED_RUNS, RunIndex
+from pychain.ledger.store import DamagedStoreError
 
 KEYS = [bytes((byte,)) * 32 for byte in (0, 1, 2, 7, 254, 255)]
 
@@ -23,7 +24,9 @@ def environment(tmp_path, monkeypatch):
 
 
 def open_index(environment):
-    return RunIndex(environment, environment.write(lambda transaction: environment.open_database("runs", transaction)))
+    return RunIndex(
+        environment, environment.write(lambda transaction: environment.open_table("runs", transaction=transaction))
+    )
 
 
 def add_run(index, records):
@@ -71,3 +74,11 @@ def test_merges_keep_the_number_of_runs_logarithmic(environment):
             pass
     assert [run[0] for run in index._runs()] == [0, 2, 2]  # the level of each run
     assert_has_exactly(index, records)
+
+
+def test_merge_that_cannot_move_a_record_fails_instead_of_running_for_ever(environment):
+    index = open_index(environment)
+    for _ in range(MERGED_RUNS):
+        index.extend_run(index.new_run(3), b"".join(index_record(KEYS[key], 1) for key in (3, 4, 1)))
+    with pytest.raises(DamagedStoreError, match="is not sorted"):
+        next(index.merge_full_levels())

@@ -2,16 +2,20 @@
 
 import itertools
 import shutil
+import struct
 from contextlib import closing
 
 import lmdb
 import pytest
+from msgspec import msgpack
 
 from pychain.chain.spec import parse_spec
 from pychain.daemon.store import LmdbStore, StoreRefusedError, migration
 from pychain.daemon.store.environment import Environment
-from pychain.ledger.store import StoreError, TransactionPlace
+from pychain.daemon.store.inspection import check_store, salvage_store
+from pychain.ledger.store import DamagedStoreError, StoreError, TransactionPlace
 from tests.integration.stored.test_stored_data import RELEASES, ReleaseData
+from tests.support.header_index import indexed_headers
 
 
 class KilledError(Exception):
@@ -20,60 +24,140 @@ class KilledError(Exception):
 
 def read_old_tables(directory):
     """Returns the rows of every table of an old format, read without pychain."""
-    names = "meta headers accounts undo rewards connections transactions history journal bodies tables"
-    with lmdb.open(str(directory / "state"), max_dbs=16) as raw:
-        databases = {name: raw.open_db(name.encode(), create=False) for name in names.split()}
+    with lmdb.open(str(directory / "state"), max_dbs=20) as raw:
         with raw.begin() as transaction:
-            return {name: dict(transaction.cursor(database)) for name, database in databases.items()}
+            names = [name for name, _ in transaction.cursor()]
+        databases = {name.decode(): raw.open_db(name, create=False) for name in names}
+        with raw.begin() as transaction:
+            tables = {name: dict(transaction.cursor(database)) for name, database in databases.items()}
+    return tables
 
 
-def assert_indexes_equal(store, tables):
-    """Asserts that the migrated store has the same transaction index and account histories as the old tables."""
-
-    def locate(tx_number):
-        block_hash = tables["connections"].get(tx_number[:4])
-        return block_hash and TransactionPlace(block_hash, int.from_bytes(tx_number[4:], "big"))
-
-    assert len(tables["transactions"]) > 50
-    for txid, tx_number in tables["transactions"].items():
-        assert store.transaction(txid) == locate(tx_number)
-    for account, rows in itertools.groupby(tables["history"].items(), key=lambda row: row[0][:32]):
-        numbers = b"".join(key[32:] + row for key, row in rows)
-        locations = [locate(numbers[at : at + 8]) for at in range(0, len(numbers), 8)]
-        assert store.history(account, 1_000) == [each for each in reversed(locations) if each]
+def read_old_rows(directory):
+    """Like `read_old_tables`, with the deferred rows in their tables, and each index as a sorted list of records."""
+    tables = read_old_tables(directory)
+    for value in tables.get("deferred", {}).values():
+        for name, rows in msgpack.decode(value[4:]).items():
+            tables[name].update(rows)
+    history = [key + key[:32].join([b"", *split(row, 8)]) for key, row in tables["history"].items()]
+    transactions = [txid + row for txid, row in tables["transactions"].items()]
+    for name, parts in (("transaction", transactions), ("history", history)):
+        tables[f"{name} records"] = sorted(split(b"".join([*parts, *tables.get(f"{name}_runs", {}).values()]), 40))
+    return tables
 
 
-@pytest.mark.parametrize("release", RELEASES[:4], ids=lambda release: release.name)
+def split(data, size):
+    return [data[at : at + size] for at in range(0, len(data), size)]
+
+
+def assert_same_rows(store, tables):
+    """Asserts that the migrated store has what the old tables had."""
+
+    def locate(record):
+        block_hash = tables["connections"].get(record[32:36])
+        return block_hash and TransactionPlace(block_hash, int.from_bytes(record[36:], "big"))
+
+    assert len(tables["transaction records"]) > 50
+    assert not tables["journal"], "the release must have been stopped cleanly"
+    for txid, record in {record[:32]: record for record in tables["transaction records"]}.items():
+        assert store.transaction(txid) == locate(record)
+    for account, records in itertools.groupby(tables["history records"], key=lambda record: record[:32]):
+        assert store.history(account, 1_000) == [place for place in map(locate, reversed(list(records))) if place]
+    assert store.tip() == tables["meta"][b"tip"]
+    assert [header.raw + bytes((status,)) for header, status in indexed_headers(store)] == [
+        row for _, row in sorted(tables["headers"].items())
+    ]
+    accounts = {
+        key: struct.pack("<QQ", each.balance, each.sequence)
+        for part in store.scan_accounts()
+        for key, each in part.items()
+    }
+    assert accounts == tables["accounts"]
+    assert {key: struct.pack("<32sQ", *store.reward(key)) for key in tables["rewards"]} == tables["rewards"]
+    assert all(store.undo(key) == row[4:] for key, row in tables["undo"].items())
+    assert all(store.table(name.decode()) == row[4:] for name, row in tables["tables"].items())
+    assert all(len(store.body(key)) == struct.unpack("<IQII", row)[2] for key, row in tables["bodies"].items())
+
+
+def unpack(release, folder):
+    """Unpack the data of a release. Returns the directory of its node, and the genesis hash."""
+    ReleaseData(release, folder)
+    return folder / "node", parse_spec((folder / "office.toml").read_text()).genesis_hash
+
+
+def files_of(directory):
+    return {path.name: path.read_bytes() for path in directory.glob("*/*") if path.suffix in (".dat", ".mdb")} | {
+        "lock.mdb": b""
+    }
+
+
+@pytest.mark.parametrize(
+    "release",
+    [pytest.param(each, id=each.name, marks=() if each.name == "0.5" else pytest.mark.wide) for each in RELEASES[:5]],
+)
 def test_interrupted_migration_keeps_the_old_store_and_succeeds_at_the_next_start(release, tmp_path, monkeypatch):
-    """The migration crashes at its first write, then at its second, and so on, until it finishes without a crash."""
-    ReleaseData(release, tmp_path)
-    genesis = parse_spec((tmp_path / "office.toml").read_text()).genesis_hash
-    tables = read_old_tables(tmp_path / "node")
-    monkeypatch.setattr(migration, "STEP_ROWS", 25)
+    """The migration is killed at its first write, then at its second, and so on, until it finishes."""
+    node, genesis = unpack(release, tmp_path)
+    tables, files = read_old_rows(node), files_of(node)
+    monkeypatch.setattr(migration, "STEP_ROWS", 60)
     transact = Environment._transact
     for allowed_writes in itertools.count():
-        directory = shutil.copytree(tmp_path / "node", tmp_path / f"attempt{allowed_writes}")
-        writes = itertools.count()
+        directory = shutil.copytree(node, tmp_path / f"attempt{allowed_writes}")
+        killed, writes = tmp_path / f"killed{allowed_writes}", itertools.count()
 
-        def transact_or_crash(environment, apply, writes=writes, allowed_writes=allowed_writes):
-            if next(writes) == allowed_writes:
+        def transact_or_die(environment, apply, state=(writes, allowed_writes, directory, killed)):
+            result = transact(environment, apply)
+            if next(state[0]) == state[1]:
+                shutil.copytree(*state[2:])  # a killed process cleans nothing up
                 raise KilledError
-            return transact(environment, apply)
+            return result
 
         try:
             with monkeypatch.context() as patch:
-                patch.setattr(Environment, "_transact", transact_or_crash)
+                patch.setattr(Environment, "_transact", transact_or_die)
                 store = LmdbStore(directory, genesis)
         except KilledError:
-            assert read_old_tables(directory) == tables
-            store = LmdbStore(directory, genesis)
-            assert_indexes_equal(store, tables)
-            store.close()
-        else:
-            assert_indexes_equal(store, tables)
-            store.close()
+            assert files_of(killed) == files
+            assert not (directory / "state" / migration.WORK_DIRECTORY).exists()
+            store = LmdbStore(killed, genesis)
+        assert_same_rows(store, tables)
+        assert store.is_unchecked
+        store.close()
+        if not killed.exists():
             break
-    assert allowed_writes >= 7, "the migration must have taken several writes"
+        assert not (killed / "state" / migration.WORK_DIRECTORY).exists()
+    assert allowed_writes >= 8, "the migration must have taken several writes"
+
+
+@pytest.mark.parametrize("release", ["0.4", "0.5"])
+@pytest.mark.parametrize(
+    ("table", "key", "byte"),
+    [("meta", b"end", 5), ("meta", b"end", 0), ("headers", None, 40), ("tables", None, 6), ("bodies", None, 9)],
+)
+def test_migration_that_finds_damage_changes_nothing(tmp_path, release, table, key, byte):
+    node, genesis = unpack(RELEASES[0].with_name(release), tmp_path)
+    with lmdb.open(str(node / "state"), max_dbs=20) as raw, raw.begin(write=True) as transaction:
+        cursor = transaction.cursor(raw.open_db(table.encode(), txn=transaction))
+        assert cursor.set_key(key) if key else cursor.first()
+        row = bytearray(cursor.value())
+        row[byte] ^= 0x10
+        cursor.put(cursor.key(), bytes(row))
+    files = files_of(node)
+    with pytest.raises(DamagedStoreError, match=r"state/data.mdb is damaged.*chain reindex"):
+        LmdbStore(node, genesis)
+    assert files_of(node) == files
+
+
+@pytest.mark.parametrize("release", ["0.1", "0.5"])
+def test_old_store_is_checked_and_salvaged_as_it_is(tmp_path, release):
+    node, genesis = unpack(RELEASES[0].with_name(release), tmp_path)
+    tables, files = read_old_rows(node), files_of(node)
+    report, salvage = check_store(node / "state", node / "blocks"), salvage_store(node / "state")
+    assert (report.damage, report.damaged_blocks, salvage.damage) == ([], [], [])
+    assert (report.genesis, report.tip) == (salvage.genesis, salvage.tip) == (genesis, tables["meta"][b"tip"])
+    assert report.height == salvage.height > 0
+    assert salvage.tables == {name.decode(): row[4:] for name, row in tables["tables"].items()}
+    assert files_of(node) == files
 
 
 def test_store_of_a_closed_network_stays_closed(tmp_path):
@@ -103,7 +187,7 @@ def test_migration_survives_a_full_map_in_each_transaction(tmp_path, monkeypatch
     once.
     """
     ReleaseData(RELEASES[0], tmp_path)
-    tables = read_old_tables(tmp_path / "node")
+    tables = read_old_rows(tmp_path / "node")
     transact = Environment._transact
 
     def transact_twice(environment, apply):
@@ -120,7 +204,7 @@ def test_migration_survives_a_full_map_in_each_transaction(tmp_path, monkeypatch
     monkeypatch.setattr(Environment, "_transact", transact_twice)
     genesis = parse_spec((tmp_path / "office.toml").read_text()).genesis_hash
     with caplog.at_level("INFO"), closing(LmdbStore(tmp_path / "node", genesis, map_bytes=1 << 20)) as store:
-        assert_indexes_equal(store, tables)
+        assert_same_rows(store, tables)
     assert "converting the store" in caplog.text
 
 
@@ -131,4 +215,5 @@ def test_new_store_keeps_the_empty_tables_that_old_releases_open(tmp_path):
     for directory in (tmp_path / "node", tmp_path / "new"):
         LmdbStore(directory, genesis).close()
         tables = read_old_tables(directory)
-        assert (tables["transactions"], tables["history"]) == ({}, {})
+        assert [tables[name] for name in ("transactions", "history", "rewards", "bodies")] == [{}] * 4
+        assert tables["meta"][b"schema"] == struct.pack("<I", 8)
