@@ -175,7 +175,6 @@ BY_HAND = {
             "pychain rpc-auth projector --read-only",
             "pychain network members --network office",
             "pychain network revoke anna --network office",
-            "pychain network show --network office",
         ],
     },
     "docs/operations/README.md": {
@@ -218,6 +217,7 @@ TYPED_ELSEWHERE = {
 PYTHON = {
     "README.md": ("project/test_readme.py",),
     "docs/applications.md": ("project/test_application_pages.py",),
+    "docs/browser.md": ("project/test_browser_page.py",),
     "docs/client.md": ("project/test_application_pages.py",),
     "docs/architecture.md": ("node/test_run_loop.py",),
     "docs/consensus.md": ("consensus/test_document.py",),
