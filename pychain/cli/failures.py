@@ -6,6 +6,7 @@ The line begins with `pychain: `. With --json it is `{"error": {"code": ..., "me
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 
 import click
@@ -31,17 +32,25 @@ _INVITATION = re.compile(
 )
 """Matches an invitation to a closed network, or its code alone. It is a secret, wherever on a command line it lands."""
 
+_WORD = re.compile(r"[a-z]{3,8}", re.IGNORECASE)
+_SHORTEST_PHRASE = 12
+
 Expected = click.ClickException | click.Abort | KeyboardInterrupt | UnicodeError | PychainError | OSError
 """The errors that are reported as one line. Any other exception is a bug, and shows its traceback."""
 
 
-def report_error(error: Expected, context: Context) -> int:
-    """Print an error on standard error, and return the exit code for it. A failure to print is ignored."""
+def report_error(error: Expected, context: Context, arguments: Sequence[str] = ()) -> int:
+    """Print an error on standard error, and return the exit code for it. A failure to print is ignored.
+
+    arguments: the command line. A recovery phrase in it is left out of the message.
+    """
     if isinstance(error, click.exceptions.NoArgsIsHelpError):  # prints the help text, even with --json
         error.show()
         return error.exit_code
     exit_code, message = _describe(error)
     message = _INVITATION.sub("(an invitation, not shown)", context.add_options_to_hints(message))
+    for argument in arguments:
+        message = _hide_phrase(message, argument.partition("=")[2] if argument.startswith("--") else argument)
     with suppress(OSError):
         if context.json:
             click.echo(
@@ -51,6 +60,22 @@ def report_error(error: Expected, context: Context) -> int:
         else:
             print_error(message)
     return exit_code
+
+
+def _hide_phrase(message: str, argument: str) -> str:
+    """If `argument` looks like a recovery phrase, replace it in `message`, which may quote only its beginning."""
+    words = _WORD.findall(argument)
+    if len(words) < _SHORTEST_PHRASE:
+        return message
+    from pychain.wallet.mnemonic import resembles_mnemonic  # imported late, because few arguments have so many words
+
+    if not resembles_mnemonic(words):
+        return message
+    # Between the words there may be numbers, punctuation and escaped line ends. The last word may be cut short.
+    gap = r"(?:\\[nrt]|[^a-z'])+"
+    beginnings = "|".join(word[:length] for word in words for length in range(len(word), 0, -1))
+    pattern = rf"(?:{'|'.join(words)})(?:{gap}(?:{beginnings})(?![a-z])){{2,}}"
+    return re.sub(pattern, "(a recovery phrase, not shown)", message, flags=re.IGNORECASE)
 
 
 def _describe(error: Expected) -> tuple[int, str]:

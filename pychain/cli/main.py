@@ -157,4 +157,4 @@ def _run(arguments: Sequence[str] | None) -> int:
     except BrokenPipeError:  # the reader of our output has exited, as `head` does
         return FAILED
     except (click.ClickException, click.Abort, KeyboardInterrupt, UnicodeError, PychainError, OSError) as error:
-        return report_error(error, context)
+        return report_error(error, context, words)

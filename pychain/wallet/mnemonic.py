@@ -45,6 +45,13 @@ def mnemonic_of(entropy: bytes) -> str:
     return Mnemonic(_LANGUAGE).to_mnemonic(entropy)
 
 
+def resembles_mnemonic(words: Sequence[str]) -> bool:
+    """Returns True if these words may be a recovery phrase, perhaps abbreviated or with two mistakes."""
+    known = {word[:_ABBREVIATED] for word in Mnemonic(_LANGUAGE).wordlist}
+    count = sum(word[:_ABBREVIATED].lower() in known for word in words)
+    return count >= max(len(words), WORD_COUNTS[0]) - 2
+
+
 def parse_mnemonic(text: str) -> str:
     """Validate a recovery phrase that a person typed or saved, and return it in BIP 39's normal form.
 
