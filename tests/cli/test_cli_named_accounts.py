@@ -7,6 +7,7 @@ import re
 import stat
 from collections.abc import Iterator
 from pathlib import Path
+from random import Random
 
 import click
 import pytest
@@ -17,6 +18,8 @@ from pychain.chain.spec import packaged_text, parse_spec
 from pychain.cli import recipients
 from pychain.cli.main import run
 from pychain.cli.network.sheet import CERTIFICATE_ADVICE
+from pychain.daemon.closed.files import read_manifest, read_network_key
+from pychain.p2p.membership.signing import MAX_BODY_WITH_LISTS, Change, sign_change
 from pychain.wallet.derivation import account_key
 from pychain.wallet.keys import dev_key
 from pychain.wallet.mnemonic import mnemonic_of, seed_of
@@ -228,3 +231,29 @@ def test_revoked_account_keeps_its_name_in_tables_and_imports(shell: Shell, node
 
     assert longest in shell("network", "name", "back", address(7)).err
     assert shell.ok(*table, "--json", "--names").json[0]["key"] == [1, "back"]
+
+
+@pytest.mark.wide
+def test_command_that_needs_the_room_of_revoked_accounts_prints_them(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+    datadir = tmp_path / "admin"
+    shell = Shell(capsys, "--datadir", str(datadir))
+    shell.ok("network", "create", "office")
+    with Daemon(datadir).wait_ready() as full:
+
+        def submit(change: Change) -> int:
+            message = sign_change(read_network_key(datadir), read_manifest(datadir), 0, change).message
+            full.rpc("submitmanifest", message.body.hex(), message.signature.hex())
+            return len(message.body)
+
+        gone = {f"gone{number}": dev_key(number).public_key for number in range(3)}
+        submit(Change(accounts=gone))
+        submit(Change(revoked=list(gone)))
+        content = Random(1).randbytes(MAX_BODY_WITH_LISTS - 10_000)
+        room = MAX_BODY_WITH_LISTS - submit(Change(apps={"large": ((1, content),)}))
+        submit(Change(spec_text=read_manifest(datadir).spec_text + "#" * room))
+        before = shell.ok("network", "show", "--json").json["revoked_accounts"]
+        result = shell("network", "link", "new", *URL)
+    assert (result.code, len(before), read_manifest(datadir).revoked_accounts) == (0, 3, {})
+    assert all(f"{each['name']}  {each['address']}" in result.err for each in before)

@@ -30,7 +30,7 @@ from pychain.client import RefusedError
 from pychain.p2p.membership.parts import MAX_ACCOUNTS
 from pychain.p2p.membership.signing import Change
 from pychain.system.entropy import SystemEntropy
-from pychain.system.files import sync_file
+from pychain.system.files import sync_directory, sync_file
 
 LINK_BYTES = 16
 """The random bytes in a link. They are the entropy of a recovery phrase of 12 words."""
@@ -226,6 +226,7 @@ def _write_new_files(files: Mapping[Path, bytes]) -> None:
                 file.write(content)
                 file.flush()
                 sync_file(descriptor)
+            sync_directory(path.parent)
         undo.pop_all()
 
 
