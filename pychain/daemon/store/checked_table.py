@@ -71,7 +71,10 @@ class CheckedTable:
         if stored is not None:
             return self.value(key, stored)
         with transaction.cursor(self.database) as cursor:
-            self.seek(cursor, key)
+            _, above = self.seek(cursor, key)
+        # A damaged key in a branch page can send the search to the page before the one that begins with `key`.
+        if above is not None and above[0] == key:
+            raise self.damaged("cannot be found by its key")
         return None
 
     def get_many(self, transaction: lmdb.Transaction[bytes], keys: Sequence[bytes]) -> list[bytes | None]:

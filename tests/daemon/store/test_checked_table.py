@@ -1,0 +1,77 @@
+"""A table with checksums gives the right answer or reports damage, whichever bit of a key has flipped."""
+
+import random
+from contextlib import closing, suppress
+
+import pytest
+
+from pychain.daemon.store.environment import Environment
+from pychain.ledger.store import DamagedStoreError
+from tests.daemon.store.pages import live_spans
+
+KEYS = [bytes((number, 0x80)) for number in range(1, 255, 2)]
+"""Every second one is stored. They fill several pages."""
+
+
+def write_rows(directory, rows):
+    with closing(Environment(directory, read_only=False, map_bytes=1 << 20)) as environment:
+        table = environment.write(lambda transaction: environment.open_table("t", transaction=transaction))
+        environment.write(lambda transaction: table.put(transaction, sorted(rows.items())))
+
+
+def damaged_copies(directory, count):
+    """Flips one bit in the first byte of a key, in a row or in a branch page, and yields the opened table."""
+    write_rows(directory, dict.fromkeys(KEYS[::2], b"old" * 60))
+    data, rng = (directory / "data.mdb").read_bytes(), random.Random(1)
+    spans = [span for span in live_spans(data) if span.table == "t"]
+    separators = [span.offsets[8] for span in spans if span.part == "structure" and len(span.offsets) == 10]
+    keys = rng.sample([span.offsets[0] for span in spans if span.part == "key"], count)
+    assert separators
+    for at, bit in [(at, bit) for at in separators + keys for bit in (0, 1, 2, 5, 7)]:
+        (directory / "data.mdb").write_bytes(data[:at] + bytes((data[at] ^ 1 << bit,)) + data[at + 1 :])
+        with closing(Environment(directory, read_only=False, map_bytes=1 << 20)) as environment:
+            table = environment.open_table("t")
+            environment.advance()
+            environment.newest.renew()
+            yield environment, table
+
+
+def assert_right_or_noticed(snapshot, table, rows):
+    for key in KEYS:
+        with suppress(DamagedStoreError):
+            assert snapshot.get(table, key) == rows.get(key)
+        with suppress(DamagedStoreError):
+            assert snapshot.get_many(table, [key]) == [rows.get(key)]
+        with suppress(DamagedStoreError):
+            assert snapshot.rows(table, key, 2) == [row for row in sorted(rows.items()) if row[0] >= key][:2]
+
+
+def test_lookup_never_misses_a_row_because_of_a_damaged_key(tmp_path):
+    for environment, table in damaged_copies(tmp_path, 6):
+        assert_right_or_noticed(environment.newest, table, dict.fromkeys(KEYS[::2], b"old" * 60))
+
+
+def test_write_next_to_a_damaged_key_leaves_no_outdated_row(tmp_path):
+    """A misled write would add a second row for its key, and a later lookup could find the old one."""
+    for environment, table in damaged_copies(tmp_path, 3):
+        rows = dict.fromkeys(KEYS[::2], b"old" * 60)
+        with environment._lmdb.begin(write=True) as outer:
+            for key in random.Random(2).sample(KEYS, len(KEYS)):
+                with suppress(DamagedStoreError), environment._lmdb.begin(write=True, parent=outer) as transaction:
+                    table.put(transaction, [(key, b"new")])
+                    rows[key] = b"new"
+            for key in KEYS:
+                with suppress(DamagedStoreError):
+                    assert table.get(outer, key) == rows.get(key)
+            keys = [key for key, _ in outer.cursor(table.database)]
+            assert len(keys) == len(rows)
+            outer.abort()
+
+
+def test_row_of_another_table_does_not_match_its_checksum(tmp_path):
+    with closing(Environment(tmp_path, read_only=False, map_bytes=1 << 20)) as environment:
+        one, other = environment.write(lambda each: [environment.open_table(name, transaction=each) for name in "ab"])
+        ((key, stored),) = one.add_checksums([(b"key", b"value")])
+        assert one.value(key, stored) == b"value"
+        with pytest.raises(DamagedStoreError, match="table 'b' does not match its checksum"):
+            other.value(key, stored)
