@@ -291,7 +291,7 @@ class Daemon:
             meters=meters,
             transport=self._transport,
             stop=self._stop_wanted.set,
-            start_warnings=warnings,
+            start_warnings=(*warnings, *engine.warnings),
             port_warnings=self._api_ports.warnings,
             invited=lambda: _invited(directory.path),
             prune_height=prune_height_getter(engine),

@@ -54,6 +54,7 @@ from pychain.ledger.overlay import Overlay
 from pychain.ledger.packed import INVALID_BRANCH
 from pychain.ledger.revalidation import StoredRules
 from pychain.ledger.store import Store
+from pychain.ledger.suspect_blocks import SuspectBlocks
 from pychain.ledger.tree import BlockTree, Entry
 
 BEHIND_BLOCKS = 6
@@ -100,6 +101,7 @@ class Ledger:
         self.stored_rules = StoredRules(tree, store, overlay)
         for line in self.stored_rules.warnings():
             outbox.publish(Notice("warning", line))
+        self.suspects = SuspectBlocks(tree, outbox, self.stored_rules.broken_blocks())
         self.headers = HeaderIntake(tree, entropy, outcomes, deadlines)
         self.bodies = Bodies(tree, overlay, outbox, outcomes)
         self.finality = Finality(tree, overlay, outbox)
@@ -204,6 +206,8 @@ class Ledger:
                 self.outbox.publish(BlockRefused(failed.hash, error.rule.code, str(error)))
         for invalid in self.outcomes.invalid:
             self.outbox.publish(BlockRefused(invalid.entry.hash, invalid.error.rule.code, str(invalid.error)))
+        if self.outcomes.invalid:
+            self.suspects.on_invalid(self.outcomes.invalid)
         for entry in self.outcomes.lost_bodies:
             # A body that is in repair was already reported by `repair`.
             if entry.hash not in self.bodies.in_repair:

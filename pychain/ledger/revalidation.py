@@ -76,6 +76,12 @@ class StoredRules:
         cut = [text for entry, text in self._cut if not self._tree.tip.descends_from(entry)]
         return [*self._disconnected, *cut]
 
+    def broken_blocks(self) -> list[Entry]:
+        """Returns the blocks with an invalid mark that neither the operator nor a change of the spec has set."""
+        record = self._record
+        explained = dict.fromkeys([*record.invalidated, *record.refused, *record.cut])
+        return [entry for entry in self._tree.marked_invalid() if entry.hash not in explained]
+
     # --- the operator's marks
 
     def invalidate(self, entry: Entry) -> None:

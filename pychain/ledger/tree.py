@@ -20,7 +20,7 @@ from pychain.chain.header import Header
 from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.entry import Entry
 from pychain.ledger.packed import INVALID_BRANCH, LINKED, NEWER_BRANCH, PackedHeaders
-from pychain.ledger.store import IndexRecord, IndexSlice, Status
+from pychain.ledger.store import DamagedStoreError, IndexRecord, IndexSlice, Status
 from pychain.ledger.stored_index import StoredIndex
 
 HELD_ENTRIES = 8_192
@@ -226,7 +226,7 @@ class BlockTree:
             header = stored.header(at)
             parent = headers.find(header.prev_hash)
             if parent is None:
-                raise OSError(f"the header index is damaged: a parent is missing, {header.prev_hash[::-1].hex()}")
+                raise DamagedStoreError(f"a parent is missing in the header index, {header.prev_hash[::-1].hex()}")
             row = headers.add(header, parent)
             headers.set(row, stored.statuses[at])
             if headers.has(row, _BODY) and headers.has(parent, LINKED):

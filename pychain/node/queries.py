@@ -222,6 +222,7 @@ class Queries:
         parts = (
             self._ledger.stored_rules,
             self._ledger.finality,
+            self._ledger.suspects,
             self._sync,
             self._network_warnings,
             self._refusals,
