@@ -46,6 +46,8 @@ _MAGIC: Final = b"pychain own transfers 2\n"
 _MAGIC_1: Final = b"pychain own transfers 1\n"
 _LOG_MAGIC: Final = b"pychain own log 1\n"
 _LENGTH_BYTES: Final = 4
+_MAX_TRIED_ENDS: Final = 16
+"""Bounds the work of finding the end of an entry whose length is damaged."""
 
 
 class _Change(Struct, array_like=True, omit_defaults=True, gc=False):
@@ -238,7 +240,8 @@ class LocalTable:
                         self._local.defer_disconnected(decode_block(raw), now.wall_s)
 
     def _replay(self, segment: bytes) -> Iterator[str]:
-        """Apply the entries of a log segment. At the first damaged entry, yields a warning and stops."""
+        """Apply the intact entries of a log segment, and yield one warning if others are damaged."""
+        faults = []
         for entry in _entries(segment):
             try:
                 for change in saved.load(_LOG_MAGIC, entry, _ENTRY):
@@ -247,8 +250,10 @@ class LocalTable:
                     else:
                         self._apply(decode_transfer(change.raw), change)
             except DecodeError as error:
-                yield f"the log of local transfers is damaged, so the last ones before the crash may be lost: {error}"
-                return
+                faults.append(error)
+        if faults:
+            lost = "so some that were submitted before the crash may be lost, and a repeated order could be paid twice"
+            yield f"the log of local transfers is damaged, {lost}: {faults[0]}"
 
     def _apply(self, transfer: Transfer, change: _Change) -> None:
         """Apply a stored change: record the transfer as dropped, or as a deferred local transfer."""
@@ -274,9 +279,34 @@ def _encode_change(change: Pending | DroppedTransfer) -> _Change:
 
 def _entries(segment: bytes) -> Iterator[bytes]:
     """Yields the entries of a log segment. A truncated last entry is skipped, as its requests were never answered."""
-    start = 0
-    while start + _LENGTH_BYTES <= len(segment):
-        end = start + _LENGTH_BYTES + int.from_bytes(segment[start : start + _LENGTH_BYTES], "big")
+    start = _LENGTH_BYTES
+    while start <= len(segment):
+        end = start + int.from_bytes(segment[start - _LENGTH_BYTES : start], "big")
+        # The length has no checksum, and a wrong one could look like a truncated entry and hide all later ones.
+        is_intact = end <= len(segment) and _is_intact(segment[start:end])
+        if not is_intact:
+            end = next((other for other in _possible_ends(segment, start) if _is_intact(segment[start:other])), end)
         if end <= len(segment):
-            yield segment[start + _LENGTH_BYTES : end]
-        start = end
+            yield segment[start:end]
+        start = end + _LENGTH_BYTES
+        if not (is_intact or segment.startswith(_LOG_MAGIC, start)):
+            return
+
+
+def _possible_ends(segment: bytes, start: int) -> Iterator[int]:
+    """Yields where the entry at `start` could end: before each of the next entries, or with the segment."""
+    at = start
+    # A memo can look like the beginning of an entry, so the first match need not be one.
+    for _ in range(_MAX_TRIED_ENDS):
+        if (at := segment.find(_LOG_MAGIC, at + 1)) < 0:
+            break
+        yield at - _LENGTH_BYTES
+    yield len(segment)
+
+
+def _is_intact(entry: bytes) -> bool:
+    try:
+        saved.load(_LOG_MAGIC, entry, _ENTRY)
+    except DecodeError:
+        return False
+    return True

@@ -4,6 +4,8 @@ them.
 
 from __future__ import annotations
 
+import random
+import re
 from random import Random
 
 import pytest
@@ -610,6 +612,27 @@ def test_damaged_log_is_reported():
     chain.restart()
     assert chain.mempool() == [FUNDING]
     assert any(isinstance(each, Notice) and "log of local transfers" in each.text for each in chain.harness.events)
+
+
+def test_flipped_bit_in_the_log_loses_at_most_one_entry_and_is_reported():
+    raws, rng = [pay(COLD, sequence) for sequence in range(3)], random.Random(1)
+    for flip in range(24):
+        chain = NodeWithChain()
+        for raw in raws:
+            chain.submit(raw)
+        log = chain.harness.store.transfer_log
+        ((number, data),) = log.segments().items()
+        # The first flips hit each byte of each entry's length.
+        lengths = [found.start() - back for found in re.finditer(b"pychain own log", data) for back in (1, 2, 3, 4)]
+        damaged = bytearray(data)
+        damaged[lengths[flip] if flip < len(lengths) else rng.randrange(len(data))] ^= 1 << rng.randrange(8)
+        log.discard(number + 1)
+        log.append(number, bytes(damaged))
+        chain.restart()
+        kept = [each.transfer.raw for each in chain.harness.node._parts.ledger.transfers.local.unmined.values()]
+        is_reported = any(isinstance(each, Notice) and "log of local" in each.text for each in chain.harness.events)
+        assert set(kept) <= set(raws)
+        assert len(kept) == len(raws) - is_reported, flip
 
 
 def test_checkpoints_keep_the_log_short_and_a_stop_empties_it(monkeypatch):
