@@ -1,7 +1,7 @@
 """`pychain doctor`: diagnose problems with a node, and suggest fixes.
 
 `finding` defines the result of a check. `machine` checks the installation and the machine, `files` the data directory,
-`ports` the listening ports, and `running` a running node.
+`chain` a stopped node's store, `ports` the listening ports, and `running` a running node.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import click
 
 from pychain.base.errors import PychainError
 from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.doctor.chain import check_chain
 from pychain.cli.doctor.files import check_files
 from pychain.cli.doctor.machine import check_machine
 from pychain.cli.doctor.ports import check_ports
@@ -35,7 +36,10 @@ def command(context: Context) -> None:
     """
     settings = context.settings
     findings = [*check_machine(settings.spec), *check_files(settings.datadir)]
-    findings += check_node(context) if is_in_use(settings.datadir) else check_ports(settings)
+    if is_in_use(settings.datadir):
+        findings += check_node(context)
+    else:
+        findings += [*check_chain(settings.datadir), *check_ports(settings)]
     if context.json:
         print_json(findings)
     else:
