@@ -1,28 +1,31 @@
-"""The disk space and the writes of the store, for a large import and for an idle network.
+"""The disk space and the writes of the store, for a large import, an idle network and a busy one.
 
-    python bench/store.py [--against PYTHON] [--only import idle] [--rounds N] [--transfers N] [--blocks N] [--keep DIR]
+    python bench/store.py [--against PYTHON] [--only import idle running] [--rounds N] [--transfers N] [--blocks N]
+                          [--accounts N] [--keep DIR]
 
 `import` loads a million transfers, each to a new account, in four runs of `pychain chain import`. `idle` adds an empty
-block every 10 s to a chain of 20,000 blocks. Both count the bytes that a process passes to system calls, and the bytes
-that the kernel accounts to it. The second number includes writes through a mapped file, and counts whole pages of the
-page cache.
+block every 10 s to a chain of 20,000 blocks. `running` gives a node with 200,000 accounts 24 blocks of 500 transfers,
+6 s apart, and stops it. All count the bytes that a process passes to system calls, and the bytes that the kernel
+accounts to it. The second number includes writes through a mapped file, and counts whole pages of the page cache.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
+import random
 import subprocess
 import sys
 import tempfile
 import time
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
 from functools import partial
+from itertools import cycle
 from pathlib import Path
 
 import chains
 from chain_sides import Pychain
-from daemons import cache_bytecode
+from daemons import Daemon, cache_bytecode
 from rounds import Results, compare
 
 from pychain.chain.address import encode_address
@@ -34,6 +37,9 @@ PAYERS = 10_000
 BLOCK_TRANSFERS = 2_000
 IDLE_HEIGHT = 20_000
 IDLE_SPACING_S = 10
+RUNNING_BLOCKS, RUNNING_TRANSFERS = 24, 500
+RUNNING_SPACING_S = 6
+"""Longer than the pause after which a node counts as idle, and considers a sweep."""
 
 
 def written_bytes(pid: int) -> tuple[int, int]:
@@ -98,12 +104,7 @@ def compare_idle_nodes(programs: dict[str, str], directory: Path, blocks: int) -
     miner = encode_address(spec.hrp, chains.Account(1).key)
     sides = [Pychain(name, program, directory, str(directory / "network.toml")) for name, program in programs.items()]
     with ExitStack() as stack:
-        nodes = []
-        for side in sides:
-            side.directory.mkdir()
-            command = [*side.command(side.directory), "chain", "import", str(directory / "chain.dat")]
-            subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-            nodes.append(stack.enter_context(side.run_node(side.directory)))
+        nodes = [stack.enter_context(start_with_chain(side, directory / "chain.dat")) for side in sides]
 
         def counters() -> list[tuple[int, ...]]:
             return [(*written_bytes(node.process.pid), directory_bytes(node.datadir)) for node in nodes]
@@ -122,13 +123,69 @@ def compare_idle_nodes(programs: dict[str, str], directory: Path, blocks: int) -
     compare(sides, lambda side, _: results[side.name], rounds=1)  # only prints the table
 
 
+def write_running_chain(directory: Path, accounts: int) -> list[bytes]:
+    """Write a chain spec and a chain that creates accounts. Returns further blocks, which pay random ones of them."""
+    payers, rng = chains.accounts(PAYERS), random.Random(1)
+    spec_text = chains.network([(payer.key, chains.BALANCE) for payer in payers])
+    chain, keys = chains.Chain(parse_spec(spec_text)), [rng.randbytes(32) for _ in range(accounts - PAYERS)]
+    genesis_hash, senders = chain.spec.genesis_hash, cycle(payers)
+
+    def block(recipients: list[bytes]) -> bytes:
+        return chain.extend([next(senders).pay(genesis_hash, key) for key in recipients])
+
+    directory.mkdir(parents=True)
+    (directory / "network.toml").write_text(spec_text, encoding="utf-8")
+    with (directory / "chain.dat").open("wb") as out:
+        parts = (keys[first : first + BLOCK_TRANSFERS] for first in range(0, len(keys), BLOCK_TRANSFERS))
+        write_chain(out, genesis_hash, map(block, parts))
+    return [block(rng.sample(keys, RUNNING_TRANSFERS)) for _ in range(RUNNING_BLOCKS)]
+
+
+def compare_running_nodes(programs: dict[str, str], directory: Path, accounts: int) -> None:
+    """Print how many bytes a node of each program writes for a transfer, including the sweep at its stop."""
+    blocks = write_running_chain(directory, accounts)
+    sides = [Pychain(name, program, directory, str(directory / "network.toml")) for name, program in programs.items()]
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(start_with_chain(side, directory / "chain.dat")) for side in sides]
+        time.sleep(2 * RUNNING_SPACING_S)  # for the merges that the import has left
+        before = [written_bytes(node.process.pid) for node in nodes]
+        for raw in blocks:
+            for node in nodes:
+                refusal = node.call("submitblock", raw.hex())
+                assert refusal is None, refusal
+            time.sleep(RUNNING_SPACING_S)
+        for node in nodes:
+            node.process.terminate()
+            os.waitid(os.P_PID, node.process.pid, os.WEXITED | os.WNOWAIT)
+        after = [written_bytes(node.process.pid) for node in nodes]
+    names, transfers = ("passed to system calls", "accounted by the kernel"), len(blocks) * RUNNING_TRANSFERS
+    results = {
+        side.name: {
+            f"{name}, bytes a transfer": (end - start) / transfers
+            for name, start, end in zip(names, first, last, strict=True)
+        }
+        for side, first, last in zip(sides, before, after, strict=True)
+    }
+    compare(sides, lambda side, _: results[side.name], rounds=1)  # only prints the table
+
+
+def start_with_chain(side: Pychain, chain_file: Path) -> AbstractContextManager[Daemon]:
+    """Import a chain into the side's directory, and run a node on it."""
+    side.directory.mkdir()
+    command = [*side.command(side.directory), "chain", "import", str(chain_file)]
+    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    return side.run_node(side.directory)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--against", metavar="PYTHON", help="the interpreter of another installation")
-    parser.add_argument("--only", nargs="+", choices=["import", "idle"], default=["import", "idle"])
+    parts = ["import", "idle", "running"]
+    parser.add_argument("--only", nargs="+", choices=parts, default=parts)
     parser.add_argument("--rounds", type=int, default=3, help="the rounds of the import")
     parser.add_argument("--transfers", type=int, default=1_000_000)
     parser.add_argument("--blocks", type=int, default=240, help="the empty blocks, of which each takes 10 s")
+    parser.add_argument("--accounts", type=int, default=200_000, help="the accounts of the running node")
     parser.add_argument("--keep", type=Path, metavar="DIR", help="keep the files for the import here, and reuse them")
     arguments = parser.parse_args()
     programs = ({"earlier": arguments.against} if arguments.against else {}) | {"pychain": sys.executable}
@@ -147,6 +204,9 @@ def main() -> None:
         if "idle" in arguments.only:
             print(f"# {arguments.blocks:,} empty blocks from height {IDLE_HEIGHT:,} on", flush=True)
             compare_idle_nodes(programs, directory / "idle", arguments.blocks)
+        if "running" in arguments.only:
+            print(f"# {RUNNING_BLOCKS} blocks of {RUNNING_TRANSFERS}, with {arguments.accounts:,} accounts", flush=True)
+            compare_running_nodes(programs, directory / "running", arguments.accounts)
 
 
 if __name__ == "__main__":
