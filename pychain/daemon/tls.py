@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import ssl
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
@@ -22,6 +22,8 @@ from pychain.system.files import atomic_replace
 _log = logging.getLogger(__name__)
 
 CERTIFICATE_FILE, KEY_FILE = "api.crt", "api.key"
+REPLACED_SUFFIX = ".replaced"
+"""Ends the names of the previous certificate and key. They are kept, because a wrong clock may have replaced them."""
 LIFETIME = timedelta(days=825)
 """The longest lifetime that Apple's systems accept."""
 RENEWAL = timedelta(days=30)
@@ -158,17 +160,48 @@ def own_certificate(datadir: Path, addresses: Iterable[str], now: datetime | Non
         except ConfigError:
             problem = f"or its {KEY_FILE} cannot be used"
         else:
+            if not _is_current(certificate, now) and _restore_replaced(files, now):
+                return load_certificate(*files)
             if now < certificate.expires - RENEWAL:
                 return certificate
+            _write_pair(_replaced(files), [path.read_bytes() for path in files])
             problem = f"is valid only until {certificate.expires:%Y-%m-%d}"
         _log.warning("%s %s, so the node makes a new certificate. Browsers will warn again", files[0], problem)
     key = ec.generate_private_key(ec.SECP256R1())
     encoding, key_format = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
-    with atomic_replace(files[1]) as file:
-        file.write(key.private_bytes(encoding, key_format, serialization.NoEncryption()))
-    with atomic_replace(files[0]) as file:
-        file.write(_self_sign(key, addresses, now - BACKDATING).public_bytes(encoding))
+    signed = _self_sign(key, addresses, now - BACKDATING).public_bytes(encoding)
+    _write_pair(files, [signed, key.private_bytes(encoding, key_format, serialization.NoEncryption())])
     return load_certificate(*files)
+
+
+def _is_current(certificate: Certificate, now: datetime) -> bool:
+    return certificate.begins <= now < certificate.expires - RENEWAL
+
+
+def _replaced(files: Sequence[Path]) -> list[Path]:
+    return [path.with_name(path.name + REPLACED_SUFFIX) for path in files]
+
+
+def _write_pair(files: Sequence[Path], contents: Sequence[bytes]) -> None:
+    """Write a certificate and its key. The key comes first, so that no certificate is without one."""
+    for path, content in reversed([*zip(files, contents, strict=True)]):
+        with atomic_replace(path) as file:
+            file.write(content)
+
+
+def _restore_replaced(files: Sequence[Path], now: datetime) -> bool:
+    """Exchange a certificate with the one that it has replaced, if that one is current. Returns True if so."""
+    replaced = _replaced(files)
+    try:
+        if not _is_current(load_certificate(*replaced), now):
+            return False
+    except ConfigError:
+        return False
+    contents = [path.read_bytes() for path in files]
+    _write_pair(files, [path.read_bytes() for path in replaced])
+    _write_pair(replaced, contents)
+    _log.warning("%s does not fit the date, so the node uses its previous certificate again", files[0])
+    return True
 
 
 def _self_sign(key: ec.EllipticCurvePrivateKey, addresses: Iterable[str], start: datetime) -> x509.Certificate:

@@ -184,7 +184,7 @@ def test_client_that_is_suspended_until_its_key_expires_pays_once(
     def sleep_after(submit: Callable[[], Any]) -> None:
         submit()
         node.mine(is_mined + 0)  # one block or none
-        node.call("dev_shiftclock", 7_200)
+        monkeypatch.setattr(idempotency.KeyQueue, "is_expired", lambda *_: True)
         later_s = time.time() + 7_200
         monkeypatch.setattr(time, "time", lambda: later_s)
         lose_response(lambda: PayingClient(node).pay(1))

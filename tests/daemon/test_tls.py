@@ -160,6 +160,14 @@ def test_certificate_causes_a_warning_unless_it_is_valid_for_two_more_weeks(
         assert (text in line, "api_tls_cert" in line) == (True, not is_self_signed)
 
 
+def test_own_certificate_returns_after_a_start_with_a_wrong_date(tmp_path: Path) -> None:
+    now = datetime.now(UTC)
+    served = [own_certificate(tmp_path, [], now + timedelta(days=days)).fingerprint for days in (0, 900, 0, -900, 900)]
+    first, future = served[:2]
+    assert (first != future, served[2:]) == (True, [first, first, future])
+    assert (tmp_path / "api.key.replaced").stat().st_mode & 0o777 == 0o600
+
+
 def test_own_certificate_from_the_future_is_kept_until_it_is_deleted(tmp_path: Path) -> None:
     future = own_certificate(tmp_path, [], datetime.now(UTC) + timedelta(days=400))
     served = ServedCertificate(tmp_path, None, list)

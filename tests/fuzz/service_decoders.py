@@ -21,6 +21,7 @@ from pychain.api.http.message import Request, Response, RouteDef
 from pychain.api.http.router import Router
 from pychain.base.entropy import Random
 from pychain.base.errors import DecodeError
+from pychain.base.running_time import RunningTime
 from pychain.chain.block import decode_block
 from pychain.chain.transaction import decode_transaction
 from pychain.daemon.chain_file import ChainFileError, read_chain, write_chain
@@ -303,7 +304,7 @@ def tables(data: bytes) -> None:
         assert reloaded.dump() == table.dump()
     with suppress(DecodeError):
         PendingTable(cast(Any, _FakeIntake())).load(content)
-    keys, rows = IdempotencyKeys(), {"keys v1": _KEY_INDEX, "keys v1 caller 0": content}
+    keys, rows = IdempotencyKeys(RunningTime()), {"keys v1": _KEY_INDEX, "keys v1 caller 0": content}
     KeyTable(cast(Any, SimpleNamespace(store=SimpleNamespace(table=rows.get))), keys).load()
     assert len(keys.queues[0].records) <= 2
 
