@@ -232,10 +232,7 @@ class Daemon:
         self._stop_wanted = asyncio.Event()
         self._lookups: dict[asyncio.Task[None], None] = {}
         self._loop.set_exception_handler(_log_loop_exception)
-        self._has_hangup = asyncio.Event()
-        # A node with TLS needs the signal under `nohup` too. The handler never stops the node.
-        if unignored_signals([signal.SIGHUP]) or settings.web.tls_port is not None:
-            self._loop.add_signal_handler(signal.SIGHUP, self._on_hangup)
+        self._has_hangup = _handle_hangups(self._loop, has_tls=settings.web.tls_port is not None)
         # Opening a long chain blocks the event loop for a while. Until then, let these signals raise
         # KeyboardInterrupt, so that the operator can abort the start.
         for number in unignored_signals(_STOP_SIGNALS):
@@ -366,10 +363,6 @@ class Daemon:
             _log.info("%s", line)
         if self._api_ports.has_changing_address or self._api_ports.certificate is not None:
             self._stack.callback(self.context.backend.spawn(self._follow_api_ports(ready)).cancel)
-
-    def _on_hangup(self) -> None:
-        reopen_log()
-        self._has_hangup.set()
 
     async def _follow_api_ports(self, ready: Ready) -> None:
         """Reload the certificate on SIGHUP. Keep it and the URLs current in `ready.json`, which commands read."""
@@ -540,6 +533,20 @@ class Daemon:
             multiaddrs=tuple([str(Endpoint(each, PeerId(machine.node_id))) for each in (*external, *listening)]),
         )
         return self._api_ports.add_to(ready)
+
+
+def _handle_hangups(loop: asyncio.AbstractEventLoop, *, has_tls: bool) -> asyncio.Event:
+    """Let SIGHUP reopen the log. Returns an event that the signal sets."""
+    has_hangup = asyncio.Event()
+
+    def on_hangup() -> None:
+        reopen_log()
+        has_hangup.set()
+
+    # A node with TLS needs the signal under `nohup` too, to reload its certificate.
+    if has_tls or unignored_signals([signal.SIGHUP]):
+        loop.add_signal_handler(signal.SIGHUP, on_hangup)
+    return has_hangup
 
 
 def _warnings(settings: Settings, directory: DataDirectory) -> tuple[str, ...]:

@@ -90,6 +90,7 @@ def test_create_writes_the_keys_and_show_reports_the_network(shell: Shell, home:
         "revoked": [],
         "invited": [],
         "accounts": [],
+        "revoked_accounts": [],
         "apps": [],
         "address": None,
     }

@@ -109,7 +109,7 @@ def _find_names(
     rows: list[SheetRow], columns: Sequence[str], note: Callable[[str], None]
 ) -> tuple[SheetRow | None, list[SheetRow], list[int]]:
     """Returns the header, the people's rows, and the columns of real names. There may be only that of the accounts."""
-    found = [find_header(rows, column, _HEADINGS) for column in columns or [None]]
+    found = [find_header(rows, column, _HEADINGS) for column in columns] or [find_header(rows, None, _HEADINGS)]
     header_indexes = {index for index, _ in found if index is not None}
     if len(header_indexes) > 1:
         raise ConfigError(f"the columns {', '.join(map(quote, columns))} are not in one line")
