@@ -144,9 +144,9 @@ def test_port_in_use_gives_a_one_line_error(tmp_path: Path, setting: str) -> Non
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         with Daemon(tmp_path / "node", network="dev", **{setting: port}) as node:
-            assert startup_error(node).startswith(
-                f"pychain: cannot listen on 127.0.0.1:{port}: address already in use. If"
-            )
+            error = startup_error(node)
+    assert error.startswith(f"pychain: cannot listen on 127.0.0.1:{port}: address already in use. If")
+    assert ("--api-host" in error) == (setting == "api_port")
     assert sorted(path.name for path in (tmp_path / "node").iterdir() if path.name in ("ready.json", ".cookie")) == []
 
 
