@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from string import hexdigits
+from struct import Struct
 
 from pychain.base.errors import DecodeError
 
 HASH_BYTES = 32
+_HASH = Struct(f"{HASH_BYTES}s")
 ZERO_HASH = bytes(HASH_BYTES)
 
 
 def split_hashes(joined: bytes) -> list[bytes]:
     """Split back-to-back hashes of 32 bytes."""
-    return [joined[at : at + HASH_BYTES] for at in range(0, len(joined), HASH_BYTES)]
+    return [each for (each,) in _HASH.iter_unpack(joined)]
 
 
 def find_hash_index(joined: bytes, wanted: bytes) -> int:

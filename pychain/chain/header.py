@@ -80,4 +80,8 @@ def decode_headers(raws: list[bytes]) -> list[Header]:
         return [decode_header(raw) for raw in raws]
     joined = b"".join(raws)
     hashes = split_hashes(native.sha256d_records(joined, HEADER_BYTES))
-    return list(map(Header, raws, hashes, *zip(*_FIELDS.iter_unpack(joined), strict=True)))
+    rows = zip(raws, hashes, _FIELDS.iter_unpack(joined), strict=True)
+    return [
+        Header(raw, block_hash, version, prev_hash, root, time, bits, nonce)
+        for raw, block_hash, (version, prev_hash, root, time, bits, nonce) in rows
+    ]

@@ -126,7 +126,10 @@ def check_transactions(spec: ChainSpec, block: Block, height: int) -> None:
 
     Signatures are not checked. Raises RuleError for the first violation.
     """
-    with_second_opinion(block, lambda: _check_transactions(spec, block, height))
+    if block.count == 1 and block.coinbase is not None:  # the C core has read nothing of such a block's contents
+        _check_transactions(spec, block, height)
+    else:
+        with_second_opinion(block, lambda: _check_transactions(spec, block, height))
 
 
 def _check_transactions(spec: ChainSpec, block: Block, height: int) -> None:

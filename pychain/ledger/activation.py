@@ -91,16 +91,13 @@ class _Transition:
         self.undone: list[_Disconnected] = []
         """The blocks disconnected so far, the lowest first."""
         self.connected: list[_Connected] = []
-        self.rewards: dict[bytes, Reward] = {}
-        """The rewards of the blocks in `connected`, by block hash."""
         self.connection: BlockConnection | None = None
         """The progress within the block `connecting`, which may take several turns."""
         self.connecting: Block | None = None
 
     def add(self, block: Block, undo: bytes) -> None:
         """Record that the next block of the plan has been connected."""
-        reward = self.rewards[block.hash] = reward_of(coinbase_of(block))
-        self.connected.append(_Connected(self.to_connect.pop(), block, undo, reward))
+        self.connected.append(_Connected(self.to_connect.pop(), block, undo, reward_of(coinbase_of(block))))
 
     @property
     def is_invalid(self) -> bool:
@@ -316,9 +313,10 @@ class Activation:
         height = maturing_height(self._spec, entry.height)
         if height is None or height == entry.height:
             return None
-        matures = entry.ancestor_hash(height)
         # The block that earned the reward may be part of this transition, and so not be in the overlay yet.
-        reward = transition.rewards.get(matures) or self._overlay.reward(matures)
+        if height > transition.plan.fork.height:
+            return transition.connected[height - transition.plan.fork.height - 1].reward
+        reward = self._overlay.reward(entry.ancestor_hash(height))
         if reward is None:
             raise DamagedStoreError(f"the reward of block {height} is missing")
         return reward

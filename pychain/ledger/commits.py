@@ -96,4 +96,4 @@ class Commits:
     def _hashes_above(self, fork: Entry, last: Entry) -> tuple[bytes, ...]:
         """Hashes of the blocks after `fork` up to `last`."""
         index = self._tree.headers
-        return tuple(map(index.hash, index.path(fork.row, last.row)))
+        return tuple(index.hashes(index.path(fork.row, last.row)))

@@ -249,10 +249,12 @@ class HeaderIntake:
                 self._early.set_aside(EarlyBlock(headers.headers[headers.checked], headers.peer, raw), wall_s)
             raise
 
-    def _accept_all(self, headers: HeaderList, part: Sequence[Header], wall_s: int) -> None:
+    def _accept_all(self, headers: HeaderList, part: Sequence[Header], wall_s: int, *, has_work: bool = False) -> None:
         """Check the next part of a list and add it to the tree. Raises RuleError at the first fault.
 
         The descendants of a new header must be new as well, so they are not looked up, and are added in one step.
+
+        has_work: whether a presync has already checked the proof of work of these headers.
         """
         spec, fresh = self._tree.rulebook.spec, list[Header]()
         branch, row = self._branch, None
@@ -265,7 +267,8 @@ class HeaderIntake:
                     headers.checked += 1
                     continue
                 # Proof of work comes first, so that a peer cannot trigger the contextual checks for free.
-                check_proof_of_work(spec, header)
+                if not has_work:
+                    check_proof_of_work(spec, header)
                 if not fresh:
                     branch = self._parent_branch(header)
                 self._check_and_append(header, branch, wall_s)
@@ -320,7 +323,7 @@ class HeaderIntake:
         """
         presync.process_headers(headers.headers[headers.checked : end])
         headers.checked = end
-        self._accept_all(headers, presync.pop_ready_headers(HEADERS_PER_TURN), wall_s)
+        self._accept_all(headers, presync.pop_ready_headers(HEADERS_PER_TURN), wall_s, has_work=True)
         # `_accept_all` has counted the released headers, which are not positions in this list.
         headers.checked = end
         if end < len(headers.headers) or presync.ready:

@@ -15,11 +15,19 @@ import struct
 from array import array
 from bisect import bisect_left, insort
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import accumulate
 from struct import Struct
 
 from pychain import native
 from pychain.chain.hashes import HASH_BYTES, ZERO_HASH, search_hashes, split_hashes
-from pychain.chain.header import OWN_BYTES, PREV_HASH, Header, decode_header_with_hash, restore_header
+from pychain.chain.header import (
+    OWN_BYTES,
+    PREV_HASH,
+    Header,
+    decode_header_with_hash,
+    restore_header,
+    strip_parent_hashes,
+)
 from pychain.chain.target import work_from_bits
 from pychain.ledger.store import IndexRecord, Status
 
@@ -50,7 +58,7 @@ class PackedHeaders:
     """All known headers, addressed by row number. Genesis is row 0."""
 
     def __init__(self, genesis: Header) -> None:
-        self._stripped_headers = bytearray(_strip_parent_hash(genesis.raw))
+        self._stripped_headers = bytearray(strip_parent_hashes(genesis.raw))
         """Each row's header without its parent's hash, concatenated."""
         self._hashes = bytearray(genesis.hash)
         self._state = bytearray(1)
@@ -89,7 +97,6 @@ class PackedHeaders:
         """Add a chain of new headers, the first as a child of the row `parent`. Returns their rows."""
         rows = range(len(self._state), len(self._state) + len(headers))
         first, height = rows[0], self.height(parent) + 1
-        work = self.work(parent)
         # A child in the row right after its parent is found by position, so only other children are recorded.
         if parent != first - 1:
             self._branches.setdefault(parent, []).append(first)
@@ -101,16 +108,15 @@ class PackedHeaders:
                 self._parents.append(row - 1 if above else parent)
                 self._heights.append(height + above)
                 self._skips.append(self.ancestor(self._parents[-1], skip_height(height + above)))
-        for row, header in zip(rows, headers, strict=True):
-            work += work_from_bits(header.bits)
-            if not (height + row - first) % _MARK_EVERY:
-                self._work_checkpoints[row] = work
+        works = list(accumulate([work_from_bits(header.bits) for header in headers], initial=self.work(parent)))[1:]
+        marked = slice(-height % _MARK_EVERY, None, _MARK_EVERY)
+        self._work_checkpoints.update(zip(rows[marked], works[marked], strict=True))
         if self._leaves.pop(parent, None) is not None:
             del self._leaves_by_height[bisect_left(self._leaves_by_height, (height - 1, parent))]
-        self._leaves[rows[-1]] = work
+        self._leaves[rows[-1]] = works[-1]
         insort(self._leaves_by_height, (height + len(rows) - 1, rows[-1]))
         hashes = [header.hash for header in headers]
-        self._stripped_headers += b"".join([_strip_parent_hash(header.raw) for header in headers])
+        self._stripped_headers += strip_parent_hashes(b"".join([header.raw for header in headers]))
         self._hashes += b"".join(hashes)
         # New headers inherit the invalidity of their parent's branch.
         self._state += bytes((self._state[parent] & (INVALID_BRANCH | NEWER_BRANCH),)) * len(headers)
@@ -199,10 +205,14 @@ class PackedHeaders:
         column, unpack = self._hashes, _HASH.unpack_from
         return [unpack(column, HASH_BYTES * row)[0] if row >= 0 else ZERO_HASH for row in rows]
 
+    def parents(self, rows: Iterable[int]) -> list[int]:
+        """Returns the parents' rows of many rows."""
+        base, parents = self._base, self._parents
+        return [row - 1 if row < base else parents[row - base] for row in rows]
+
     def raws(self, rows: Collection[int]) -> list[bytes]:
         """Returns the 80 bytes of many headers."""
-        own, base, parents, split = self._stripped_headers, self._base, self._parents, _AROUND_PARENT.unpack_from
-        prev_hashes = self.hashes([row - 1 if row < base else parents[row - base] for row in rows])
+        own, split, prev_hashes = self._stripped_headers, _AROUND_PARENT.unpack_from, self.hashes(self.parents(rows))
         return [prev_hash.join(split(own, OWN_BYTES * row)) for row, prev_hash in zip(rows, prev_hashes, strict=True)]
 
     def records(self, rows: Collection[int]) -> list[IndexRecord]:
@@ -389,11 +399,6 @@ class PackedHeaders:
             current = waiting.pop()
             yield current
             waiting.extend(self.children(current))
-
-
-def _strip_parent_hash(raw: bytes) -> bytes:
-    """Returns a serialised header without its parent's hash."""
-    return raw[: PREV_HASH.start] + raw[PREV_HASH.stop :]
 
 
 def _total_work(bits: bytes) -> int:

@@ -13,7 +13,6 @@ from array import array
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
 from weakref import ref
 
 from pychain.chain.header import Header
@@ -23,8 +22,8 @@ from pychain.ledger.packed import INVALID_BRANCH, LINKED, NEWER_BRANCH, PackedHe
 from pychain.ledger.store import DamagedStoreError, IndexRecord, IndexSlice, Status
 from pychain.ledger.stored_index import StoredIndex
 
-HELD_ENTRIES = 8_192
-"""The newest entries are kept alive, about four megabytes: work at the tip, and in a sync between a block's arrival and
+HELD_ENTRIES = 4_096
+"""The newest entries are kept alive, about two megabytes: work at the tip, and in a sync between a block's arrival and
 its commit, reads the same ones many times.
 """
 
@@ -52,8 +51,9 @@ class BlockTree:
         self.headers = PackedHeaders(rulebook.spec.genesis.header)
         self.headers.set(0, _READY | _CONNECTED | LINKED)
         self._entries: dict[int, ref[Entry]] = {}
-        """The entries that are alive, by row."""
-        self._drop_entry = self._entries.pop
+        """The entries that are alive, by row, and some dead references."""
+        self._sweep_at = 2 * HELD_ENTRIES
+        """The size of `_entries` at which the dead references are removed. A callback for each would cost more."""
         self._held: deque[Entry] = deque(maxlen=HELD_ENTRIES)
         self._active = array("I", (0,))
         """Rows of the active chain, by height."""
@@ -141,8 +141,11 @@ class BlockTree:
         entry = None if known is None else known()
         if entry is None:
             entry = Entry(self, row, header)
-            self._entries[row] = ref(entry, partial(self._drop_entry, row))  # removed with the entry
+            self._entries[row] = ref(entry)
             self._held.append(entry)
+            if len(self._entries) >= self._sweep_at:
+                self._entries = {row: known for row, known in self._entries.items() if known() is not None}
+                self._sweep_at = len(self._entries) + HELD_ENTRIES
         return entry
 
     def get(self, block_hash: bytes) -> Entry | None:
@@ -314,7 +317,7 @@ class BlockTree:
         """Make the best of these linked rows the candidate, if it beats the tip and the current candidate."""
         valid = self.headers.select(linked, having=0, lacking=INVALID_BRANCH)
         # Weight grows along a chain, so a row whose child is in the list need not be ranked.
-        surpassed = dict.fromkeys(map(self.headers.parent, valid))
+        surpassed = dict.fromkeys(self.headers.parents(valid))
         bar = self._rank(self.valid_tip.row)
         if self._candidate is not None:
             bar = max(bar, self._candidate[0])

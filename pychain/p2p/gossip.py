@@ -243,8 +243,13 @@ class Gossip(Manager):
         for headers in outcomes.headers:
             if headers.peer is not None:
                 self._on_headers_checked(headers, headers.peer, now)
+        credited = None
         for verified in outcomes.bodies:
-            self._on_body_verified(verified, now)
+            verification, is_valid = verified.verification, isinstance(verified.result, Block)
+            # Of the valid blocks that one peer has delivered on request, only the first changes anything.
+            if not (is_valid and verification.asked and verification.peer == credited):
+                self._on_body_verified(verified, now)
+                credited = verification.peer if is_valid else None
         for invalid in outcomes.invalid:
             self._on_invalid_block(invalid, now)
         if outcomes.lost_bodies:
