@@ -92,6 +92,10 @@ class Snapshot:
         self.epoch = 0
         """Counts the transactions, so that a reader can tell whether what it has read may be outdated."""
 
+    @property
+    def transaction_id(self) -> int:
+        return self._transaction.id()
+
     def get(self, table: CheckedTable, key: bytes) -> bytes | None:
         """Returns the value of `key`, or None if it is missing."""
         try:
@@ -277,6 +281,12 @@ class Environment:
         error = DamagedStoreError(fault, self.directory / DATA_FILE)
         self.on_damage(error)
         return error
+
+    def read_header_pages(self) -> bytes | None:
+        """Returns LMDB's two header pages as `pinned` sees them, or None if a later commit may have changed them."""
+        with (self.directory / DATA_FILE).open("rb") as file:
+            pages = file.read(2 * self._lmdb.stat()["psize"])
+        return pages if self._lmdb.info()["last_txnid"] == self.pinned.transaction_id else None
 
     def is_empty(self) -> bool:
         """Returns True if no table has been created."""

@@ -9,7 +9,8 @@ from __future__ import annotations
 import heapq
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 
 from msgspec import Struct, field, structs
@@ -22,8 +23,7 @@ from pychain.daemon.store.block_rows import INDEX_SLICE
 from pychain.daemon.store.checked_table import CheckedTable, Row
 from pychain.daemon.store.child import ReaderCrashedError, run_in_child
 from pychain.daemon.store.deferred import decode_deferred
-from pychain.daemon.store.environment import DATA_FILE, MAP_BYTES, Environment
-from pychain.daemon.store.errors import StoreRefusedError
+from pychain.daemon.store.environment import DATA_FILE, MAP_BYTES, Environment, Snapshot
 from pychain.daemon.store.legacy_block_rows import block_reader, header_decoder
 from pychain.daemon.store.legacy_tables import OLD_CLOSED_SCHEMA, RUNS_SCHEMA
 from pychain.daemon.store.records import decode_end, decode_number_key, number_key
@@ -31,13 +31,16 @@ from pychain.daemon.store.schema import (
     CLOSED,
     END,
     GENESIS,
+    OLD_SCHEMAS,
     PRUNED,
+    SCHEMA,
     TIP,
     Tables,
     guess_format,
     has_data_file,
     open_tables,
     read_format,
+    stored_format,
     table_opener,
 )
 from pychain.ledger.store import DamagedBlockError, DamagedStoreError, IndexRecord, Status
@@ -127,16 +130,19 @@ def salvage_store(state: Path, *, locks: bool = True) -> Salvage:
     return stages[-1]
 
 
-def read_height(environment: Environment) -> int | None:
-    """Returns the height of the tip, or None if nothing has been committed. Both snapshots move to the newest commit.
+def height_reader(environment: Environment) -> Callable[[], int | None]:
+    """Returns a function that reads the tip's height in `environment.pinned`, which is None before the first commit.
 
-    Raises DamagedStoreError if a row is damaged.
+    Both raise DamagedStoreError if a row is damaged.
     """
     version = read_format(environment)
     if version is None:
-        return None
-    tables = open_tables(environment, version)
-    snapshot, decode = environment.pinned, header_decoder(version)
+        return lambda: None
+    return partial(_read_height, environment.pinned, open_tables(environment, version), version)
+
+
+def _read_height(snapshot: Snapshot, tables: Tables, version: int) -> int | None:
+    decode = header_decoder(version)
     tip = snapshot.get(tables.meta, TIP)
     if not tip:
         return None
@@ -262,9 +268,9 @@ class _Rescue:
 
     def __init__(self, environment: Environment, found: Salvage) -> None:
         self._environment, self._found = environment, found
-        with _noting_damage(found.damage), suppress(StoreRefusedError):
-            found.format = read_format(environment)
-        self._version = found.format or guess_format(environment)
+        with _noting_damage(found.damage):
+            found.format = stored_format(environment)
+        self._version = found.format if found.format in (*OLD_SCHEMAS, SCHEMA) else guess_format(environment)
         self._tables: dict[str, CheckedTable] = {}
         for name in Tables.__struct_fields__:
             with _noting_damage(found.damage):

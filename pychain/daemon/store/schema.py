@@ -90,28 +90,32 @@ def create_tables(environment: Environment, genesis_hash: bytes, end: Position =
     environment.write(create)
 
 
-def read_format(environment: Environment) -> int | None:
-    """Returns the format version of a store, or None if the environment is empty.
-
-    Raises StoreRefusedError if this release cannot read the format, and DamagedStoreError if the version is missing.
-    """
+def stored_format(environment: Environment) -> int | None:
+    """Returns the version that a store claims, or None if it is empty. Raises DamagedStoreError if it has none."""
     if environment.is_empty():
         return None
     meta = environment.open_table("meta", OldTable)
     environment.advance()
     version = environment.pinned.get(meta, _SCHEMA)
-    if version is None:
+    if version is None or len(version) != _VERSION.size:
         raise meta.damaged("is missing: the format version")
-    number = _VERSION.unpack(version)[0] if len(version) == _VERSION.size else None
+    return int(_VERSION.unpack(version)[0])
+
+
+def read_format(environment: Environment) -> int | None:
+    """Like `stored_format`, but raises StoreRefusedError if this release cannot read the format."""
+    number = stored_format(environment)
+    if number is None:
+        return None
     if number in (*OLD_SCHEMAS, SCHEMA):
         return number
     # A flipped bit in the version cannot be told from another format.
     directory = environment.directory.parent
     otherwise = f"If no such version has used it, {environment.directory / DATA_FILE} is damaged. {REINDEX_ADVICE}"
-    if number is not None and number > SCHEMA:
+    if number > SCHEMA:
         raise StoreRefusedError(f"{directory}: {NewerFormatError('a store', number)}. {otherwise}")
-    found, supported = "unknown" if number is None else number, f"formats {OLD_SCHEMAS[0]} to {SCHEMA}"
-    raise StoreRefusedError(f"{directory} is in store format {found}; this version reads only {supported}. {otherwise}")
+    supported = f"this version reads only formats {OLD_SCHEMAS[0]} to {SCHEMA}"
+    raise StoreRefusedError(f"{directory} is in store format {number}; {supported}. {otherwise}")
 
 
 def guess_format(environment: Environment) -> int:
