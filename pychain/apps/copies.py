@@ -111,6 +111,12 @@ def set_aside(datadir: Path, name: str, contents: Mapping[int, bytes]) -> Path:
     return directory
 
 
+def list_unpublished(datadir: Path) -> list[Path]:
+    """Returns the copies of the running lists that came from the operator's files, and not from a manifest."""
+    copies = sorted((datadir / DIRECTORY).glob("[!.]*"))
+    return [copy for copy in copies if (about := _read_about(copy)) is not None and not about.is_published]
+
+
 def keep_previous(datadir: Path, name: str, new: VersionList, discarded: Discarded) -> None:
     """Move the copy of the old list to `previous-apps/NAME`, unless that holds another list. Raises OSError."""
     running, previous = datadir / DIRECTORY / name, datadir / PREVIOUS_DIRECTORY / name

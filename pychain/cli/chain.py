@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from pychain.base.errors import PychainError
+from pychain.base.errors import ConfigError, PychainError
 from pychain.base.text import format_span
 from pychain.cli.arguments import TIP, FilePath, to_block, to_hash
 from pychain.cli.context import Context, common_options, pass_context
@@ -20,6 +20,7 @@ from pychain.cli.output import (
     print_table,
     progress,
     report_file,
+    warn,
 )
 from pychain.client import Client
 from pychain.client.results import ChainInfo
@@ -31,7 +32,7 @@ VERIFY_LEVELS = "0: read blocks, 1: check rules and signatures, 2: check undo re
 @click.group("chain")
 @common_options
 def command() -> None:
-    """Inspect, verify, export and import the chain.
+    """Inspect, verify, export, import and reindex the chain.
 
     \b
         pychain chain info
@@ -243,6 +244,38 @@ def import_(context: Context, file: Path) -> None:
         click.echo(f"the chain ends at height {done.height:,} now")
     else:
         click.echo(f"the file's chain has no more work than ours, so it is kept as a branch at height {done.height:,}")
+
+
+@command.command()
+@click.option("--allow-loss", is_flag=True, help="Accept a shorter chain if blocks are damaged or missing.")
+@common_options
+@pass_context
+@uninterruptible()
+def reindex(context: Context, allow_loss: bool) -> None:
+    """Rebuild a damaged or missing state/ from the block files.
+
+    Stop the node first. Every block is validated again, which takes about as long as an import. The old state stays
+    until the new one is complete, and no block file is changed. If blocks would be lost, nothing is changed.
+
+    \b
+        pychain chain reindex
+        pychain chain reindex --allow-loss --network office
+    """
+    from pychain.chain.hashes import hash_hex
+    from pychain.daemon.reindex.rebuild import reindex as rebuild
+
+    settings = context.settings
+    try:
+        with progress("reindexing", "bytes") as bar:
+            done = rebuild(settings, bar, allow_loss=allow_loss)
+    except ConfigError as error:  # the directory is unsuitable, which is not a usage error
+        raise PychainError(str(error)) from None
+    if context.json:
+        print_json({"height": done.height, "tip": hash_hex(done.tip), "lost": done.lost})
+        return
+    for line in done.lost:
+        warn(line)
+    click.echo(f"the state is rebuilt, and the chain ends at height {done.height:,}")
 
 
 def _kind(transaction: dict[str, Any]) -> str:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import time
+from pathlib import Path
 from typing import Any
 
 import click
 
-from pychain.base.text import format_hash_rate, format_offset, format_span
+from pychain.base.text import format_age, format_hash_rate, format_offset, format_span
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json
 from pychain.client import Client
 from pychain.client.endpoint import remote_url_of
 from pychain.client.results import ChainInfo, Connections, MempoolInfo, MiningInfo
+from pychain.daemon.backup.record import last_backup_time
+from pychain.daemon.closed import holds_network_key
 
 MAX_ROUNDED_S = 60
 """A block that is dated up to this far ahead counts as just mined, because clocks always differ a little."""
@@ -56,9 +59,15 @@ def command(context: Context) -> None:
                 ("mining", _describe_mining(mining, network)),
                 ("mempool", f"{mempool.size:,} transfers, {mempool.bytes:,} bytes"),
                 ("explorer", explorer if remote is None else f"{explorer}, from other machines {remote}"),
+                *([("backup", _describe_backup(context.datadir))] if holds_network_key(context.datadir) else []),
                 ("warnings", warnings or "none"),
             ]
         )
+
+
+def _describe_backup(datadir: Path) -> str:
+    created = last_backup_time(datadir)
+    return "never" if created is None else format_age(int(time.time()) - created)
 
 
 def _describe_age(age_s: int) -> str:

@@ -13,6 +13,7 @@ from tests.fuzz import (
     peer_decoders,
     relay_decoders,
     service_decoders,
+    storage_decoders,
 )
 
 
@@ -46,6 +47,8 @@ HARNESSES = {
     "http": Harness(service_decoders.http, service_decoders.http_examples),
     "logins": Harness(service_decoders.logins, service_decoders.login_examples, max_bytes=512),
     "chain_file": Harness(service_decoders.chain_file, service_decoders.chain_file_examples),
+    "block_files": Harness(storage_decoders.block_files, storage_decoders.block_file_examples, max_bytes=512),
+    "backups": Harness(storage_decoders.backups, storage_decoders.backup_examples, max_bytes=4096),
     "app_calls": Harness(app_decoders.calls, app_decoders.call_examples, max_bytes=512),
     "app_sheets": Harness(app_decoders.sheets, app_decoders.sheet_examples, max_bytes=512),
     "invitations": Harness(membership_decoders.invitations, membership_decoders.invitation_examples, max_bytes=512),

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 from os.path import lexists
-from pathlib import Path
 
 import click
 
@@ -16,7 +15,7 @@ from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.network.administration import warn_of_dropped_names
 from pychain.cli.network.directory import changing, has_chain, new_datadir, require_same_chain
 from pychain.cli.network.show import describe_lists, report
-from pychain.daemon.closed import NETWORK_KEY_FILE, is_closed
+from pychain.daemon.closed import is_closed
 from pychain.daemon.closed.files import (
     DamagedFileError,
     administrator_files,
@@ -87,7 +86,8 @@ def create(context: Context, name: str, block_time: int, port: int | None, is_op
         lines = [
             f"Created the {'open' if is_open else 'closed'} network '{name}' in {datadir}. Next:",
             *[f"  `{step}`" for step in steps],
-            f"Other nodes need a copy of {datadir / SPEC_FILE}." if is_open else _invitation_advice(datadir, name),
+            f"Other nodes need a copy of {datadir / SPEC_FILE}." if is_open else _invitation_advice(name),
+            _backup_advice(name),
         ]
         if web:
             lines.append(f"The node's settings are in {datadir / CONFIG_FILE}. Add a host name before you print cards.")
@@ -126,7 +126,8 @@ def close(context: Context, new_key: bool) -> None:
         mark_original_key(datadir)
         lines = [
             f"Closed the network '{spec.name}' in {datadir}. Every other node needs a new invitation:",
-            _invitation_advice(datadir, spec.name),
+            _invitation_advice(spec.name),
+            _backup_advice(spec.name),
         ]
         manifest = read_manifest(datadir)
         if previous is not None:
@@ -147,9 +148,10 @@ def _closed_files(spec: ChainSpec, spec_text: str, previous: ManifestSet | None)
     return {**invited_file(()), **administrator_files(key, ManifestSet((manifest,)))}
 
 
-def _invitation_advice(datadir: Path, name: str) -> str:
-    return (
-        f"  `pychain network invite MEMBER --network {name}`\n"
-        f"Back up {datadir / NETWORK_KEY_FILE}, because nobody can be invited or revoked without it."
-        + (f"\nBack up {FAUCET_FILE} too, which holds the faucet's coins." if lexists(datadir / FAUCET_FILE) else "")
-    )
+def _invitation_advice(name: str) -> str:
+    return f"  `pychain network invite MEMBER --network {name}`"
+
+
+def _backup_advice(name: str) -> str:
+    command = f"`pychain backup FILE --network {name}`"
+    return f"Back up regularly with {command}, because the keys and the chain may exist only here."

@@ -1,0 +1,69 @@
+"""`pychain backup`: save a whole node in one file."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import click
+
+from pychain.base.errors import PychainError
+from pychain.base.text import escape_controls
+from pychain.cli.arguments import FilePath
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.output import print_json, progress
+from pychain.system.changes import uninterruptible
+from pychain.system.files import STANDARD, is_standard_output
+
+
+@click.command("backup")
+@click.argument("file", type=FilePath(readable=False, allow_dash=True, path_type=Path))
+@common_options
+@pass_context
+@uninterruptible()
+def command(context: Context, file: Path) -> None:
+    """Save the data directory in FILE: keys, wallets, settings, applications and the chain.
+
+    The node may keep running. FILE is a tar archive that holds secret keys. It replaces an earlier backup of the same
+    chain, but no other file. If the stored chain is damaged, the archive is written to FILE.damaged, and the exit code
+    is 1. `pychain restore` brings a backup back.
+
+    \b
+        pychain backup /mnt/usb/office.tar --network office
+        pychain backup - | age --passphrase > office.tar.age
+    """
+    from pychain.daemon.backup.saving import save_backup
+
+    settings = context.settings
+    if not settings.datadir.is_dir() or not any(settings.datadir.iterdir()):
+        advice = context.network_advice() or "select the node with --network or --datadir"
+        raise PychainError(f"there is nothing to back up in {settings.datadir}; {advice}")
+    config = context.options.get("config") or os.environ.get("PYCHAIN_CONFIG")
+    is_output = is_standard_output(file)
+    saved = save_backup(settings, Path(config) if config else None, file, progress)
+    about = saved.description
+    name = "standard output" if file == STANDARD else str(saved.file)
+    if about.damage:
+        more = f" (and {len(about.damage) - 1} more)" if about.damage[1:] else ""
+        kept = "" if saved.file == file else f", and not to {file}"
+        raise PychainError(
+            f"{about.damage[0]}{more}. The backup has the keys and all else that could be read. It was written to "
+            f"{name}{kept}"
+        )
+    if context.json:
+        facts = {"network": about.network, "height": about.height, "bytes": saved.size, "outside": about.outside}
+        print_json({"file": str(saved.file), **facts, "created": about.created}, err=is_output)
+        return
+    lines = [
+        f"Saved '{about.network}' at height {about.height:,} to {name} ({saved.size / 1e6:,.1f} MB).",
+        "It holds secret keys, so keep it private, and on another disk.",
+        "Options from the command line or the environment are not saved, but those in pychain.toml are.",
+        *describe_outside(about.outside),
+    ]
+    click.echo("\n".join(map(escape_controls, lines)), err=is_output)
+
+
+def describe_outside(paths: list[str]) -> list[str]:
+    """Returns the lines that list the paths which a backup lacks."""
+    heading = "These links and outside paths are not in the backup:"
+    return [heading, *[f"  {path}" for path in paths]] if paths else []

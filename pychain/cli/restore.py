@@ -1,0 +1,128 @@
+"""`pychain restore`: bring a node back from the file of `pychain backup`."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from pychain.base.errors import ConfigError, PychainError
+from pychain.base.networks import PACKAGED_NETWORKS
+from pychain.base.text import escape_controls, format_age, shell_path
+from pychain.cli.arguments import FilePath
+from pychain.cli.backup import describe_outside
+from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.output import format_local_time, print_json, progress
+from pychain.daemon.closed import holds_network_key, is_closed
+from pychain.system.changes import uninterruptible
+from pychain.system.files import STANDARD, open_input
+from pychain.system.networks import SPEC_FILE, chosen_datadir, data_directory, is_spec_path
+
+if TYPE_CHECKING:
+    from pychain.daemon.backup.archive import Description
+
+_OTHER_FILES = {
+    rb'"pychain-network-key"': "it is a network.key, so use `pychain network restore`",
+    rb'"pychain-wallet"': "it is a wallet's file, so use `pychain wallet restore`",
+    rb"^age-encryption\.org|^-----BEGIN AGE": "it is encrypted, so use age --decrypt FILE | pychain restore -",
+}
+"""Patterns in the first bytes of files that are easily mistaken for a backup, and the advice for each."""
+
+
+@click.command("restore")
+@click.argument("file", type=FilePath(readable=False, allow_dash=True, path_type=Path))
+@common_options
+@pass_context
+@uninterruptible()
+def command(context: Context, file: Path) -> None:
+    """Bring a node back from FILE, which `pychain backup` has written.
+
+    It writes the network's usual data directory, or --datadir, which must be missing or empty. It needs no peer. Keep
+    the old node off, because both have the same peer id.
+
+    \b
+        pychain restore /mnt/usb/office.tar
+        age --decrypt office.tar.age | pychain restore - --datadir /var/lib/pychain
+    """
+    from pychain.apps.copies import list_unpublished
+    from pychain.daemon.backup.archive import ArchiveError, ArchiveReader, NoBackupError
+    from pychain.daemon.backup.restoring import restore_backup
+
+    name = "standard input" if file == STANDARD else file
+    if file == STANDARD and os.isatty(0):
+        raise PychainError("standard input is a terminal; give the backup's file, or send it through a pipe")
+    chosen = chosen_datadir(context.options.get("datadir"), context.options.get("config"))
+    with open_input(file) as source, progress("restoring", "bytes") as bar:
+        size = os.fstat(source.fileno()).st_size
+        try:
+            reader = ArchiveReader(source, lambda read_bytes: bar(read_bytes, max(size, read_bytes)))
+            about = reader.description
+            _require_network(context, about)
+            datadir = data_directory(chosen, about.network)
+            restore_backup(reader.members(), datadir)
+        except NoBackupError as error:
+            raise PychainError(f"{name} cannot be restored: {_describe_other_file(error.start) or error}") from None
+        except ArchiveError as error:
+            raise PychainError(f"{name} cannot be restored: {error}. No file was left behind") from None
+        except ConfigError as error:  # the directory is unsuitable, which is not a usage error
+            raise PychainError(str(error)) from None
+    copies = list_unpublished(datadir)
+    if context.json:
+        facts = {"network": about.network, "height": about.height, "outside": about.outside, "created": about.created}
+        print_json({"datadir": str(datadir), **facts, "apps": list(map(str, copies)), "damage": about.damage})
+    else:
+        click.echo("\n".join(map(escape_controls, _describe(about, datadir, copies, is_chosen=chosen is not None))))
+
+
+def _require_network(context: Context, about: Description) -> None:
+    """Raises PychainError if --network names another network than that of the backup."""
+    network = context.options.get("network")
+    if network is not None and not is_spec_path(network) and network != about.network:
+        raise PychainError(f"this is a backup of '{about.network}', not of '{network}'; leave out --network")
+
+
+def _describe_other_file(start: bytes) -> str | None:
+    """Returns advice for a file with these first bytes, or None if it is of no known kind."""
+    from pychain.daemon.chain_file import find_decompressor
+
+    unpack = find_decompressor(start)
+    if unpack is not None:
+        return f"it is compressed, so use {unpack} FILE | pychain restore -"
+    text = start.replace(b"\0", b"")  # without its zeros, UTF-16 reads as ASCII
+    return next((advice for pattern, advice in _OTHER_FILES.items() if re.search(pattern, text)), None)
+
+
+def _describe(about: Description, datadir: Path, copies: list[Path], *, is_chosen: bool) -> list[str]:
+    """Returns the lines that say what was restored, what that means, and what to do next."""
+    height = "" if about.height is None else f" at height {about.height:,}"
+    age = format_age(int(time.time()) - about.created)
+    lines = [
+        f"Restored '{about.network}'{height} to {datadir}.",
+        f"The backup was made {age}, at {format_local_time(about.created)}.",
+        "The old node must stay off, because both have the same peer id.",
+        "An order that was paid since then could be paid twice, so check it before a program repeats it.",
+    ]
+    if is_closed(datadir):
+        lines.append(
+            "Unless a member has the later changes, whoever was revoked since then is admitted again, and later "
+            "payments, cards and versions are gone."
+        )
+    else:
+        lines.append("Unless a peer has the later blocks, later payments are gone.")
+    if holds_network_key(datadir):
+        lines.append(
+            "So let the node meet a member before it mines or signs. Otherwise revoke again, and give later cards "
+            "their names with `pychain network name`."
+        )
+    lines += describe_outside(about.outside)
+    lines += [f"The node has its own copy of '{copy.name}': --app {shell_path(str(copy))}" for copy in copies]
+    options = f" --datadir {shell_path(str(datadir))}" if is_chosen else ""
+    if ((datadir / SPEC_FILE).exists() and not is_chosen) or about.network in PACKAGED_NETWORKS:
+        options = f" --network {about.network}{options}"
+    if about.damage:
+        lines.append(f"The chain was damaged when it was saved, so first run `pychain chain reindex{options}`.")
+    return [*lines, f"Next, with the options that you used before: `pychain node{options}`"]

@@ -1,0 +1,167 @@
+"""Writes a backup of a data directory, on which a node may be running.
+
+The store is checked first and copied afterwards, because the result decides where the archive goes.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import stat
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, ExitStack
+from itertools import chain
+from pathlib import Path
+from typing import BinaryIO, Final, NamedTuple
+
+from pychain.base.errors import PychainError, format_os_error
+from pychain.base.text import printable
+from pychain.base.time import wall_time
+from pychain.chain.hashes import hash_hex
+from pychain.daemon.backup.archive import CHUNK_BYTES, Description, Member, small_file, write_archive
+from pychain.daemon.backup.contents import Contents, list_contents, paths_in_settings
+from pychain.daemon.backup.destination import check_destination, is_stream, open_destination
+from pychain.daemon.backup.record import RECORD_FILE, new_record
+from pychain.daemon.backup.store_copy import INDEX_FILE, StoreCopy, is_store_file
+from pychain.daemon.datadir import refuse_half_restored
+from pychain.daemon.settings import Settings
+from pychain.daemon.store import StoreRefusedError
+from pychain.daemon.store.inspection import StoreReport, check_store
+from pychain.daemon.stored_chain import require_own_chain
+from pychain.system.files import atomic_replace
+from pychain.system.owners import create_for_owner, give_to_owner
+
+DAMAGED_SUFFIX: Final = ".damaged"
+
+Report = Callable[[int, int], None]
+Progress = Callable[[str, str], AbstractContextManager[Report]]
+
+
+class Saved(NamedTuple):
+    """A backup that was written. If `description.damage` is not empty, `file` ends in `DAMAGED_SUFFIX` or is a pipe."""
+
+    file: Path
+    size: int
+    description: Description
+
+
+def save_backup(settings: Settings, config: Path | None, file: Path, progress: Progress) -> Saved:
+    """Write a backup of the data directory of `settings` to `file`.
+
+    config: the configuration file, if the operator has named one.
+    progress: called with the name and the unit of each stage. It provides a function to call with (done, total).
+
+    Raises PychainError if the directory or `file` is unsuitable, and OSError if reading or writing fails.
+    """
+    datadir, genesis = settings.datadir, hash_hex(settings.spec.genesis_hash)
+    created = wall_time(int(time.time()))
+    refuse_half_restored(datadir)
+    check_destination(file, datadir, list_contents(datadir), genesis)
+    checked = _check(settings, progress)
+    damage = [printable(line) for line in (*checked.damage, *checked.damaged_blocks)]
+    with ExitStack() as stack:
+        store = StoreCopy(datadir, stack, is_damaged=bool(damage))
+        # The other files are listed and read after the store, so that none is older than the chain.
+        contents = list_contents(datadir)
+        if damage and not is_stream(file):
+            file = file.with_name(file.name + DAMAGED_SUFFIX)
+        check_destination(file, datadir, contents, genesis)
+        description = Description(
+            network=settings.spec.name,
+            genesis=genesis,
+            created=created,
+            height=checked.height if damage else store.height or 0,
+            outside=_outside_paths(settings, config, contents),
+            damage=damage,
+        )
+        record = new_record(datadir, created)
+        names = [name for name in contents.names if not is_store_file(name)]
+        members = chain(
+            _read_files(datadir, names),
+            [] if record is None else [small_file(RECORD_FILE, record, created)],
+            store.members(),
+        )
+        with open_destination(file) as out, progress("saving", "bytes") as report:
+            size = write_archive(out, description, _report_progress(members, store.size, report))
+    if record is not None and not damage:
+        _write_record(datadir, record)
+    return Saved(file, size, description)
+
+
+def _check(settings: Settings, progress: Progress) -> StoreReport:
+    """Check the rows and the blocks. Raises PychainError if they are those of another network."""
+    datadir = settings.datadir
+    if (datadir / INDEX_FILE).exists():
+        create_for_owner(datadir / "state" / "lock.mdb", datadir)
+    try:
+        with progress("checking", "rows") as report:
+            checked = check_store(datadir / "state", datadir / "blocks", report=report)
+    except StoreRefusedError as error:  # an unknown format may be a damaged row, so the keys must still be saved
+        checked = StoreReport(damage=[str(error)])
+    require_own_chain(settings, checked.genesis)
+    return checked
+
+
+def _outside_paths(settings: Settings, config: Path | None, contents: Contents) -> list[str]:
+    """Returns the paths that the node uses, and that the backup lacks."""
+    named = [*([] if config is None else [config.absolute()]), *paths_in_settings(settings.options)]
+    paths = [*[path for path in named if not contents.includes(path)], *contents.skipped]
+    # JSON cannot hold a name that is not UTF-8.
+    return [str(path).encode(errors="backslashreplace").decode() for path in dict.fromkeys(paths)]
+
+
+def _read_files(datadir: Path, names: Iterable[str]) -> Iterator[Member]:
+    """Yields the directories and files that still exist. Each file is open until the next is taken."""
+    for name in names:
+        path = datadir / name
+        try:
+            status = path.stat()
+            file = None if stat.S_ISDIR(status.st_mode) else path.open("rb")
+        except FileNotFoundError:
+            continue
+        if file is None:
+            yield Member(name, status.st_mode, int(status.st_mtime))
+            continue
+        with file:
+            # pychain replaces its files by renaming, so the open file is one whole version.
+            status = os.fstat(file.fileno())
+            yield Member(name, status.st_mode, int(status.st_mtime), status.st_size, _read(path, file, status.st_size))
+
+
+def _read(path: Path, file: BinaryIO, size: int) -> Iterator[bytes]:
+    while size:
+        try:
+            chunk = file.read(min(size, CHUNK_BYTES))
+        except OSError as error:
+            raise OSError(error.errno, error.strerror, str(path)) from None
+        if not chunk:
+            raise PychainError(f"{path} became shorter while it was copied; run the command again")
+        size -= len(chunk)
+        yield chunk
+
+
+def _report_progress(members: Iterable[Member], total: int, report: Report) -> Iterator[Member]:
+    """Yields the members, and reports their bytes as they are read. `total` is the size of the store's files."""
+    done = 0
+
+    def count(chunks: Iterable[bytes]) -> Iterator[bytes]:
+        nonlocal done
+        for chunk in chunks:
+            done += len(chunk)
+            report(done, total)
+            yield chunk
+
+    for member in members:
+        total += 0 if is_store_file(member.name) else member.size
+        yield member if member.chunks is None else member._replace(chunks=count(member.chunks))
+
+
+def _write_record(datadir: Path, record: bytes) -> None:
+    """Remember the backup for `pychain status`. The backup is complete already, so a failure is only a warning."""
+    try:
+        with atomic_replace(datadir / RECORD_FILE) as file:
+            give_to_owner(file.fileno(), datadir)
+            file.write(record)
+    except OSError as error:
+        logging.getLogger(__name__).warning("`pychain status` will not show this backup: %s", format_os_error(error))

@@ -1,0 +1,133 @@
+"""A consistent view of the files of a store, which a running node goes on changing. The node never waits for it.
+
+- **The index.** LMDB reuses no page that an open read transaction, or any later transaction, can reach. So the file's
+  pages can be copied at leisure, together with the two header pages as they were when the transaction began. This is
+  what LMDB's own copy does, but that function blocks the writer while it writes the headers, which a pipe can delay.
+  No row is read, so a damaged store is copied as it is.
+- **Block files and the log of own transfers** only grow, until the node deletes them. They are opened before the
+  transaction begins, so that pruning cannot remove a file that the index refers to, and a checkpoint cannot remove a
+  segment that the index lacks. Their sizes are taken afterwards, so they hold at least all that the index refers to.
+  A node ignores the bytes beyond that, as it does after a crash.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from pychain.daemon.backup.archive import CHUNK_BYTES, Member
+from pychain.daemon.datadir import is_in_use
+from pychain.daemon.rlimit import raise_descriptor_limit
+from pychain.daemon.store.environment import MAP_BYTES, Environment
+from pychain.daemon.store.inspection import height_reader
+from pychain.ledger.store import DamagedStoreError, StoreError
+
+INDEX_FILE: Final = "state/data.mdb"
+_GROWING: Final = re.compile(r"blocks/blk\d+\.dat|state/own-transfers-.*\.log")
+
+
+def is_store_file(name: str) -> bool:
+    """Returns True if a path in the data directory is one that `StoreCopy` provides."""
+    return name == INDEX_FILE or _GROWING.fullmatch(name) is not None
+
+
+class _OpenFile(NamedTuple):
+    """A file to copy: `size` bytes, of which the first are replaced by `head`."""
+
+    descriptor: int
+    size: int
+    head: bytes = b""
+
+
+class StoreCopy:
+    """The files of a store at one moment. They stay open until `stack` closes.
+
+    height: the height of the tip in this copy. It is None if the store is empty or damaged.
+    """
+
+    def __init__(self, datadir: Path, stack: ExitStack, *, is_damaged: bool) -> None:
+        """If the store `is_damaged`, no row is read, and what the disk cannot read becomes zeros."""
+        self._datadir = datadir
+        self._stack = stack
+        self._is_damaged = is_damaged
+        self._transaction = stack.enter_context(ExitStack())
+        self._descriptors: dict[str, int] = {}
+        self.height: int | None = None
+        raise_descriptor_limit()
+        self._open_growing_files()
+        index = self._open_index()
+        self._open_growing_files()
+        self._files = {} if index is None else {INDEX_FILE: index}
+        for name, descriptor in sorted(self._descriptors.items()):
+            self._files[name] = _OpenFile(descriptor, os.fstat(descriptor).st_size)
+
+    @property
+    def size(self) -> int:
+        return sum(file.size for file in self._files.values())
+
+    def members(self) -> Iterator[Member]:
+        """Yields the files, and the index first, because the node's index grows faster while its pages are held."""
+        for name, file in self._files.items():
+            status = os.fstat(file.descriptor)
+            yield Member(name, status.st_mode, int(status.st_mtime), file.size, self._read(name, file))
+            self._transaction.close()
+
+    def _open(self, name: str) -> int | None:
+        """Open a regular file. Returns None if it is gone or is something else, such as a link."""
+        path = self._datadir / name
+        with suppress(FileNotFoundError):
+            if path.is_file() and not path.is_symlink():
+                return self._stack.enter_context(path.open("rb", buffering=0)).fileno()
+        return None
+
+    def _open_growing_files(self) -> None:
+        """Open the block files and log segments that are not open yet."""
+        for directory in ("state", "blocks"):
+            for path in (self._datadir / directory).glob("*"):
+                name = f"{directory}/{path.name}"
+                if _GROWING.fullmatch(name) and name not in self._descriptors:
+                    descriptor = self._open(name)
+                    if descriptor is not None:
+                        self._descriptors[name] = descriptor
+
+    def _open_index(self) -> _OpenFile | None:
+        """Begin the read transaction, and read the header pages that belong to it."""
+        descriptor = self._open(INDEX_FILE)
+        if descriptor is None:
+            return None
+        size = os.fstat(descriptor).st_size
+        # Damaged headers can crash LMDB, so a damaged index is opened only if a node has opened it too.
+        if not size or (self._is_damaged and not is_in_use(self._datadir)):
+            return _OpenFile(descriptor, size)
+        try:
+            environment = Environment(self._datadir / "state", read_only=True, map_bytes=MAP_BYTES, extends=False)
+        except DamagedStoreError:
+            if not self._is_damaged:
+                raise
+            return _OpenFile(descriptor, size)
+        self._transaction.callback(environment.close)
+        read_height = (lambda: None) if self._is_damaged else height_reader(environment)
+        while (head := environment.read_header_pages()) is None:
+            environment.advance()
+        status = os.fstat(descriptor)
+        if not os.path.samestat(status, (self._datadir / INDEX_FILE).stat()):
+            raise StoreError(f"{self._datadir / INDEX_FILE} has just been replaced; run the command again")
+        self.height = read_height()
+        return _OpenFile(descriptor, status.st_size, head)
+
+    def _read(self, name: str, file: _OpenFile) -> Iterator[bytes]:
+        yield file.head
+        for offset in range(len(file.head), file.size, CHUNK_BYTES):
+            count = min(CHUNK_BYTES, file.size - offset)
+            try:
+                chunk = os.pread(file.descriptor, count, offset)
+            except OSError as error:
+                if not self._is_damaged:
+                    raise OSError(error.errno, error.strerror, str(self._datadir / name)) from None
+                chunk = b""
+            # A node that starts meanwhile cuts off the blocks of an unfinished commit.
+            yield chunk.ljust(count, b"\0")

@@ -1,0 +1,1 @@
+"""Rebuilds `state/` from the block files. Start with `rebuild`."""

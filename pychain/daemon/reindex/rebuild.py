@@ -1,0 +1,185 @@
+"""Rebuilds `state/` from the block files, with the validation of an import.
+
+A node without peers validates the blocks into a new store in a separate directory. That store refers to the blocks
+where they are, so no block file is written. One rename then puts its `data.mdb` in the place of the old one. Until then
+the old state is only read, so a kill or a full disk loses nothing. The log of own transfers stays where it is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Callable
+from contextlib import AsyncExitStack, closing, suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from pychain.api.backend import NodeEndedError
+from pychain.base.errors import ConfigError, PychainError
+from pychain.base.formats import NewerFormatError
+from pychain.base.time import MAX_WALL_S
+from pychain.daemon.chain_import import Loader
+from pychain.daemon.closed import is_closed
+from pychain.daemon.closed_start import with_previous_spec
+from pychain.daemon.datadir import DataDirectory, is_mount_point, refuse_half_restored
+from pychain.daemon.engine import disk_limits
+from pychain.daemon.interpreter import BATCH_TUNING
+from pychain.daemon.loop import loop_factory
+from pychain.daemon.reindex.carrying import describe_lost_tables, invalidate_again, tables_to_carry
+from pychain.daemon.reindex.feeding import Feeder
+from pychain.daemon.reindex.losses import find_loss
+from pychain.daemon.reindex.ordering import OrderedBlocks
+from pychain.daemon.settings import Settings
+from pychain.daemon.store import LmdbStore
+from pychain.daemon.store.block_files import BlockFiles, BodyLocation
+from pychain.daemon.store.inspection import Salvage, salvage_store
+from pychain.daemon.store.schema import SCHEMA
+from pychain.daemon.stored_chain import require_own_chain
+from pychain.ledger.store import Batch
+from pychain.node.inputs import Start, Stop
+from pychain.node.requests import PreciousBlock
+from pychain.system.changes import commit_rename
+from pychain.system.files import make_directory, sync_directory
+from pychain.system.owners import give_to_owner
+
+WORK_DIRECTORY: Final = "reindexing"
+_DATA_FILE: Final = "data.mdb"
+_LOCK_FILE: Final = "lock.mdb"
+_RESTORE_ADVICE: Final = "Restore a backup with `pychain restore FILE --datadir NEW`"
+
+
+class Reindexed(NamedTuple):
+    """The new tip, and sentences about what could not be carried over."""
+
+    height: int
+    tip: bytes
+    lost: list[str]
+
+
+def reindex(settings: Settings, report: Callable[[int, int], None], *, allow_loss: bool) -> Reindexed:
+    """Rebuild the state of a stopped node. `report` is called with (bytes read, bytes of all block files).
+
+    Raises PychainError if blocks would be lost or the directory is unsuitable, and OSError if the disk fails. The old
+    state is then unchanged.
+    """
+    datadir = settings.datadir
+    state, files = datadir / "state", BlockFiles(datadir / "blocks")
+    refuse_half_restored(datadir)
+    if not (files.exist() or (state / _DATA_FILE).exists()):
+        raise PychainError(f"{datadir} holds no chain; select the node's directory with --network or --datadir")
+    # A closed network's node checks a newly published spec against its chain when it starts, and may reject it.
+    with suppress(ConfigError):
+        previous = with_previous_spec(settings)
+        if previous is not None and previous.spec.genesis_hash == settings.spec.genesis_hash:
+            settings = previous
+    with closing(DataDirectory(datadir)):
+        old = salvage_store(state, locks=False)
+        require_own_chain(settings, old.genesis)
+        _require_rebuildable(datadir, old, allow_loss=allow_loss)
+        work = _work_directory(datadir)
+        try:
+            work.mkdir(mode=0o700)
+            give_to_owner(work, datadir)
+            BATCH_TUNING.apply()
+            with asyncio.Runner(loop_factory=loop_factory()) as runner:
+                result = runner.run(_build(settings, old, work, report, allow_loss=allow_loss))
+            _replace_state(work, datadir)
+        finally:
+            shutil.rmtree(work, ignore_errors=True)
+    return result
+
+
+def _require_rebuildable(datadir: Path, old: Salvage, *, allow_loss: bool) -> None:
+    """Raises PychainError if blocks were pruned, or if a newer version may have written the store."""
+    if old.pruned_below or min(BlockFiles(datadir / "blocks").numbers(), default=0) > 0:
+        raise PychainError(
+            f"the first blocks in {datadir / 'blocks'} are pruned or lost, so the state cannot be rebuilt; nothing "
+            f"was changed. {_RESTORE_ADVICE}, or move blocks/ and state/ away to sync again from peers"
+        )
+    version = old.format or 0
+    # The version has no checksum. A number that is far too high, and one bit away from ours, is damage.
+    is_flipped = version >= 2 * SCHEMA and (version ^ SCHEMA).bit_count() == 1
+    if version > SCHEMA and not is_flipped and not allow_loss:
+        raise PychainError(
+            f"{datadir}: {NewerFormatError('a store', version)}; nothing was changed. If no such version has used it, "
+            "run `pychain chain reindex --allow-loss`"
+        )
+
+
+def _work_directory(datadir: Path) -> Path:
+    """Returns where to build the new state, after removing what a killed run has left."""
+    state = datadir / "state"
+    beside, inside = datadir / WORK_DIRECTORY, state / WORK_DIRECTORY
+    for left in (beside, inside):
+        if left.is_dir():
+            shutil.rmtree(left)
+    if state.is_symlink() and not state.exists():
+        raise PychainError(f"{state} is a link to a missing directory; mount its disk, or remove the link")
+    # A file can be renamed only within one mount.
+    return inside if state.is_symlink() or is_mount_point(state) else beside
+
+
+async def _build(
+    settings: Settings, old: Salvage, work: Path, report: Callable[[int, int], None], *, allow_loss: bool
+) -> Reindexed:
+    """Build the new state in the directory `work`. Raises PychainError if that fails, or if it would lose blocks."""
+    datadir, genesis = settings.datadir, settings.spec.genesis_hash
+    files = BlockFiles(datadir / "blocks")
+    blocks = OrderedBlocks(files, settings.spec)
+    locations: dict[bytes, BodyLocation] = {}
+    async with AsyncExitStack() as stack:
+        store = LmdbStore(
+            datadir,
+            genesis,
+            state=work,
+            stored=lambda block_hash: blocks.genesis if block_hash == genesis else locations.pop(block_hash),
+            closed=old.closed or is_closed(datadir),
+            cache_bytes=disk_limits(settings.options).cache_bytes,
+        )
+        stack.callback(store.close)
+        for name in (_DATA_FILE, _LOCK_FILE):
+            give_to_owner(work / name, datadir)
+        loader = Loader(settings, stack, store)
+        engine, driver = loader.engine, loader.engine.driver
+        # The blocks were not too new when they were stored, whatever this machine's clock says now.
+        engine.clock.mock(MAX_WALL_S)
+        driver.feed(Start())
+        lost: list[str] = []
+        try:
+            with suppress(NodeEndedError):
+                await Feeder(engine, locations).feed(blocks, report)
+                lost = await invalidate_again(driver, old)
+                if old.tip is not None:
+                    await driver.ask(PreciousBlock(old.tip))
+        finally:
+            driver.feed(Stop())
+            fault = await driver.ended
+        if fault is not None:
+            raise PychainError(f"{fault}; nothing was changed, and the command can be run again")
+        chain = engine.node.queries
+        loss = find_loss(chain, old, blocks, files, loader.refused)
+        if loss is not None and loss.is_certain and not allow_loss:
+            raise PychainError(
+                f"{loss.text}; nothing was changed. {_RESTORE_ADVICE}, or run `pychain chain reindex --allow-loss`, "
+                "after which peers can supply the rest"
+            )
+        lost = [*([] if loss is None else [loss.text]), *lost]
+        lost += describe_lost_tables(old, datadir / "state", chain.rulebook)
+        # Genesis is recorded again, because an intact copy may have turned up. If none has, the node now finds the
+        # damage among the newest bodies at its start, and repairs it from the spec.
+        store.commit(Batch(bodies={genesis: settings.spec.genesis.raw}, tables=tables_to_carry(old)))
+        return Reindexed(chain.tip.height, chain.tip.hash, lost)
+
+
+def _replace_state(work: Path, datadir: Path) -> None:
+    """Put the new index, which is closed and synced, in the place of the old one."""
+    state = datadir / "state"
+    for directory in (state, datadir / "blocks"):
+        if not directory.exists():
+            make_directory(directory)
+            give_to_owner(directory, datadir)
+    # A reader that still has the old index open must not share its transaction ids with the new one.
+    (state / _LOCK_FILE).unlink(missing_ok=True)
+    commit_rename(work / _DATA_FILE, state / _DATA_FILE)
+    commit_rename(work / _LOCK_FILE, state / _LOCK_FILE)
+    sync_directory(state)

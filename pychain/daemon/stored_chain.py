@@ -1,0 +1,36 @@
+"""Checks that a data directory holds the selected network's chain, for commands that also work on a damaged store."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+from pychain import native
+from pychain.base.errors import PychainError
+from pychain.base.networks import MAX_SPEC_BYTES, PACKAGED_NETWORKS
+from pychain.chain.hashes import HASH_BYTES, hash_hex
+from pychain.chain.header import HEADER_BYTES, PREV_HASH
+from pychain.chain.spec import packaged_spec
+from pychain.daemon.reindex.scanner import Gap, scan_records
+from pychain.daemon.settings import Settings
+from pychain.daemon.store.block_files import BlockFiles
+
+
+def require_own_chain(settings: Settings, genesis: bytes | None) -> None:
+    """Raises PychainError if the directory has another chain. `genesis` is the store's row, if that is readable."""
+    datadir, spec = settings.datadir, settings.spec
+    # The first block counts more, because the rows of an older store have no checksum.
+    found = _first_genesis(datadir) or genesis
+    if found is not None and found != spec.genesis_hash:
+        names = [name for name in PACKAGED_NETWORKS if packaged_spec(name).genesis_hash == found]
+        advice = f"add --network {names[0]}" if names else "select its network with --network"
+        raise PychainError(f"{datadir} holds the chain of genesis {hash_hex(found)}, not of '{spec.name}'; {advice}")
+
+
+def _first_genesis(datadir: Path) -> bytes | None:
+    """Returns the hash of the genesis block with which the block files begin, or None if that record is not intact."""
+    with suppress(OSError), BlockFiles(datadir / "blocks").path(0).open("rb") as file:
+        first = next(scan_records(file, 0, 0, MAX_SPEC_BYTES, MAX_SPEC_BYTES))
+        if not isinstance(first, Gap) and first[1][PREV_HASH] == bytes(HASH_BYTES):
+            return native.sha256d(first[1][:HEADER_BYTES])
+    return None

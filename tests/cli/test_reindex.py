@@ -1,0 +1,336 @@
+"""`pychain chain reindex` on damaged states, and on block files with everything that a node can leave in them."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import struct
+import time
+from collections.abc import Callable, Iterable
+from contextlib import closing
+from pathlib import Path
+from random import Random
+
+import lmdb
+import pytest
+
+from pychain.chain.hashes import hash_hex
+from pychain.daemon.chain_file import write_chain
+from pychain.daemon.datadir import DataDirectory
+from pychain.daemon.reindex import feeding
+from pychain.daemon.reindex.ordering import OrderedBlocks
+from pychain.daemon.store import LmdbStore
+from pychain.daemon.store.block_files import RECORD, START, BlockFiles
+from pychain.daemon.store.inspection import check_store
+from pychain.ledger.store import Batch
+from pychain.testing.chainspec import wire
+from pychain.testing.chainspec.forge import MINER, Forged, forge, genesis
+from pychain.testing.chainspec.network import Network
+from tests.cli.run import EXIT_FAILURE, Shell
+from tests.cli.stopped_node import HEIGHT, SPEC, answers, copy_stopped_node, find_order, flip_bit
+from tests.daemon.process import Daemon
+from tests.support.builder import spec_of
+from tests.support.kills import read_tree, states_after_each_write, states_after_real_kills
+from tests.support.puppet import forge_chain
+
+NETWORK = Network()
+GENESIS = genesis(NETWORK)
+MAIN = forge_chain(NETWORK, GENESIS, 12)
+REINDEX = ("chain", "reindex")
+
+
+@pytest.fixture
+def datadir(tmp_path: Path) -> Path:
+    return tmp_path / "node"
+
+
+@pytest.fixture
+def shell(capsys: pytest.CaptureFixture[str], datadir: Path) -> Shell:
+    """A shell on a directory of `NETWORK` that has no chain yet."""
+    datadir.mkdir()
+    (datadir / "spec.toml").write_text(NETWORK.toml())
+    return Shell(capsys, "--datadir", str(datadir))
+
+
+@pytest.fixture
+def dev(capsys: pytest.CaptureFixture[str], datadir: Path) -> Shell:
+    return Shell(capsys, "--datadir", str(datadir), "--network", "dev")
+
+
+def write_blocks(datadir: Path, blocks: Iterable[Forged | bytes], roll_bytes: int = 1 << 20) -> Path:
+    """Write block files without a state, and return the first."""
+    (datadir / "blocks").mkdir()
+    files = BlockFiles(datadir / "blocks", roll_bytes)
+    raws = [block if isinstance(block, bytes) else block.raw for block in (GENESIS, *blocks)]
+    files.append(START, {b"%d" % number: raw for number, raw in enumerate(raws)})
+    return files.path(0)
+
+
+def import_blocks(shell: Shell, datadir: Path, blocks: Iterable[Forged]) -> Path:
+    """Import blocks, and return the block file."""
+    with (datadir.parent / "chain.dat").open("wb") as file:
+        write_chain(file, NETWORK.genesis_hash, [block.raw for block in blocks])
+    shell.ok("chain", "import", file.name)
+    return datadir / "blocks" / "blk00000.dat"
+
+
+def assert_rebuilt(shell: Shell, datadir: Path, chain: list[Forged], *options: str) -> list[str]:
+    """Reindex, and check that the store has this chain and that no block file has changed. Returns `lost`."""
+    before = read_tree(datadir / "blocks")
+    result = shell.ok(*REINDEX, "--json", *options).json
+    assert (result["height"], result["tip"]) == (len(chain), hash_hex(chain[-1].hash))
+    with closing(LmdbStore(datadir, NETWORK.genesis_hash)) as store:
+        assert store.tip() == chain[-1].hash
+        assert [store.body(block.hash) for block in chain] == [block.raw for block in chain]
+    assert read_tree(datadir / "blocks") == before
+    assert not (datadir / "reindexing").exists()
+    return list(result["lost"])
+
+
+def assert_refused(shell: Shell, datadir: Path, *options: str) -> str:
+    before = read_tree(datadir)
+    message = shell.fails(EXIT_FAILURE, *REINDEX, *options)
+    assert read_tree(datadir) == before
+    return message
+
+
+# --- what the block files may hold
+
+
+@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.wide) for seed in range(1, 6)]])
+def test_result_is_the_best_valid_chain_in_any_order_of_blocks(
+    shell: Shell, datadir: Path, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(feeding, "MAX_LOCATIONS", 10 + 10 * seed)
+    greedy = forge(NETWORK, "greedy", MAIN[8], claim=NETWORK.subsidy(10) + 1)
+    stale = [*forge_chain(NETWORK, MAIN[2], 4, "stale"), *forge_chain(NETWORK, GENESIS, 11, "rival")]
+    invalid = [greedy, *forge_chain(NETWORK, greedy, 8, "heavier"), forge(NETWORK, "early", MAIN[-1], time=1)]
+    wrong_bodies = [block.with_body([wire.coinbase(block.height, MINER, 1)]) for block in MAIN[4:7]]
+    blocks = [*MAIN, *MAIN[3:6], GENESIS, *stale, *invalid, *wrong_bodies, bytes(100)]
+    Random(seed).shuffle(blocks)
+    write_blocks(datadir, blocks, roll_bytes=2000)
+    lost = assert_rebuilt(shell, datadir, MAIN)
+    assert any("paid twice" in line for line in lost)
+
+
+def test_block_from_the_future_is_kept(shell: Shell, datadir: Path) -> None:
+    chain = [*MAIN, forge(NETWORK, "late", MAIN[-1], time=int(time.time()) + 10**6)]
+    write_blocks(datadir, chain)
+    assert_rebuilt(shell, datadir, chain)
+
+
+def test_old_tip_wins_among_equal_chains(shell: Shell, datadir: Path) -> None:
+    first = forge_chain(NETWORK, MAIN[-2], 1, "first")
+    file = import_blocks(shell, datadir, [*MAIN, *first])
+    data, records = file.read_bytes(), RECORD.size + len(first[0].raw)
+    file.write_bytes(data[: -2 * records] + data[-records:] + data[-2 * records : -records])
+    assert assert_rebuilt(shell, datadir, MAIN) == []
+
+
+def test_orphans_behind_a_damaged_record_share_one_entry(datadir: Path) -> None:
+    datadir.mkdir()
+    file = write_blocks(datadir, MAIN)
+    flip_bit(file, MAIN[0].header)
+    blocks = OrderedBlocks(BlockFiles(file.parent), spec_of(NETWORK))
+    assert list(blocks.read(lambda _: False)) == []
+    assert {parent: len(runs) for parent, runs in blocks.orphans.items()} == {MAIN[0].hash: 1}
+
+
+def test_unreadable_sector_costs_only_its_blocks(datadir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    datadir.mkdir()
+    chain = forge_chain(NETWORK, GENESIS, 80)
+    file, readv = write_blocks(datadir, chain), os.readv
+
+    def fail_in_second_sector(descriptor: int, buffers: list[memoryview]) -> int:
+        start = os.lseek(descriptor, 0, os.SEEK_CUR)
+        if start < 8192 and start + len(buffers[0]) > 4096:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return readv(descriptor, buffers)
+
+    monkeypatch.setattr(os, "readv", fail_in_second_sector)
+    read = [raw for _, _, raw in OrderedBlocks(BlockFiles(file.parent), spec_of(NETWORK)).read(lambda _: True)]
+    data = file.read_bytes()
+    assert read[-1] == chain[-1].raw
+    assert [raw for raw in read if raw in data[:4096]] == [each.raw for each in chain if each.raw in data[:4096]]
+
+
+# --- damaged blocks
+
+
+@pytest.mark.parametrize("at", [-12, -7, -2, 40], ids=["magic", "length", "checksum", "body"])
+def test_damaged_block_is_refused_until_the_loss_is_allowed(shell: Shell, datadir: Path, at: int) -> None:
+    file = import_blocks(shell, datadir, MAIN) if at == 40 else write_blocks(datadir, MAIN)
+    flip_bit(file, file.read_bytes().index(MAIN[4].raw) + at)
+    message = assert_refused(shell, datadir)
+    for part in (f"block 5 ({hash_hex(MAIN[4].hash)})", "blk00000.dat", "backup", "--allow-loss"):
+        assert part in message
+    assert "block 5" in assert_rebuilt(shell, datadir, MAIN[:4], "--allow-loss")[0]
+
+
+def test_lost_end_of_the_block_files_is_refused(shell: Shell, datadir: Path) -> None:
+    file = import_blocks(shell, datadir, MAIN)
+    os.truncate(file, file.stat().st_size - RECORD.size - len(MAIN[-1].raw))
+    assert f"block 12 ({hash_hex(MAIN[-1].hash)})" in assert_refused(shell, datadir)
+
+
+def test_missing_block_file_is_refused(shell: Shell, datadir: Path) -> None:
+    write_blocks(datadir, MAIN, roll_bytes=700).with_name("blk00001.dat").unlink()
+    assert "blk00001.dat is missing" in assert_refused(shell, datadir)
+
+
+def test_damage_that_loses_no_block_is_accepted(shell: Shell, datadir: Path) -> None:
+    """Genesis is damaged, block 5 was repaired by a later copy, and the last record is torn."""
+    file = write_blocks(datadir, [*MAIN, MAIN[4], forge(NETWORK, "torn", MAIN[-1])])
+    for block in (GENESIS, MAIN[4]):
+        flip_bit(file, file.read_bytes().index(block.raw))
+    os.truncate(file, file.stat().st_size - 10)
+    assert "may have held blocks" in assert_rebuilt(shell, datadir, MAIN)[0]
+    with Daemon(datadir).wait_ready() as node:
+        assert node.stop() == 0
+    report = check_store(datadir / "state", datadir / "blocks")
+    assert (report.height, report.damage, report.damaged_blocks) == (len(MAIN), [], [])
+
+
+@pytest.mark.parametrize("has_state", [True, False])
+def test_pruned_directory_is_always_refused(shell: Shell, datadir: Path, has_state: bool) -> None:
+    write_blocks(datadir, MAIN, roll_bytes=700)
+    assert_rebuilt(shell, datadir, MAIN)
+    with closing(LmdbStore(datadir, NETWORK.genesis_hash)) as store:
+        assert store.prune(below=5, keep_bytes=0)
+    if not has_state:
+        shutil.rmtree(datadir / "state")
+    assert "pruned" in assert_refused(shell, datadir, "--allow-loss")
+
+
+# --- damaged states
+
+
+DAMAGES: dict[str, Callable[[Path], object]] = {
+    "truncated": lambda state: os.truncate(state / "data.mdb", 3 * 4096 + 100),
+    "empty": lambda state: os.truncate(state / "data.mdb", 0),
+    "noise": lambda state: (state / "data.mdb").write_bytes(Random(0).randbytes(50_000)),
+    "missing": shutil.rmtree,
+}
+
+
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_unreadable_state_is_rebuilt_and_its_loss_reported(shell: Shell, datadir: Path, damage: str) -> None:
+    import_blocks(shell, datadir, MAIN)
+    DAMAGES[damage](datadir / "state")
+    assert any("paid twice" in line for line in assert_rebuilt(shell, datadir, MAIN))
+
+
+def test_all_that_is_not_in_the_blocks_is_carried_over(dev: Shell, datadir: Path) -> None:
+    expected = copy_stopped_node(datadir)
+    flip_bit(datadir / "state" / "data.mdb", bytes.fromhex(expected["orders"][0])[::-1] + bytes(3) + b"\1")
+    assert check_store(datadir / "state", datadir / "blocks").damage
+    result = dev.ok(*REINDEX, "--json").json
+    assert (result["height"], result["lost"]) == (HEIGHT, [])
+    with Daemon(datadir, network="dev").wait_ready() as node:
+        assert answers(node) == expected
+        assert "another node" in dev.fails(EXIT_FAILURE, *REINDEX)
+
+
+def test_keys_survive_the_loss_of_their_index(dev: Shell, datadir: Path) -> None:
+    expected = copy_stopped_node(datadir)
+    flip_bit(datadir / "state" / "data.mdb", b"pychain key index")
+    assert "paid twice" in dev(*REINDEX).err
+    with Daemon(datadir, network="dev").wait_ready() as node:
+        assert find_order(node, 0)["txid"] == expected["orders"][0]
+
+
+def test_damaged_log_of_own_transfers_is_reported(dev: Shell, datadir: Path) -> None:
+    copy_stopped_node(datadir)
+    (datadir / "state" / "own-transfers-v1.9.log").write_bytes(
+        struct.pack(">I", 30) + b"pychain own log 1\n" + bytes(12)
+    )
+    assert "paid twice" in dev.ok(*REINDEX, "--json").json["lost"][0]
+
+
+def test_unknown_table_is_carried_over(shell: Shell, datadir: Path) -> None:
+    import_blocks(shell, datadir, MAIN)
+    with closing(LmdbStore(datadir, NETWORK.genesis_hash)) as store:
+        store.commit(Batch(tables={"addresses 9": b"of a later version"}))
+    assert_rebuilt(shell, datadir, MAIN)
+    with closing(LmdbStore(datadir, NETWORK.genesis_hash)) as store:
+        assert store.table("addresses 9") == b"of a later version"
+
+
+@pytest.mark.parametrize(("version", "is_newer"), [(9, True), (99, True), (8 + 256, False), (0, False)])
+def test_store_that_may_be_newer_needs_consent(shell: Shell, datadir: Path, version: int, is_newer: bool) -> None:
+    import_blocks(shell, datadir, MAIN)
+    with lmdb.open(str(datadir / "state"), max_dbs=32) as opened, opened.begin(write=True) as transaction:
+        transaction.put(b"schema", struct.pack("<I", version), db=opened.open_db(b"meta", txn=transaction))
+    if is_newer:
+        assert "newer pychain" in assert_refused(shell, datadir)
+    assert_rebuilt(shell, datadir, MAIN, *["--allow-loss"] * is_newer)
+
+
+def test_directory_of_another_network_or_without_a_chain_is_refused(
+    dev: Shell, datadir: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert "holds no chain" in dev.fails(EXIT_FAILURE, *REINDEX)
+    assert not datadir.exists()
+    copy_stopped_node(datadir)
+    shutil.rmtree(datadir / "state")
+    assert "add --network dev" in assert_refused(Shell(capsys, "--datadir", str(datadir)), datadir, "--allow-loss")
+
+
+def test_state_may_be_a_link(shell: Shell, datadir: Path) -> None:
+    import_blocks(shell, datadir, MAIN)
+    (datadir / "state").symlink_to((datadir / "state").rename(datadir.parent / "fast disk"))
+    assert_rebuilt(shell, datadir, MAIN)
+    assert (datadir / "state").is_symlink()
+    assert sorted(os.listdir(datadir / "state")) == ["data.mdb", "lock.mdb"]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+def test_files_that_root_adds_belong_to_the_owner(shell: Shell, datadir: Path) -> None:
+    write_blocks(datadir, MAIN)
+    for path in (datadir, *datadir.rglob("*")):
+        os.chown(path, 4321, 4322)
+    shell.ok(*REINDEX, "--json")
+    assert {(path.stat().st_uid, path.stat().st_gid) for path in datadir.rglob("*")} == {(4321, 4322)}
+
+
+# --- kills and full disks
+
+
+def test_full_disk_changes_nothing(shell: Shell, datadir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    import_blocks(shell, datadir, MAIN)
+
+    def fail(*_: object) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    monkeypatch.setattr(LmdbStore, "commit", fail)
+    assert "No space left" in assert_refused(shell, datadir)
+
+
+def check_after_kill(capsys: pytest.CaptureFixture[str], killed: Path, before: Path) -> None:
+    """The directory has the old index or a whole new one, and a second run loses nothing."""
+    assert read_tree(killed / "blocks") == read_tree(before / "blocks")
+    with closing(DataDirectory(killed)), closing(LmdbStore(killed, SPEC.genesis_hash, read_only=True)) as store:
+        assert store.table("keys v1")
+    result = Shell(capsys, "--datadir", str(killed), "--network", "dev").ok(*REINDEX, "--json").json
+    assert (result["height"], result["lost"]) == (HEIGHT, [])
+    assert read_tree(killed).keys() == read_tree(before).keys()
+
+
+@pytest.mark.wide
+def test_kill_after_any_write_loses_nothing(dev: Shell, datadir: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    copy_stopped_node(datadir)
+    before = shutil.copytree(datadir, datadir.with_name("before"))
+    states = states_after_each_write(datadir, lambda: dev.ok(*REINDEX))
+    assert len(states) >= 6
+    for killed in states:
+        check_after_kill(capsys, killed, before)
+
+
+@pytest.mark.long
+@pytest.mark.needs("strace")
+@pytest.mark.timeout(1800)
+def test_real_kill_at_any_system_call_loses_nothing(datadir: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    copy_stopped_node(datadir)
+    for killed in states_after_real_kills(datadir, lambda copy: [*REINDEX, "--network", "dev", "--datadir", str(copy)]):
+        check_after_kill(capsys, killed, datadir)
