@@ -98,9 +98,13 @@ class SiteFiles:
 
 
 def _redirect(request: Request) -> Response:
-    """Redirect to the path with the slash, because the site's relative links depend on it."""
+    """Redirect to the path with the slash, because the site's relative links depend on it.
+
+    The target is relative, so that it stays below a prefix that a proxy has removed.
+    """
     _, mark, query = request.target.partition(b"?")
-    return Response(HTTPStatus.MOVED_PERMANENTLY, b"", ((b"location", PREFIX.encode() + mark + query),))
+    target = PREFIX.removeprefix("/").encode() + mark + query
+    return Response(HTTPStatus.MOVED_PERMANENTLY, b"", ((b"location", target),))
 
 
 def _read_start(directory: Path, name: str) -> tuple[_File, bytes]:

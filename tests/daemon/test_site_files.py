@@ -53,7 +53,7 @@ def test_path_with_a_slash_serves_the_index_under_the_site_policy(site: Path, ba
     headers = visitor.get("/site/").headers
     assert (headers["content-security-policy"], headers["x-content-type-options"]) == (POLICY, "nosniff")
     moved = visitor.get("/site?poll=lunch")
-    assert (moved.status, moved.headers["location"]) == (301, "/site/?poll=lunch")
+    assert (moved.status, moved.headers["location"]) == (301, "site/?poll=lunch")
 
 
 def test_file_is_read_again_for_each_request(site: Path, base_url: str) -> None:
