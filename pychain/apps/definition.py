@@ -91,6 +91,11 @@ class Definition:
         """Returns `FILE:LINE: `. The directory is left out, because receipts should be the same on all nodes."""
         return f"{self.file.name}:{line}: "
 
+    @property
+    def docstring(self) -> str | None:
+        """The docstring of the application's own class."""
+        return _clean_docstring(self.cls.__doc__)
+
     def schemas(self) -> dict[str, dict[str, Schema]]:
         """Returns the JSON Schemas of the `tables`, the `actions` and the `views`, each by their names."""
         return {
@@ -206,8 +211,12 @@ def _read_method(function: Any, role: str, reader: TypeReader, place: Place) -> 
         declared = types[parameter.name] = reader.read(reader.resolve(parameter.annotation, at), at)
         if parameter.default is not Parameter.empty:
             defaults[parameter.name] = reader.dump_default(declared, parameter.default, at)
-    description = function.__doc__ and inspect.cleandoc(function.__doc__).encode("utf-8", "replace").decode()
-    return Method(name, Fields(types, defaults), description, plain.__code__.co_firstlineno)
+    return Method(name, Fields(types, defaults), _clean_docstring(function.__doc__), plain.__code__.co_firstlineno)
+
+
+def _clean_docstring(text: object) -> str | None:
+    """Returns a docstring without its indentation and without lone surrogates, or None if there is none."""
+    return inspect.cleandoc(text).encode("utf-8", "replace").decode() or None if isinstance(text, str) else None
 
 
 def _arguments_of(function: Any, role: str, reader: TypeReader, place: Place) -> list[Parameter]:

@@ -93,6 +93,7 @@ class Description(Message, frozen=True):
     genesis: the head before block 1.
     schemas: for each of the first versions that have loaded, its `tables`, `actions` and `views`.
     error: why the version after these does not load, or None.
+    docstrings: for each version that has loaded, the docstring of its class.
     """
 
     name: str
@@ -100,6 +101,7 @@ class Description(Message, frozen=True):
     genesis: Head
     schemas: tuple[dict[str, dict[str, Any]], ...] = ()
     error: str | None = None
+    docstrings: tuple[str | None, ...] = ()
 
     @property
     def is_loading(self) -> bool:

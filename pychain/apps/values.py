@@ -325,7 +325,11 @@ class RecordType(ValueType):
         return self._class(**self.fields.build(data))
 
     def schema(self) -> Schema:
-        return {"title": self.name, **self.fields.schema()}
+        """Returns the JSON Schema. A form fills in a field's `default`, but the field is still required."""
+        schema = self.fields.schema()
+        for name, default in self.defaults.items():
+            schema["properties"][name]["default"] = default
+        return {"title": self.name, **schema}
 
 
 def dump_untyped(value: Any, depth: int = 0) -> Any:

@@ -26,6 +26,14 @@ def test_new_block_sends_a_tip_event(node: ApiNode) -> None:
     assert (second.data["height"], second.data["connected"], second.data["disconnected"]) == (height, 1, 0)
 
 
+def test_tip_event_says_whether_its_block_is_empty(node: ApiNode) -> None:
+    node.generate(1)
+    with EventSource(node.base) as events:
+        node.call("sendrawtransaction", node.transfer(dev_key(7), dev_key(1), 1))
+        node.generate(2)
+        assert [events.next("tip").data["empty"] for _ in range(2)] == [False, True]
+
+
 def test_reorg_event_lists_both_branches(node: ApiNode) -> None:
     fork = node.call("getbestblockhash")
     height = node.call("getblockcount")

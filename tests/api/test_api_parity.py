@@ -324,6 +324,7 @@ def resources(inputs: Inputs) -> dict[str, list[str]]:
         ],
         "/tx/{txid}/raw": [f"/tx/{txid}/raw" for txid in (inputs.mined, inputs.pending, inputs.replaced, unknown)],
         "/accounts": ["/accounts", "/accounts?limit=3"],
+        "/qr": ["/qr?text=hello", "/qr?text="],
         "/account/{address}/qr": [f"/account/{payer}/qr", "/account/nothing/qr"],
         "/account/{address}": [f"/account/{payer}", "/account/nothing"],
         "/account/{address}/history": [

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pychain.api.services import richest
 from pychain.api.services.projection import MAX_BLOCKS, project
+from pychain.api.views.codes import qr_code
 from pychain.base.time import NS
 from pychain.chain.address import encode_address
 from pychain.chain.transaction import TRANSFER_BYTES
@@ -85,6 +86,14 @@ def test_pending_transfer_reports_its_projected_block() -> None:
     assert entry["seconds"] == read(host, "/mempool")["projected"][0]["seconds"]
     mine(host)
     assert host.api.get(f"/mempool/{txid}").status == 404
+
+
+def test_qr_code_is_served_for_a_text_that_fits() -> None:
+    api = simulated().api
+    reply = api.request("GET", "/api/v1/qr?text=https%3A%2F%2Fnode.example%2F%23%2Fapp%2Fa%2Fb%3Fc%3D1%26d%3D2")
+    assert reply.headers["content-type"] == "image/svg+xml"
+    assert reply.body == qr_code("https://node.example/#/app/a/b?c=1&d=2")
+    assert api.request("GET", f"/api/v1/qr?text={'%C3%A4' * 1_001}").status == 400
 
 
 def test_qr_code_is_served_for_a_valid_address() -> None:

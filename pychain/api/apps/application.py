@@ -89,7 +89,10 @@ class RunningApp:
     async def details(self) -> AppDetails:
         schemas = await self._schemas()
         fields: dict[str, Any] = {**msgspec.structs.asdict(self.summary()), **schemas}
-        return AppDetails(**fields)
+        description = self.follower.host.description
+        index = index_at(description.versions, self.follower.head.height + 1)
+        docstring = description.docstrings[index] if index < len(description.docstrings) else None
+        return AppDetails(**fields, description=docstring)
 
     def warnings(self) -> list[str]:
         """Returns the problems that need the operator's attention, one line each."""

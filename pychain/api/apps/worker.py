@@ -45,7 +45,9 @@ _RECEIPT_CURSOR = re.compile(r"([0-9]{1,10})-([0-9]{1,9})")
 def describe(loaded: LoadedList, genesis_hash: bytes) -> Description:
     """Returns what the API shows of a loaded application."""
     schemas = tuple([each.schemas() for each in loaded.definitions])
-    return Description(loaded.name, loaded.versions, first_head(loaded.name, genesis_hash), schemas, loaded.error)
+    docstrings = tuple([each.docstring for each in loaded.definitions])
+    genesis = first_head(loaded.name, genesis_hash)
+    return Description(loaded.name, loaded.versions, genesis, schemas, loaded.error, docstrings)
 
 
 class Worker:

@@ -11,6 +11,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from pychain.api.types import Address, Amount, Bits, Bytes, Count, Difficulty, FeeRate, HashHex, Height, UnixTime
 from pychain.api.views.targets import bits_hex, difficulty
 from pychain.chain.address import encode_address
+from pychain.chain.block import decode_empty_blocks
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import Transfer
 from pychain.ledger.mempool.pending import fee_rate
@@ -41,6 +42,8 @@ class TipEvent(Struct, kw_only=True):
     difficulty: Difficulty
     connected: Count
     disconnected: Count
+    empty: Annotated[bool, Meta(description="true only if the chain has gained one block, which has no transfer")]
+    manifest_serial: Annotated[int, Meta(description="the serial of a closed network's manifest")] | UnsetType = UNSET
 
 
 class ReorgEvent(Struct, kw_only=True):
@@ -106,7 +109,7 @@ def to_api_events(event: Event, queries: Queries, hrp: str) -> list[LazyEvent]:
         case TransferAccepted():
             return [("tx", partial(_tx, event.transfer, hrp, "accepted", UNSET))]
         case NewTip():
-            tip: LazyEvent = ("tip", partial(_tip, event))
+            tip: LazyEvent = ("tip", partial(_tip, event, _is_empty(event, queries), queries.manifest_serial))
             return (
                 [("reorg", partial(reorg_view, event, fork_of(event, queries))), tip] if event.disconnected else [tip]
             )
@@ -119,7 +122,14 @@ def to_api_events(event: Event, queries: Queries, hrp: str) -> list[LazyEvent]:
     return []
 
 
-def _tip(event: NewTip) -> TipEvent:
+def _is_empty(event: NewTip, queries: Queries) -> bool:
+    """Returns True if the new tip is known to change no application, so that pages need not read anything again."""
+    entry = None if event.disconnected or len(event.connected) != 1 else queries.entry(event.header.hash)
+    raw = None if entry is None else queries.raw_block(entry)
+    return raw is not None and bool(decode_empty_blocks([raw], [event.header]))
+
+
+def _tip(event: NewTip, is_empty: bool, manifest_serial: int | None) -> TipEvent:
     header = event.header
     return TipEvent(
         hash=hash_hex(header.hash),
@@ -130,6 +140,8 @@ def _tip(event: NewTip) -> TipEvent:
         difficulty=difficulty(header.bits),
         connected=len(event.connected),
         disconnected=len(event.disconnected),
+        empty=is_empty,
+        manifest_serial=UNSET if manifest_serial is None else manifest_serial,
     )
 
 

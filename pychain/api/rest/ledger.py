@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
 from pychain.api.context import Context
 from pychain.api.endpoint import BYTES_MEDIA, Resources
-from pychain.api.errors import Code, not_found
+from pychain.api.errors import Code, not_found, out_of_range
 from pychain.api.lookups import key_of
 from pychain.api.methods import accounts, mempool
 from pychain.api.methods.accounts import MAX_HISTORY, NO_ADDRESS, AccountView
@@ -19,7 +19,7 @@ from pychain.api.services.projection import Projected
 from pychain.api.services.records import Dropped
 from pychain.api.services.richest import MAX_RICHEST
 from pychain.api.types import Address, Amount, Bytes, Count, FeeRate, HashHex, Height, Hex, UnixTime
-from pychain.api.views.codes import qr_code
+from pychain.api.views.codes import MAX_TEXT_BYTES, qr_code
 from pychain.api.views.history import HistoryView
 from pychain.api.views.transactions import CoinbaseView, PendingView, TransferView, pending_view, transaction_view
 from pychain.chain.address import encode_address
@@ -192,6 +192,20 @@ async def address_code(context: Context, address: Address) -> bytes:
     It is encoded in upper case, which makes the code smaller.
     """
     text = encode_address(context.spec.hrp, key_of(context, address)).upper()
+    return await context.backend.run_in_thread(lambda: qr_code(text))
+
+
+@ledger.get(
+    "/qr",
+    media=SVG_MEDIA,
+    errors={Code.INVALID_PARAMETER: f"the text is empty, or has more than {MAX_TEXT_BYTES:,} bytes"},
+    example=("hello",),
+)
+async def text_code(context: Context, text: Annotated[str, Meta(description="a link, or any other text")]) -> bytes:
+    """Returns a text as a black-on-white QR code in SVG. The explorer's button "Share" uses it."""
+    size = len(text.encode())
+    if not 0 < size <= MAX_TEXT_BYTES:
+        raise out_of_range(f"the text has {size:,} bytes, but a QR code holds 1 to {MAX_TEXT_BYTES:,}")
     return await context.backend.run_in_thread(lambda: qr_code(text))
 
 

@@ -86,6 +86,7 @@ class Status(Struct, kw_only=True):
     mining: bool
     hashespersec: float
     warnings: Annotated[list[str], Meta(description="problems that need the operator's attention")]
+    manifest_serial: Annotated[int, Meta(description="the serial of a closed network's manifest")] | UnsetType = UNSET
     development: Development | UnsetType = UNSET
 
 
@@ -134,6 +135,7 @@ def status(context: Context) -> Status:
         mining=mining_info.mining,
         hashespersec=mining_info.hashespersec,
         warnings=context.warnings(),
+        manifest_serial=UNSET if queries.manifest_serial is None else queries.manifest_serial,
         development=_development(context) if spec.dev else UNSET,
     )
 

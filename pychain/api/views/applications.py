@@ -52,6 +52,7 @@ def explain_differing(peers: int) -> str:
 class AppDetails(AppSummary, kw_only=True):
     """An application of this node, with the types of the tables, actions and views that the next block has."""
 
+    description: Annotated[str | None, Meta(description="the docstring of its class")] = None
     tables: Schemas
     actions: Schemas
     views: Schemas

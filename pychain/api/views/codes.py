@@ -1,4 +1,4 @@
-"""QR codes of addresses."""
+"""QR codes of addresses and links."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import io
 
 BORDER = 4
 """The width of the white border in QR modules, as the standard requires."""
+MAX_TEXT_BYTES = 2_000
+"""The longest text that the API draws. The largest code holds 2,331 bytes, and few cameras can read it."""
 
 
 def qr_code(text: str) -> bytes:
