@@ -9,32 +9,34 @@ class Poll(Record):
 
 
 class Ballot(Application):
+    """Everyone who is admitted to a poll has one vote. It is not secret: all who take part can see how you vote."""
+
     name = "ballot"
     polls: Table[str, Poll]
     may_vote: Table[tuple[str, Address], bool]
     counts: Table[tuple[str, str], int]
 
     @action
-    def open(self, tx: Transaction, poll: str, options: tuple[str, ...]) -> None:
-        """Opens a poll, which the sender then owns."""
-        require(poll not in self.polls, "this poll already exists")
-        self.polls[poll] = Poll(owner=tx.sender, options=options)
-
-    @action
-    def admit(self, tx: Transaction, poll: str, voter: Address) -> None:
-        """Gives an account one vote. Admitting it again does not give it a second vote."""
-        require(poll in self.polls and self.polls[poll].owner == tx.sender, "this is not your poll")
-        self.may_vote.setdefault((poll, voter), True)
-
-    @action
     def vote(self, tx: Transaction, poll: str, option: str) -> None:
-        """Uses the sender's vote."""
+        """Vote for one option of a poll. You cannot change your vote."""
         require(self.may_vote.get((poll, tx.sender)), "you have no vote in this poll")
         require(option in self.polls[poll].options, "there is no such option")
         self.may_vote[poll, tx.sender] = False
         self.counts[poll, option] = self.counts.get((poll, option), 0) + 1
 
+    @action
+    def open(self, tx: Transaction, poll: str, options: tuple[str, ...]) -> None:
+        """For the organiser: starts a poll with a name and the options to choose from."""
+        require(poll not in self.polls, "this poll already exists")
+        self.polls[poll] = Poll(owner=tx.sender, options=options)
+
+    @action
+    def admit(self, tx: Transaction, poll: str, voter: Address) -> None:
+        """For the organiser: lets one person vote in your poll. Admitting them again gives no second vote."""
+        require(poll in self.polls and self.polls[poll].owner == tx.sender, "this is not your poll")
+        self.may_vote.setdefault((poll, voter), True)
+
     @view
     def result(self, poll: str) -> dict[str, int]:
-        """Returns the number of votes for each option that has any."""
+        """The number of votes for each option that has any."""
         return {option: count for (_, option), count in self.counts.items(poll)}

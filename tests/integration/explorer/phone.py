@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 from selenium.webdriver.common.by import By
@@ -12,6 +13,7 @@ from tests.cli.run import Shell
 from tests.integration.explorer.browser import Browser, Screen
 
 LARGE_PHONE = Screen(390, 844, mobile=True)
+TRIP = str(Path(__file__).with_name("trip.py"))
 
 
 def secure_base(node: ClosedNetworkNode, host: str) -> str:

@@ -33,7 +33,7 @@ def pages(network_scene: Scene) -> dict[str, tuple[str, str]]:
         "waiting": (f"/tx/{pending}", "Signature"),
         "account": (f"/account/{network_scene.address(KEYS[0])}", "History"),
         "multisig": (f"/account/{encode_address(network_scene.network.hrp, POLICY.account)}", "Multisig policy"),
-        "app": ("/app/guestbook", "Latest receipts"),
+        "app": ("/app/guestbook", "What was sent"),
         "call": (f"/tx/{call}", "Arguments"),
         "accounts": ("/accounts", "The richest"),
         "mempool": ("/mempool", "Highest fee rate first"),

@@ -92,9 +92,9 @@ def test_outsider_verifies_a_certificate_by_the_link_of_the_readme(phone: Browse
     node.generate(1)
     (route,) = re.findall(r"/(#/app/\S+)", (CERTIFICATES / "README.md").read_text("utf-8"))
     phone.driver.get(f"{node.base}/{route}".replace("ADDRESS", address(dev_key(0))).replace("DIGEST", digest))
-    phone.until(lambda: phone.texts("main dd")[:1] == ["valid"])
+    phone.until(lambda: phone.texts(".stage td")[:1] == ["valid"])
     assert "Diploma" in phone.text
     assert phone.overflow == 0
     node.call("dev_callapp", "certificates", "revoke", {"digest": digest, "reason": "plagiarism"})
     node.generate(1)
-    phone.until(lambda: phone.texts("main dd")[:1] == ["revoked"])
+    phone.until(lambda: phone.texts(".stage td")[:1] == ["revoked"])

@@ -42,7 +42,7 @@ def fill_form(browser: Browser, name: str, **texts: str) -> str:
 
 
 def submit(browser: Browser, item: str) -> None:
-    browser.one(f"{item} form button").click()
+    browser.one(f"{item} form .primary").click()
 
 
 def test_form_sends_a_call_and_shows_its_receipt(node: ApiNode, browser: Browser) -> None:
@@ -51,35 +51,35 @@ def test_form_sends_a_call_and_shows_its_receipt(node: ApiNode, browser: Browser
     browser.one("#tabs [data-view=apps]").click()
     browser.one("main a[href='#/app/guestbook']").click()
     with same_document(browser):
-        item = fill_form(browser, "sign", title="first", text="hello", tags="[oops")
-        submit(browser, item)
-        browser.wait_for_text("Not sent: tags must be JSON")
-        fill_form(browser, "sign", tags='["a", "b"]')
+        item = fill_form(browser, "sign", title="first", text="hello")
+        for tag in ("a", "b"):
+            browser.one(f"{item} .add").click()
+            browser.driver.switch_to.active_element.send_keys(tag)
         Select(browser.one(f"{item} [data-sender]")).select_by_value("3")
         submit(browser, item)
         browser.until(lambda: browser.texts(f"{item} .badge") == ["pending"])
         browser.one(f"{item} .outcome button").click()
         # That button has mined a block.
         browser.until(lambda: browser.texts(f"{item} .badge") == ["done"])
-        row = ["first", address(dev_key(3)), "hello", '["a", "b"]']
-        browser.until(lambda: browser.texts("table[aria-label=entries] td") == row)
+        row = ["first", address(dev_key(3)), "hello", "ab"]
+        browser.until(lambda: browser.texts("table[aria-label=entries] tbody td") == row)
         submit(browser, item)  # The form has kept its texts.
         browser.one(f"{item} .outcome button").click()
-        browser.until(lambda: browser.texts("table[aria-label=Receipts] .badge") == ["refused", "done"])
-        assert browser.texts(f"{item} .outcome .memo") == ["first exists already"]
+        browser.until(lambda: browser.texts(".receipts .badge") == ["refused", "done"])
+        assert browser.texts(f"{item} .verdict > :last-child") == ["first exists already"]
         view = fill_form(browser, "read", title="first")
         submit(browser, view)
-        browser.until(lambda: browser.texts(f"{view} .outcome") == ['"hello"'])
+        browser.until(lambda: browser.texts(f"{view} .outcome .framed") == ["hello"])
 
 
 def test_integers_keep_all_64_bits(node: ApiNode, browser: Browser) -> None:
     browser.open("/app/guestbook")
     item = fill_form(browser, "rate", dataset="big", score=str(MAX_INT64))
-    Select(browser.one(f"{item} [data-parameter=negate]")).select_by_visible_text("true")
+    browser.one(f"{item} [data-parameter=negate][value=true]").click()
     submit(browser, item)
     browser.one(f"{item} .outcome button").click()
     browser.until(lambda: browser.texts("table[aria-label=scores] td") == ["big", address(dev_key(0)), str(-MAX_INT64)])
-    browser.wait_for_text(f"score={MAX_INT64}")
+    browser.until(lambda: str(MAX_INT64) in browser.texts(".receipts dd"))
 
 
 def test_failed_call_shows_its_traceback(node: ApiNode, browser: Browser) -> None:
@@ -119,7 +119,7 @@ def test_hostile_call_arguments_are_shown_as_text_on_every_page(node: ApiNode, b
             browser.view(screen)
             browser.until(lambda: browser.overflow <= 0)
     browser.go("/app/guestbook?table=entries")
-    browser.until(lambda: set(XSS_PAYLOADS) <= set(browser.texts("td[data-label=text]")))
+    browser.until(lambda: set(XSS_PAYLOADS) <= set(browser.texts("td:nth-child(3)")))
 
 
 def test_only_well_formed_call_memos_without_an_amount_are_decoded(node: ApiNode, browser: Browser) -> None:
@@ -137,7 +137,7 @@ def test_only_well_formed_call_memos_without_an_amount_are_decoded(node: ApiNode
     browser.until(lambda: page_facts(browser).get("Reason", "").startswith("bad-call"))
     browser.go(f"/tx/{unknown_app}")
     browser.wait_for_text("this node does not run this application")
-    assert page_facts(browser)["Arguments"] == "__proto__ = 1"
+    assert page_facts(browser)["Arguments"] == "__proto__1"
     browser.go(f"/tx/{payment}")
     browser.until(lambda: browser.texts("h1") == ["Transfer"])
 
@@ -160,7 +160,7 @@ def test_stalled_application_shows_its_error_and_no_stale_tables(chromium: Brows
     with ApiNode(tmp_path / "node", apps=[str(tmp_path / "stalling.py")]) as node:
         chromium.base = node.base
         chromium.open("/app/stalling")
-        chromium.wait_for_text("No call has been mined yet")
+        chromium.wait_for_text("Nothing has been recorded yet")
         txid = node.call("dev_callapp", "stalling", "stall", {})
         node.generate(1)
         chromium.wait_for_text("The application is stalled")

@@ -23,7 +23,7 @@ SOURCES = {
     **{f"js/{each.name}": each for each in (STATIC / "js").iterdir() if each.is_file()},
     **{f"js/views/{each.name}": each for each in (STATIC / "js" / "views").iterdir()},
 }
-MAX_BYTES = 200_000
+MAX_BYTES = 280_000
 """The limit for all files together, uncompressed."""
 MARKUP_SINK = re.compile(
     r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|createContextualFragment|\beval\b"

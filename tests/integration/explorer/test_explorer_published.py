@@ -41,6 +41,7 @@ def test_published_application_appears_and_changes_without_a_reload(chromium: Br
     chromium.go("/app/registry")
     chromium.wait_for_text("bicycle")
     office.publish(SECOND.replace("def show(self, name: str)", "def show(self, name: str, page: int = 0)"))
+    chromium.one("main > details summary").click()
     chromium.wait_for_text("Version from block 3 (not active yet)")
     assert not chromium.find("[data-parameter=page]")
     mine(office.admin)
@@ -52,18 +53,19 @@ def test_published_application_appears_and_changes_without_a_reload(chromium: Br
 
 
 def test_open_form_sends_the_parameters_of_the_new_version(chromium: Browser, office: Office) -> None:
-    """A new version renames one view's parameter. That form is replaced, and the other keeps its typed text."""
+    """A new version renames one view's parameter. The text of each parameter that remains is kept."""
     unchanged = "\n    @view\n    def echo(self, text: str) -> str:\n        return text\n"
-    renamed = "\n    @view\n    def shout(self, {0}: str) -> str:\n        return {0}.upper()\n"
+    renamed = "\n    @view\n    def shout(self, {0}: str, kept: str) -> str:\n        return {0}.upper()\n"
     office.publish(FIRST + unchanged + renamed.format("old"))
     chromium.go("/app/registry")
-    outcome = send_form(chromium, "shout", old="before")
-    chromium.until(lambda: chromium.texts(outcome) == ['"BEFORE"'])
+    outcome = send_form(chromium, "shout", old="before", kept="typed")
+    chromium.until(lambda: chromium.texts(f"{outcome} .framed") == ["BEFORE"])
     type_into(chromium, "[data-parameter=text]", "half typed")
     office.publish(FIRST + unchanged + renamed.format("new"))
     mine(office.admin)
     chromium.until(lambda: chromium.find("[data-parameter=new]"))
-    assert chromium.texts(outcome) == [""]
+    assert chromium.texts(f"{outcome} .framed") == [""]
     assert chromium.one("[data-parameter=text]").get_attribute("value") == "half typed"
+    assert chromium.one("[data-parameter=kept]").get_attribute("value") == "typed"
     send_form(chromium, "shout", new="after")
-    chromium.until(lambda: chromium.texts(outcome) == ['"AFTER"'])
+    chromium.until(lambda: chromium.texts(f"{outcome} .framed") == ["AFTER"])

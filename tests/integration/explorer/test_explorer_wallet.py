@@ -71,7 +71,7 @@ def open_link(phone: Browser, shell: Shell, name: str) -> dict[str, str]:
     """Create an account with this name, and open its login link on the phone. Returns the link and the address."""
     (link,) = make_links(shell, phone.base, name)
     phone.pass_warning(link["link"])
-    wait_for_route(phone, "/apps")
+    wait_for_route(phone, "/app/ballot")
     return link
 
 
@@ -84,8 +84,7 @@ def test_voter_opens_a_link_and_votes_once(phone: Browser, node: ClosedNetworkNo
     # The last 32 characters of a link are the secret.
     assert link["link"][-32:] not in phone.driver.current_url
     assert phone.texts("#wallet") == ["voter1"]
-    tap(phone, "ballot")
-    send_form(phone, "open", poll="lunch", options=json.dumps(["soup", XSS_PAYLOAD]))
+    send_form(phone, "open", poll="lunch", options=XSS_PAYLOAD)
     phone.wait_for_text("pending")
     admitted = send_form(phone, "admit", poll="lunch", voter="voter1")
     phone.until(lambda: phone.texts(f"{admitted} .badge") == ["pending"])
@@ -95,7 +94,7 @@ def test_voter_opens_a_link_and_votes_once(phone: Browser, node: ClosedNetworkNo
     phone.until(lambda: phone.texts(f"{outcome} .badge") == ["done"])
     phone.until(lambda: phone.texts("table[aria-label=counts] td") == ["lunch", XSS_PAYLOAD, "1"])
     assert phone.texts(f"table[aria-label=may_vote] a[href='#/account/{link['address']}']") == ["voter1"]
-    assert 'admit poll="lunch" voter=voter1' in phone.texts("table[aria-label=Receipts] .clipped")
+    phone.until(lambda: "PolllunchVotervoter1" in phone.texts(".receipts dl"))
     assert "voter1" in phone.js(
         "return [...document.querySelector('[data-parameter=voter]').list.options].map(o => o.value)"
     )
@@ -105,7 +104,7 @@ def test_voter_opens_a_link_and_votes_once(phone: Browser, node: ClosedNetworkNo
     send_form(phone, "result", poll="lunch")
     tap(phone, "Link to this view")
     wait_for_route(phone, "/app/ballot/result")
-    assert phone.texts("main dt, main dd") == [XSS_PAYLOAD, "1", "poll", "lunch"]
+    assert phone.texts(".bars th, .bars td, .given") == ["Poll lunch", XSS_PAYLOAD, "1"]
 
 
 def test_thirty_keys_vote_at_once(phone: Browser, node: ClosedNetworkNode, shell: Shell) -> None:
@@ -124,7 +123,7 @@ def test_thirty_keys_vote_at_once(phone: Browser, node: ClosedNetworkNode, shell
     """
     run_script(phone, script, *[link["link"] for link in links])
     node.generate(1)
-    phone.until(lambda: phone.texts("main dt, main dd")[:2] == ["zoo", "30"])
+    phone.until(lambda: phone.texts(".bars th, .bars td") == ["zoo", "30"])
 
 
 @pytest.mark.needs("zbarimg")
@@ -180,7 +179,7 @@ def test_second_link_replaces_the_stored_key_only_after_confirmation(phone: Brow
     phone.wait_for_text("version 2")
     phone.driver.get(second["link"])
     tap(phone, "Replace it")
-    wait_for_route(phone, "/apps")
+    wait_for_route(phone, "/app/ballot")
     assert phone.texts("#wallet") == ["second"]
 
 
@@ -226,7 +225,8 @@ def test_forgotten_key_cannot_read_and_its_link_restores_it_at_another_address(
     type_into(phone, "[name=secret]", "abandon abandon\n")
     phone.wait_for_text("not 2")
     type_into(phone, "[name=secret]", link["link"] + "\n")
-    phone.wait_for_text(link["address"])
+    wait_for_route(phone, "/app/ballot")
+    assert phone.texts("#wallet") == ["forgetful"]
     phone.one("#pulse[data-state=live]")
 
 
@@ -247,7 +247,8 @@ def test_created_key_shows_the_command_and_works_once_it_has_a_name(phone: Brows
         assert "Stratum" not in phone.text
     assert shell("network", "revoke", "newcomer").code == 0
     wait_for_route(phone, "/wallet")
-    phone.wait_for_text("This key has no name")
+    phone.wait_for_text("This key was revoked")
+    assert (phone.texts("#wallet"), "pychain network" in phone.text) == (["newcomer (revoked)"], False)
 
 
 def test_api_user_can_open_the_explorer(phone: Browser) -> None:
@@ -271,9 +272,9 @@ def test_api_user_can_open_the_explorer(phone: Browser) -> None:
 def test_outsider_can_open_only_a_public_view(phone: Browser, node: ClosedNetworkNode) -> None:
     phone.driver.get(node.base.replace("127.0.0.1", "outside.test") + "/#/app/ballot/result?poll=a?b%26c")
     phone.one("#pulse[data-state=locked]")
-    phone.until(lambda: phone.texts("main dd") == ["a?b&c"])
+    phone.until(lambda: phone.texts(".given .text") == ["a?b&c"])
     phone.go("/app/ballot/other")
-    wait_for_route(phone, "/wallet")
+    phone.wait_for_text("Your card is needed")
 
 
 def test_link_over_plain_http_stores_nothing_and_leads_to_https(
@@ -326,13 +327,12 @@ def test_application_page_explains_why_a_stored_key_is_unusable(phone: Browser, 
     with Daemon(tmp_path / "node", network=str(spec), web=True, apps=[BALLOT]).wait_ready() as node:
         assert node.ready is not None
         phone.driver.get(f"{node.ready['api']}/#/key/{'0' * 32}")
-        wait_for_route(phone, "/apps")
-        phone.go("/app/ballot")
+        wait_for_route(phone, "/app/ballot")
         with phone.blocking("*/web/words.txt"):
             phone.driver.refresh()
             phone.wait_for_text("The stored key cannot be used. The node does not answer.")
         phone.driver.refresh()
-        phone.wait_for_text("signed with your key")
+        phone.wait_for_text("What you can do")
 
 
 def test_refused_cookie_is_reported_and_not_mistaken_for_an_unnamed_key(phone: Browser, shell: Shell) -> None:

@@ -1,6 +1,15 @@
-// Set the chosen theme before anything is painted; the default is the system's.
+// Runs before anything is painted. It uses only old syntax, so that it also runs where the modules cannot.
 "use strict";
-{
-  const chosen = localStorage.getItem("theme");
-  if (chosen === "light" || chosen === "dark") document.documentElement.dataset.theme = chosen;
+try {
+  var chosenTheme = localStorage.getItem("theme");
+  if (chosenTheme === "light" || chosenTheme === "dark") document.documentElement.dataset.theme = chosenTheme;
+} catch (error) {
+  // The browser denies its storage, so the system's theme applies.
+}
+try {
+  // These are the newest features that reading needs: lookbehind in Safari, and dialogs in Firefox.
+  new RegExp("(?<!a)b");
+  if (!window.HTMLDialogElement || !window.structuredClone) throw new TypeError("too old");
+} catch (error) {
+  document.documentElement.dataset.outdated = "";
 }

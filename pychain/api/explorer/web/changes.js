@@ -1,16 +1,10 @@
-/**
- * Calls subscribers when the chain may have changed. All of them share one event stream.
- *
- * The stream is read with `fetch`, because `EventSource` cannot send the header that prevents a password dialog.
- */
+/** Calls subscribers when the chain may have changed. All of them share one event stream. */
+
+import { HIDDEN_MS } from "../js/requests.js";
 
 const RETRY_MS = 1_000;
 /** The wait after the node has refused the stream, which only a new name or setting changes. */
 const REFUSED_RETRY_MS = 10_000;
-/** The node sends a comment every 15 s, so a longer silence means that the connection is dead. */
-const SILENCE_MS = 40_000;
-/** How long a hidden page keeps its stream: a browser has six connections per host for all of its tabs. */
-const HIDDEN_MS = 60_000;
 
 export class Changes {
   #session;
@@ -59,25 +53,16 @@ export class Changes {
     const connection = new AbortController();
     const abort = () => connection.abort();
     ended.addEventListener("abort", abort, { signal: connection.signal });
-    let silence = setTimeout(abort, SILENCE_MS);
+    let shownMs = performance.now();
+    const onEvents = (events) => {
+      if (events.some(({ kind }) => kind === "tip" || kind === "reset")) this.#notifyAll();
+      if (!document.hidden) shownMs = performance.now();
+      else if (performance.now() - shownMs >= HIDDEN_MS) abort();
+    };
     try {
-      const response = await this.#session.open("api/v1/events?types=tip", { signal: connection.signal });
       // A block that came before the stream was open has no event.
-      this.#notifyAll();
-      const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-      let unfinished = "";
-      for (let shownMs = performance.now(); performance.now() - shownMs < HIDDEN_MS; ) {
-        const { done, value } = await reader.read();
-        if (done) return;
-        clearTimeout(silence);
-        silence = setTimeout(abort, SILENCE_MS);
-        const lines = (unfinished + value).split("\n");
-        unfinished = lines.pop();
-        if (lines.some((line) => line === "event: tip" || line === "event: reset")) this.#notifyAll();
-        if (!document.hidden) shownMs = performance.now();
-      }
+      await this.#session.open("api/v1/events?types=tip", { signal: connection.signal, listener: { onOpen: () => this.#notifyAll(), onEvents } });
     } finally {
-      clearTimeout(silence);
       abort();
     }
   }

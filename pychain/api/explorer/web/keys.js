@@ -4,8 +4,10 @@
  * A key is an object with `publicKey` (32 bytes) and `sign(bytes)`, which resolves to 64 bytes.
  */
 
+import { request } from "../js/requests.js";
 import { concat, fromHex, littleEndian, randomBytes, regroup, sha256, subtle, utf8 } from "./bytes.js";
 import { unreachable } from "./errors.js";
+import { publicKeyOf } from "./public_key.js";
 
 const PKCS8_PREFIX = fromHex("302e020100300506032b657004220420");
 /** The path of a wallet's first account, m/44'/7371107'/0' (SLIP-0010). */
@@ -41,9 +43,8 @@ export async function devKey(index) {
 
 async function keyFromSeed(seed) {
   const key = await subtle().importKey("pkcs8", concat(PKCS8_PREFIX, seed), "Ed25519", true, ["sign"]);
-  const { x } = await subtle().exportKey("jwk", key);
-  const publicKey = Uint8Array.from(atob(x.replaceAll("-", "+").replaceAll("_", "/")), (each) => each.charCodeAt(0));
-  return { publicKey, sign: async (bytes) => new Uint8Array(await subtle().sign("Ed25519", key, bytes)) };
+  const sign = async (bytes) => new Uint8Array(await subtle().sign("Ed25519", key, bytes));
+  return { publicKey: await publicKeyOf(key, seed), sign };
 }
 
 async function hmacSha512(secret, data) {
@@ -96,7 +97,7 @@ let loadedWords = null;
 
 async function wordList() {
   if (loadedWords === null) {
-    const text = await fetch(new URL("words.txt", import.meta.url)).then((answer) => (answer.ok ? answer.text() : null)).catch(() => null);
+    const text = await request(new URL("words.txt", import.meta.url)).then((answer) => (answer.ok ? answer.text : null), () => null);
     if (text === null) throw unreachable();
     loadedWords = text.trim().split(/\s+/);
   }

@@ -65,6 +65,11 @@ class Node {
     return this.#session.name;
   }
 
+  /** The name that the key had if it is revoked, and otherwise null. Only the explorer uses it. */
+  get revokedName() {
+    return this.#session.revokedName;
+  }
+
   /** Returns a REST resource, such as `get("blocks", { limit: 5 })`. */
   get(path, parameters = {}) {
     return this.#session.get(path, parameters);

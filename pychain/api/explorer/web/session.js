@@ -1,6 +1,7 @@
 /** Requests to the node that served this module, and the login that they may need. */
 
-import { parseJson } from "../js/api.js";
+import { parseJson } from "../js/json.js";
+import { request } from "../js/requests.js";
 import { encodeAddress } from "./address.js";
 import { concat, fromHex, toHex, utf8 } from "./bytes.js";
 import { MISC_ERROR, NodeError, unreachable } from "./errors.js";
@@ -9,8 +10,7 @@ import { canonicalJson } from "./json.js";
 const ROOT = new URL("../", import.meta.url);
 const LOGIN_DOMAIN = utf8("pychain/login/v1");
 const PLAIN_TEXT = "text/plain; charset=utf-8";
-/** A read of an application may wait ten seconds for its turn. */
-const TIMEOUT_MS = 30_000;
+const REVOKED = /^unknown-sender: the account '([^']+)' was revoked/;
 export const WAIT_S = 60;
 const FIRST_PAUSE_MS = 50;
 const LONGEST_PAUSE_MS = 1_000;
@@ -61,6 +61,8 @@ export class Session {
   hrp = null;
   address = null;
   name = null;
+  /** The name that the key had, if its last login was refused because it is revoked. */
+  revokedName = null;
   #headers;
   #login = null;
 
@@ -78,13 +80,13 @@ export class Session {
   }
 
   /** Calls a JSON-RPC method of /web/rpc, and returns its result. */
-  async call(method, params, timeoutMs = TIMEOUT_MS) {
-    const answer = await readJson(await this.open("web/rpc", { body: { jsonrpc: "2.0", id: 1, method, params }, timeoutMs }));
+  async call(method, params, timeoutMs = undefined) {
+    const answer = readJson(await this.open("web/rpc", { body: { jsonrpc: "2.0", id: 1, method, params }, timeoutMs }));
     if (answer?.id === 1 && "result" in answer) return answer.result;
     throw answer?.jsonrpc === "2.0" ? refusal(answer, null) : unreachable();
   }
 
-  /** Sends a request, and returns its successful response. After a 401, it logs in and repeats the request once. */
+  /** Sends a request, and returns its successful answer. After a 401, it logs in and repeats the request once. */
   async open(path, options = {}) {
     try {
       return await this.#fetch(path, options);
@@ -109,43 +111,43 @@ export class Session {
       if (this.key) await this.logIn();
     } catch (error) {
       if (error.reason !== "unknown-sender") throw error;
-      this.name = null;
     }
   }
 
   async #signChallenge() {
-    const { hrp, challenge } = await readJson(await this.#fetch("web/login"));
+    const { hrp, challenge } = readJson(await this.#fetch("web/login"));
     this.hrp = hrp;
     this.address = encodeAddress(hrp, this.key.publicKey);
     const signature = new Uint8Array(await this.key.sign(concat(LOGIN_DOMAIN, fromHex(challenge))));
     const body = { public_key: toHex(this.key.publicKey), signature: toHex(signature) };
-    this.name = (await readJson(await this.#fetch("web/login", { body }))).name;
-  }
-
-  async #fetch(path, { body = null, timeoutMs = TIMEOUT_MS, signal = AbortSignal.timeout(timeoutMs) } = {}) {
-    const post = body && { method: "POST", body: canonicalJson(body), headers: { ...this.#headers, "Content-Type": "application/json" } };
-    let response, text;
     try {
-      response = await fetch(new URL(path, ROOT), { headers: this.#headers, signal, ...post });
-      if (response.ok) return response;
-      text = await response.text();
-    } catch {
-      throw unreachable();
+      this.name = readJson(await this.#fetch("web/login", { body })).name;
+      this.revokedName = null;
+    } catch (error) {
+      if (error.reason === "unknown-sender") Object.assign(this, { name: null, revokedName: REVOKED.exec(error.message)?.[1] ?? null });
+      throw error;
     }
-    throw errorOf(response, text);
+  }
+
+  /** `options` are those of `request`. */
+  async #fetch(path, { body = null, ...options } = {}) {
+    const post = body && { method: "POST", body: canonicalJson(body), headers: { ...this.#headers, "Content-Type": "application/json" } };
+    const answer = await request(new URL(path, ROOT), { headers: this.#headers, ...options, ...post }).catch(() => Promise.reject(unreachable()));
+    if (answer.ok) return answer;
+    throw errorOf(answer);
   }
 }
 
-async function readJson(response) {
+function readJson({ text }) {
   try {
-    return parseJson(await response.text());
+    return parseJson(text);
   } catch {
-    throw unreachable(); // The answer was cut, or is not the node's.
+    throw unreachable(); // The answer is not the node's.
   }
 }
 
-/** Returns the NodeError for a response whose status is not a success. */
-function errorOf({ status, headers }, text) {
+/** Returns the NodeError for an answer whose status is not a success. */
+function errorOf({ status, headers, text }) {
   try {
     return refusal(JSON.parse(text), status);
   } catch {

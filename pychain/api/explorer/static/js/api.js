@@ -1,5 +1,8 @@
 /** The node's REST resources. */
 
+import { parseJson } from "./json.js";
+import { request } from "./requests.js";
+
 /** The node answered with an error. `status` is HTTP's. */
 export class ApiError extends Error {
   constructor(status, message) {
@@ -8,30 +11,26 @@ export class ApiError extends Error {
   }
 }
 
-/** How requests log in: their `headers`, and `logIn`, which is null or runs after a 401, before one more attempt. */
-export const access = { headers: {}, logIn: null };
+/**
+ * How requests log in: their `headers`, their `timeoutMs`, and `logIn`, which is null or runs after a 401, before one
+ * more attempt.
+ */
+export const access = { headers: {}, timeoutMs: undefined, logIn: null };
 
 /** GET /api/v1/`path`; null parameters are skipped. Throws ApiError, or TypeError if the node is unreachable. */
 export async function get(path, parameters = {}, signal = undefined) {
   const given = Object.entries(parameters).filter(([, value]) => value !== null && value !== undefined);
-  const query = given.length ? `?${new URLSearchParams(given)}` : "";
-  const request = () => fetch(`api/v1/${path}${query}`, { signal, headers: access.headers });
+  return parseJson(await read(given.length ? `${path}?${new URLSearchParams(given)}` : path, { signal }));
+}
+
+/** Returns the text of a resource. `options` are those of `request`. */
+export async function read(path, options) {
+  const send = () => request(`api/v1/${path}`, { ...options, headers: access.headers, timeoutMs: access.timeoutMs });
   const { logIn } = access;
-  let response = await request();
-  if (response.status === 401 && logIn) response = await logIn().then(request);
-  const text = await response.text();
-  if (response.ok) return parseJson(text);
-  throw new ApiError(response.status, messageOf(text));
-}
-
-/** Parses JSON. Integers beyond 2^53 become BigInt, if the browser provides a number's source text. */
-export function parseJson(text) {
-  return JSON.parse(text, exact);
-}
-
-function exact(key, value, context) {
-  if (typeof value !== "number" || Number.isSafeInteger(value) || !/^-?\d+$/.test(context?.source ?? "")) return value;
-  return BigInt(context.source);
+  let answer = await send();
+  if (answer.status === 401 && logIn) answer = await logIn().then(send);
+  if (answer.ok) return answer.text;
+  throw new ApiError(answer.status, messageOf(answer.text));
 }
 
 function messageOf(text) {

@@ -3,10 +3,12 @@
  * texts, so they are only ever inserted as text.
  */
 
-import { get, parseJson } from "./api.js";
+import { get } from "./api.js";
 import { h } from "./dom.js";
-import { jsonText, utf8Text, visible } from "./format.js";
-import { badge, jsonWithNames } from "./parts.js";
+import { utf8Text } from "./format.js";
+import { parseJson } from "./json.js";
+import { badge } from "./parts.js";
+import { framed, inline, shape, withNames } from "./shapes.js";
 
 const NAME = "[a-z][a-z0-9_]{0,31}";
 const CALL_PREFIX = new RegExp(`^app:(${NAME})\\.`);
@@ -52,10 +54,11 @@ export function decodeCall(tx) {
 
 export const statusBadge = (status) => badge(status, STATUS_KINDS[status] ?? "");
 
-/** Returns a call's name and arguments on one line, such as `ballot.vote option="soup" poll="lunch"`. */
-export function callText(name, values) {
-  const pairs = (show) => Object.entries(values ?? {}).flatMap(([key, value]) => [` ${visible(key)}=`, show(value)]);
-  return h("span", { class: "clipped", title: name + pairs(jsonText).join("") }, h("strong", null, name), pairs(jsonWithNames));
+/** Returns a call's name and arguments on one line, such as `ballot.vote option: soup, poll: lunch`. */
+function callText(name, values) {
+  const line = h("span", { class: "clipped" }, h("strong", null, name), " ", inline(values ?? {}));
+  line.title = line.textContent;
+  return line;
 }
 
 /** Returns a call for a list, with its status. The status of a mined call is filled in when its receipt arrives. */
@@ -86,5 +89,5 @@ function loadStatus(app, txid) {
 /** Returns a receipt's reason, or else the action's return value. Returns null if it has neither. */
 export function receiptOutcome({ reason, result }) {
   if (reason === null && result === null) return null;
-  return h("span", { class: "memo" }, reason === null ? jsonWithNames(result) : visible(reason));
+  return reason === null ? framed(shape(result)) : h("span", { class: "memo" }, withNames(reason));
 }

@@ -2,8 +2,10 @@
 
 import { h } from "./dom.js";
 import { coins, count, duration, units } from "./format.js";
+import { parseJson, writeJson } from "./json.js";
 import { addressOf } from "./names.js";
 import { button, tile } from "./parts.js";
+import { request } from "./requests.js";
 
 const MODES = { off: "off", transaction: "for each transfer", 1: "every second", 10: "every 10 s" };
 /** Seconds by which the clock can be moved at once. */
@@ -17,29 +19,22 @@ let key = null;
 export async function call(method, ...params) {
   const isFresh = key === null;
   key ??= await fetchKey();
-  const body = JSON.stringify({ jsonrpc: "2.0", id: 1, method, params }, keepDigits);
-  const response = await fetch("dev/rpc", { method: "POST", headers: { "content-type": "application/json", "x-pychain-page": key }, body });
+  const body = writeJson({ jsonrpc: "2.0", id: 1, method, params });
+  const response = await request("dev/rpc", { method: "POST", headers: { "content-type": "application/json", "x-pychain-page": key }, body });
   if (response.status === FORBIDDEN) {
     key = null;
     if (!isFresh) return call(method, ...params); // The node was restarted, and has a new key.
     throw new Error("the node refuses this page");
   }
-  const { result, error } = await response.json();
+  const { result, error } = parseJson(response.text);
   if (error) throw new Error(error.message);
   return result;
 }
 
-/** Writes a BigInt with all its digits. Throws for a number that JavaScript may have rounded. */
-function keepDigits(name, value) {
-  if (typeof value === "bigint") return JSON.rawJSON ? JSON.rawJSON(String(value)) : keepDigits(name, Number(value));
-  if (Number.isInteger(value) && !Number.isSafeInteger(value)) throw new Error(`this browser cannot send the number ${value} exactly`);
-  return value;
-}
-
 async function fetchKey() {
-  const response = await fetch("dev/key");
-  if (!response.ok) throw new Error((await response.text()).trim());
-  return (await response.json()).key;
+  const { ok, text } = await request("dev/key");
+  if (!ok) throw new Error(text.trim());
+  return JSON.parse(text).key;
 }
 
 /** A button that calls the node; the result is written into `outcome`. */

@@ -6,7 +6,7 @@
 const SVG = "http://www.w3.org/2000/svg";
 const OTHER_PAGES = new Set(["docs", "openapi.json", "site/"]);
 /** The explorer's own pages, and the node's resources. */
-const OWN = /^(#\/|api\/v1\/[\w/]+$)/;
+const OWN = /^(#\/|api\/v1\/[\w/]+($|\?))/;
 /** Attributes that the user's clicks set. An update keeps them. */
 const SET_BY_USER = new Set(["open", "data-whole"]);
 const still = matchMedia("(prefers-reduced-motion: reduce)");

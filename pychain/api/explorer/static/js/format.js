@@ -19,10 +19,21 @@ export function coins(units) {
   return grouped.format(whole) + decimals;
 }
 
-/** Coins as base units: "1.5" -> 150000000n. Throws an Error if the text is not an amount. */
-export function units(text) {
-  const [, whole, decimals = ""] = /^(\d+)(?:\.(\d{0,8}))?$/.exec(text.trim()) ?? [];
-  if (whole === undefined) throw new Error(`"${text}" is not an amount of coins`);
+/**
+ * Typed coins as base units: "1.5" or "1,5" -> 150000000n. Many phones offer only a comma. Throws an Error if the text
+ * is not an amount, or if its separator may also group thousands.
+ *
+ * locale: the person's, which may group thousands with a point.
+ */
+export function units(typed, locale = undefined) {
+  const text = typed.trim();
+  const [, whole, separator, decimals = ""] = /^(?=[.,]?\d)(\d*)(?:([.,])(\d{0,8}))?$/.exec(text) ?? [];
+  if (whole === undefined) throw new Error(`"${text}" is not an amount of coins. Type only digits, with at most 8 decimals, as in 1234.5`);
+  const mayGroup = separator === "," || decimals === "000" || (10_000).toLocaleString(locale).includes(".");
+  if (mayGroup && /^[1-9]\d{0,2}$/.test(whole) && decimals.length === 3) {
+    const small = decimals === "000" ? whole : `${whole}${separator}${decimals}0`;
+    throw new Error(`"${text}" is ambiguous. Type ${whole}${decimals} if you mean thousands, or else ${small}`);
+  }
   return BigInt(whole) * COIN + BigInt(decimals.padEnd(8, "0"));
 }
 
@@ -124,14 +135,17 @@ export function memoText(hex) {
   }
 }
 
+const escape = (character) => `\\u{${character.codePointAt(0).toString(16)}}`;
+
 /** Returns a text with its unprintable characters written as escapes, such as \u{202e}. */
 export function visible(text) {
-  return text.replace(UNPRINTABLE, (character) => `\\u{${character.codePointAt(0).toString(16)}}`);
+  return text.replace(UNPRINTABLE, escape);
 }
 
-/** Returns a value as JSON for people, with spaces and with unprintable characters escaped. It accepts BigInt. */
-export function jsonText(value) {
-  if (Array.isArray(value)) return `[${value.map(jsonText).join(", ")}]`;
-  if (value && typeof value === "object") return `{${Object.entries(value).map(([key, each]) => `${jsonText(key)}: ${jsonText(each)}`).join(", ")}}`;
-  return typeof value === "string" ? visible(JSON.stringify(value)) : String(value);
+/** Matches every character that leaves no mark, except a single space between words. */
+const INVISIBLE = /([\p{C}\p{Default_Ignorable_Code_Point}\u2800]|[^\P{Z} ]|(?<!\S) | (?!\S))/u;
+
+/** Splits a text at its invisible characters. The pieces at odd indexes are those characters, written as escapes. */
+export function splitInvisible(text) {
+  return text.split(INVISIBLE).map((piece, index) => (index % 2 ? escape(piece) : piece));
 }

@@ -1,52 +1,118 @@
-/** Forms for the actions and views of an application, built from their JSON Schemas. */
+/** The form of an action or a view, built from its JSON Schema. It keeps what was typed only in memory. */
 
-import { parseJson } from "./api.js";
 import { h } from "./dom.js";
-import { jsonText } from "./format.js";
-import { addressOf } from "./names.js";
+import { choiceField, field } from "./fields.js";
+import { identity } from "./identity.js";
+import { writeJson } from "./json.js";
+import { addressOf, nameOf } from "./names.js";
+import { framed, shape } from "./shapes.js";
+import { FieldError, firstDraft, fitDraft, isEmpty, labelOf, readDraft } from "./values.js";
 
-/** Returns a type as an application's file writes it, such as `tuple[str, ...]`. */
-export function typeName(schema) {
-  if (schema.anyOf) return schema.anyOf.map(typeName).join(" | ");
-  if (schema.prefixItems) return `tuple[${schema.prefixItems.map(typeName).join(", ")}]`;
-  if (schema.type === "array") return `tuple[${schema.items ? typeName(schema.items) : "?"}, ...]`;
-  if (schema.format === "address") return "Address";
-  return { string: "str", integer: "int", boolean: "bool", null: "None" }[schema.type] ?? schema.title;
+/** Returns the address that a typed name or address stands for, or null. */
+export function findAddress(schema, text) {
+  const address = addressOf(text).toLowerCase();
+  if (!new RegExp(schema.pattern).test(address)) return null;
+  try {
+    // Only a node with `--web` serves the code for the checksum. On other nodes, the call itself is refused.
+    identity.client?.decodeAddress(address.slice(0, address.lastIndexOf("1")), address);
+    return address;
+  } catch {
+    return null;
+  }
 }
 
-/** Returns a sample value, which shows how to write the type in JSON. */
-function sampleOf(schema) {
-  if (schema.anyOf) return sampleOf(schema.anyOf[0]);
-  if (schema.type === "array") return (schema.prefixItems ?? [schema.items, schema.items]).filter(Boolean).map(sampleOf);
-  if (schema.type === "object") return Object.fromEntries(Object.entries(schema.properties).map(([name, each]) => [name, sampleOf(each)]));
-  return { string: schema.format ?? "text", integer: 0, boolean: true }[schema.type] ?? null;
+export class ParameterForm {
+  element;
+  #fields = h("div", { class: "fields" });
+  #given = new Map();
+  #drawn = null;
+  /** For each parameter, its `schema`, its `field`, and the `first` draft of that field as JSON. */
+  #parameters = new Map();
+
+  /** `buttons` follow the fields. `onSubmit` is called for the first of them, and for Enter. */
+  constructor(buttons, onSubmit) {
+    this.element = h("form", { novalidate: true }, this.#fields, h("div", { class: "buttons" }, buttons));
+    this.element.addEventListener("submit", (event) => {
+      event.preventDefault();
+      this.#unmark();
+      onSubmit();
+    });
+    this.element.addEventListener("input", () => this.#unmark());
+  }
+
+  /**
+   * Shows the fields of a method, and returns true if they have changed. Typed text stays if its parameter remains.
+   *
+   * given: the values of a link by parameter. One value is fixed, and several are a choice.
+   */
+  update(schema, given = new Map()) {
+    const content = writeJson([schema.properties, [...given]]);
+    // An address in a default or in the link is shown by its name, which may arrive later.
+    const drawn = content + content.match(/[a-z0-9]{60,}/g)?.map(nameOf);
+    if (drawn === this.#drawn) return false;
+    const focused = this.element.contains(document.activeElement) && document.activeElement.dataset.parameter;
+    this.#drawn = drawn;
+    this.#given = given;
+    this.#parameters = new Map(Object.entries(schema.properties).map(([name, type]) => [name, this.#build(name, type)]));
+    this.#fields.replaceChildren(...[...this.#parameters.values()].map((each) => each.field.element));
+    if (focused) [...this.#fields.querySelectorAll("input")].find((input) => input.dataset.parameter === focused)?.focus();
+    return true;
+  }
+
+  #build(name, schema) {
+    const [old, values, place] = [this.#parameters.get(name), this.#given.get(name), { parameter: name, label: labelOf(name) }];
+    const exact = (value) => shape(value, { schema, isExact: true });
+    if (values?.length === 1) {
+      return { schema, field: { element: h("div", { class: "field fixed" }, h("div", { class: "caption" }, place.label), framed(exact(values[0]))) } };
+    }
+    if (values) {
+      const options = values.map((value, index) => [String(index), withoutLinks(h("div", null, exact(value)))]);
+      return { schema, field: choiceField(options, old?.field.draft() ?? "", place) };
+    }
+    const first = firstDraft(schema, nameOf);
+    const isTyped = old !== undefined && writeJson(old.field.draft()) !== old.first;
+    return { schema, first: writeJson(first), field: field(schema, isTyped ? fitDraft(schema, old.field.draft()) : first, place) };
+  }
+
+  /** Returns all arguments. Throws a FieldError, and marks and focuses its field. */
+  values() {
+    return this.#read([...this.#parameters.keys()]);
+  }
+
+  /** Like `values`, but returns only the arguments whose fields were changed. */
+  changedValues() {
+    const isChanged = ({ schema, first, field: each }) => writeJson(each.draft()) !== first && !(isEmpty(schema, each.draft()) && isEmpty(schema, JSON.parse(first)));
+    return this.#read([...this.#parameters].filter(([, parameter]) => isChanged(parameter)).map(([name]) => name));
+  }
+
+  #read(names) {
+    try {
+      return Object.fromEntries(names.map((name) => [name, this.#readOne(name)]));
+    } catch (error) {
+      const control = error instanceof FieldError ? this.#parameters.get(error.path[0]).field.find(error.path.slice(1)) : null;
+      if (control?.type === "text") control.setAttribute("aria-invalid", "true");
+      control?.focus();
+      throw error;
+    }
+  }
+
+  #readOne(name) {
+    const [{ schema, field: each }, values] = [this.#parameters.get(name), this.#given.get(name)];
+    if (!values) return readDraft(name, schema, each.draft(), findAddress);
+    if (values.length === 1) return values[0];
+    if (each.draft() === "") throw new FieldError({ path: [name], labels: [labelOf(name)] }, "needs a choice. Tap one of the answers");
+    return values[Number(each.draft())];
+  }
+
+  #unmark() {
+    for (const control of this.element.querySelectorAll("[aria-invalid]")) control.removeAttribute("aria-invalid");
+  }
 }
 
-/**
- * Returns a form with a field for each parameter in `schema`.
- *
- * `id` identifies the form. An update of the page keeps a form with the same id, together with what was typed.
- * `senders` are the keys that can sign, each as [value, label]. With more than one, the form has a choice.
- * `submit` gets the texts by parameter name, and the sender's value. An empty field with a default is left out. The
- * button is disabled until `submit` has finished.
- */
-export function parameterForm({ id, schema, button, senders = [] }, submit) {
-  const fields = Object.entries(schema.properties).map(([name, type]) => [name, type, field(name, type)]);
-  const sender = h("select", { "data-sender": true }, senders.map(([value, label]) => h("option", { value }, label)));
-  const send = h("button", { class: "button" }, button);
-  const form = h(
-    "form",
-    { "data-live": id },
-    fields.map(([name, type, input]) => h("label", null, h("span", null, name, h("span", { class: "quiet" }, `: ${typeName(type)}`)), input)),
-    senders.length > 1 && h("label", { class: "sender" }, h("span", { class: "quiet" }, "sender"), sender),
-    send,
-  );
-  form.addEventListener("submit", (event) => {
-    event.preventDefault();
-    const given = fields.filter(([, type, input]) => input.value !== "" || !("default" in type));
-    whileBusy(send, () => submit(Object.fromEntries(given.map(([name, , input]) => [name, input.value])), sender.value));
-  });
-  return form;
+/** A tap on a name within a choice must choose it. The name keeps its look, which no text can have. */
+function withoutLinks(element) {
+  for (const link of element.querySelectorAll("a")) link.removeAttribute("href");
+  return element;
 }
 
 /** Disables a button while `work` runs. A disabled button loses the focus, so it gets the focus back. */
@@ -58,50 +124,4 @@ export async function whileBusy(button, work) {
     button.disabled = false;
     if (document.activeElement === document.body) button.focus({ preventScroll: true });
   }
-}
-
-/** Returns a field whose text the browser neither corrects, remembers nor sends to a spell checker. */
-export const textField = (attributes) => h("input", { autocomplete: "off", autocapitalize: "off", autocorrect: "off", spellcheck: "false", ...attributes });
-
-const isAddress = (schema) => (schema.anyOf?.[0] ?? schema).format === "address";
-
-/** The fields have no `name`, because a parameter called `dataset` or `remove` would hide that property of the form. */
-function field(name, type) {
-  if (type.type === "boolean") {
-    return h("select", { "data-parameter": name }, [false, true].map((value) => h("option", { selected: value === type.default }, String(value))));
-  }
-  const isText = type.type === "string";
-  const placeholder = "default" in type ? `default: ${jsonText(type.default)}` : isText || type.type === "integer" ? null : `for example ${jsonText(sampleOf(type))}`;
-  return textField({ "data-parameter": name, placeholder, list: isAddress(type) && "names" });
-}
-
-/** Converts the texts of a form into arguments. Text parameters stay as they are, and all others are parsed as JSON. */
-export function parseArguments(schema, texts) {
-  const parse = (name, type, text) => {
-    // An address that may be None needs no quotes either.
-    if (type.type === "string" || (isAddress(type) && !/^\s*("|null\s*$)/.test(text))) return text;
-    try {
-      return parseJson(text);
-    } catch {
-      throw new Error(`${name} must be JSON, for example ${jsonText(sampleOf(type))}`);
-    }
-  };
-  const types = schema.properties;
-  return Object.fromEntries(Object.entries(texts).map(([name, text]) => [name, withAddresses(types[name], parse(name, types[name], text))]));
-}
-
-/** Returns a value with the address in place of each name that stands where its type has an `Address`. */
-function withAddresses(schema, value) {
-  const type = schema?.anyOf?.[0] ?? schema;
-  if (!type || value === null) return value;
-  if (typeof value === "string") return isAddress(type) ? addressOf(value) : value;
-  if (Array.isArray(value)) return value.map((item, index) => withAddresses(type.prefixItems?.[index] ?? type.items, item));
-  if (typeof value !== "object") return value;
-  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, withAddresses(type.properties?.[name], item)]));
-}
-
-/** Returns arguments as the fields of a view's query, in which only a text parameter is not JSON. */
-export function toQuery(schema, values) {
-  const text = (name, value) => (schema.properties[name].type === "string" ? value : JSON.stringify(value, (_, each) => (typeof each === "bigint" ? JSON.rawJSON(String(each)) : each)));
-  return new URLSearchParams(Object.entries(values).map(([name, value]) => [name, text(name, value)]));
 }

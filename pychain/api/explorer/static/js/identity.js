@@ -3,6 +3,8 @@
 import { access } from "./api.js";
 
 const PASSWORD_CHOICE = "pychain.password";
+/** A request waits while a person types the password. */
+const PASSWORD_TIMEOUT_MS = 120_000;
 const { web, needsPassword } = document.documentElement.dataset;
 
 /** Dispatches `change` when the key, or the way to log in, has changed. */
@@ -99,6 +101,7 @@ class Identity extends EventTarget {
     Object.assign(this, { phrase, node, problem });
     // With this header, a 401 does not make the browser ask for a password.
     access.headers = this.usesPassword ? {} : { Authorization: "Pychain" };
+    access.timeoutMs = this.usesPassword ? PASSWORD_TIMEOUT_MS : undefined;
     // A 401 in spite of the dialog means that the person has cancelled it. It must not come back unasked.
     access.logIn = this.usesPassword ? () => this.usePassword(false) : node && (() => node.logIn());
     this.dispatchEvent(new Event("change"));

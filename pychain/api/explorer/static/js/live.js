@@ -1,24 +1,42 @@
 /**
  * The node's events, live: one event stream for all pages.
  *
- * Dispatches the node's own kinds (`tip`, `reorg`, `tx`, `peer`) with their data in `detail`; `resync` if events
- * may have been missed, so that pages must reload their data; `state` when it changes.
+ * Dispatches the node's own kinds (`tip`, `reorg`, `tx`, `peer`) with their data in `detail`, and these:
+ *
+ * - `change` after a `tip` that may have changed an application or a name. Most blocks of a class are empty.
+ * - `manifest` after a `tip` that shows a new manifest, which has the names and the published applications.
+ * - `resync` if events may have been missed, so that pages must reload their data.
+ * - `state` when it changes.
  */
 
-import { get } from "./api.js";
+import { get, read } from "./api.js";
 import { identity } from "./identity.js";
+import { parseJson } from "./json.js";
+import { HIDDEN_MS } from "./requests.js";
 
-const KINDS = ["tip", "reorg", "tx", "peer"];
 const RETRY_MS = 3_000;
-/** How long a hidden page keeps its stream: a browser has six connections per host for all of its tabs. */
-const HIDDEN_MS = 60_000;
+/** The kinds that every page gets. The others are so frequent that only a page that shows them asks for them. */
+const BASIC_KINDS = ["tip", "reorg"];
 
 export class Live extends EventTarget {
   /** `connecting`, `live`, `away`, or `locked` if this browser has no login that allows reading. */
   state = "connecting";
-  #source = null;
+  /** The node's status when the stream was opened, or null before that. */
+  status = null;
+  /** Counts the events after which an application may have other data. */
+  changes = 0;
+  /** When the latest block arrived, as `Date.now()` counts. */
+  tipMs = 0;
+  #types = BASIC_KINDS.join();
+  #connection = null;
+  #isOpen = false;
   #timer = 0;
-  #attempt = 0;
+  #manifestSerial = null;
+
+  /** True on a node that may serve a whole class. Pages then poll rarely, because each poll is made by every phone. */
+  get isCrowded() {
+    return identity.isOn && !this.status?.dev;
+  }
 
   open() {
     document.addEventListener("visibilitychange", () => this.#onVisibilityChange());
@@ -29,50 +47,90 @@ export class Live extends EventTarget {
     this.#connect();
   }
 
+  /** Makes the stream carry those of these kinds that it would otherwise leave out, and no others. */
+  select(kinds) {
+    const types = [...BASIC_KINDS, ...["tx", "peer"].filter((kind) => kinds.has(kind))].join();
+    if (types === this.#types) return;
+    this.#types = types;
+    if (this.#connection !== null) this.#connect();
+  }
+
+  /** Returns the status of the present connection, or else reads it. */
+  async readStatus() {
+    return this.#isOpen ? this.status : get("status");
+  }
+
+  /** Reports that a request got no answer. A browser without a stream has no other way to notice that. */
+  onNoAnswer() {
+    if (this.state !== "locked") return;
+    this.#setState("away");
+    this.#connect();
+  }
+
   #close() {
     clearTimeout(this.#timer);
-    this.#source?.close();
-    this.#attempt += 1;
+    this.#connection?.abort();
+    this.#connection = null;
+    this.#isOpen = false;
   }
 
   async #connect() {
     this.#close();
-    if (identity.isOn) {
-      // A stream cannot send the header that prevents a password dialog, so another request logs in first.
-      const attempt = this.#attempt;
-      const error = await get("status").then(() => null, (failure) => failure);
-      if (attempt !== this.#attempt) return;
-      if (error) return this.#retry(error.status === 401 ? "locked" : "away");
+    const { signal } = (this.#connection = new AbortController());
+    let state = "away";
+    try {
+      const status = await get("status", {}, signal);
+      const listener = { onOpen: () => this.#onOpen(status), onEvents: (events) => events.forEach((event) => this.#onEvent(event)) };
+      await read(`events?types=${this.#types}`, { signal, listener });
+    } catch (error) {
+      if (identity.isOn && error.status === 401) state = "locked";
     }
-    const source = new EventSource("api/v1/events");
-    this.#source = source;
-    source.onopen = () => {
-      const missed = this.state !== "live";
-      this.#setState("live");
-      if (missed) this.#dispatch("resync");
-    };
-    source.onerror = () => {
-      // The browser retries by itself after a broken connection, but not after an answer that is not a stream.
-      if (identity.isOn || source.readyState === EventSource.CLOSED) this.#retry("away");
-      else this.#setState("away");
-    };
-    source.addEventListener("reset", () => this.#dispatch("resync"));
-    for (const kind of KINDS) source.addEventListener(kind, (event) => this.#dispatch(kind, JSON.parse(event.data)));
-  }
-
-  #retry(state) {
+    if (signal.aborted) return;
     this.#close();
     this.#setState(state);
     // Without a key, only a change of the identity can unlock the node.
     if (state !== "locked" || identity.node) this.#timer = setTimeout(() => this.#connect(), RETRY_MS);
   }
 
+  #onOpen(status) {
+    this.status = status;
+    this.tipMs = Math.min(Date.now(), 1_000 * status.time);
+    this.#isOpen = true;
+    this.#setState("live");
+    this.#resync();
+    if (document.hidden) this.#onVisibilityChange();
+  }
+
+  #resync() {
+    this.changes += 1;
+    this.#manifestSerial = this.status.manifest_serial ?? null;
+    this.#dispatch("resync");
+  }
+
+  #onEvent({ kind, data }) {
+    if (kind === "reset") this.#resync();
+    else if (kind === "tip") this.#onTip(parseJson(data));
+    else this.#dispatch(kind, parseJson(data));
+  }
+
+  #onTip(tip) {
+    const serial = tip.manifest_serial ?? null;
+    const hasNewManifest = serial !== this.#manifestSerial;
+    const mayHaveChanged = !tip.empty || hasNewManifest;
+    this.#manifestSerial = serial;
+    this.tipMs = Date.now();
+    if (mayHaveChanged) this.changes += 1;
+    this.#dispatch("tip", tip);
+    if (hasNewManifest) this.#dispatch("manifest");
+    if (mayHaveChanged) this.#dispatch("change");
+  }
+
   #onVisibilityChange() {
     clearTimeout(this.#timer);
     if (document.hidden) {
       this.#timer = setTimeout(() => this.#close(), HIDDEN_MS);
-    } else if (this.#source?.readyState !== EventSource.OPEN) {
-      this.#setState("connecting");
+    } else if (!this.#isOpen) {
+      if (this.state !== "locked") this.#setState("connecting");
       this.#connect();
     }
   }

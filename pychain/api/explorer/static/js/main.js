@@ -1,7 +1,7 @@
 /** The frame around the pages: routes, search, theme, and the node's state. */
 
-import { get } from "./api.js";
 import { appNames, forgetCalls } from "./calls.js";
+import { ownRevokedName } from "./card.js";
 import { h } from "./dom.js";
 import { number } from "./format.js";
 import { identity } from "./identity.js";
@@ -13,17 +13,17 @@ import { theme } from "./theming.js";
 import { account } from "./views/account.js";
 import { accounts } from "./views/accounts.js";
 import { app } from "./views/app.js";
-import { apps, POLL_S } from "./views/apps.js";
+import { apps } from "./views/apps.js";
 import { block } from "./views/block.js";
 import { blocks } from "./views/blocks.js";
 import { charts } from "./views/charts.js";
 import { forks } from "./views/forks.js";
 import { key } from "./views/key.js";
 import { mempool } from "./views/mempool.js";
+import { method } from "./views/method.js";
 import { mining } from "./views/mining.js";
 import { overview } from "./views/overview.js";
 import { peers } from "./views/peers.js";
-import { result } from "./views/result.js";
 import { search as searching } from "./views/search.js";
 import { transaction } from "./views/transaction.js";
 import { wallet } from "./views/wallet.js";
@@ -33,26 +33,34 @@ const VIEWS = { account, accounts, app, apps, block, blocks, charts, forks, key,
 const HOME = { account: "accounts", app: "apps", block: "blocks", tx: "blocks" };
 /** A shorter interruption, such as a restart, does not show the banner. */
 const AWAY_MS = 1_500;
-/** Seconds between reads of the named accounts, which have no event. */
-const NAMES_POLL_S = 10;
+/** The pages for people who know nothing about the chain. With `--web`, they have no tabs and no search. */
+const PLAIN_VIEWS = ["app", "apps", "key", "wallet"];
+/** Seconds between reads of the applications and of the names. A block reports a change, but none may come. */
+const APPS_POLL_S = 3, NAMES_POLL_S = 10;
+/** A class reads the names unasked only if no block has come for this long. */
+const CROWDED_NAMES_POLL_MS = 60_000;
 
 const live = new Live();
 const main = document.getElementById("main");
 let page = null;
 /** Whether the page reports its own height. The header then shows that height, so that the two agree. */
 let hasHeight = false;
-let isClosed = false;
+let namesReadMs = 0;
 
 function route() {
   const [path, ...query] = location.hash.replace(/^#\/?/, "").split("?");
   const [view = "", ...segments] = path.split("/").map(decoded);
-  const open = view === "app" && segments[1] ? result : Object.hasOwn(VIEWS, view || "overview") && VIEWS[view || "overview"];
+  const open = view === "app" && segments[1] ? method : Object.hasOwn(VIEWS, view || "overview") && VIEWS[view || "overview"];
   page?.end();
   forgetCalls();
   hasHeight = false;
   main.replaceChildren();
   scrollTo(0, 0);
   page = new Page(main, live, segments, new URLSearchParams(query.join("?")));
+  const isPlain = open === method || (identity.isOn && PLAIN_VIEWS.includes(view));
+  document.body.toggleAttribute("data-plain", isPlain);
+  document.getElementById("home").setAttribute("href", isPlain && identity.isOn ? "#/apps" : "#/");
+  if (!isPlain) showAppsTab();
   const tab = HOME[view] ?? (view || "overview");
   for (const link of document.querySelectorAll("#tabs a")) {
     if (link.dataset.view === tab) link.setAttribute("aria-current", "page");
@@ -83,7 +91,7 @@ function search(event) {
 
 /** "/" begins a search, the arrows go to the page before and after. */
 function onKey(event) {
-  if (event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input")) return;
+  if (event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input, select, dialog, .framed")) return;
   if (event.key === "/") {
     event.preventDefault();
     document.querySelector("#search input").focus();
@@ -92,38 +100,43 @@ function onKey(event) {
   if (rel) main.querySelector(`a[rel=${rel}]`)?.click();
 }
 
-async function showNode() {
+function showNode() {
   forgetCalls();
-  try {
-    const status = await get("status");
-    const { name } = status.development ?? {};
-    if (name && name !== status.network) document.body.dataset.node = name;
-    const chip = document.getElementById("network");
-    chip.textContent = [status.network, document.body.dataset.node].filter(Boolean).join(" · ");
-    chip.hidden = false;
-    document.getElementById("version").textContent = `pychain ${status.version} · node ${status.node_id.slice(0, 12)}`;
-    showTip(status);
-    isClosed = status.closed;
-    await Promise.all([showAppsTab(), showNames()]);
-  } catch {
-    // The stream shows whether the node is up; this is read again at the next resync.
-  }
+  const { status } = live;
+  const { name } = status.development ?? {};
+  if (name && name !== status.network) document.body.dataset.node = name;
+  const chip = document.getElementById("network");
+  chip.textContent = [status.network, document.body.dataset.node].filter(Boolean).join(" · ");
+  chip.hidden = false;
+  document.getElementById("version").textContent = `pychain ${status.version} · node ${status.node_id.slice(0, 12)}`;
+  showTip(status);
+  document.getElementById("invitation").hidden = !(identity.isOn && status.closed && identity.node === null && !identity.usesPassword);
+  showAppsTab();
+  showNames();
 }
 
 /** Applications are published and unpublished while the node runs, and no event reports that. */
 async function showAppsTab() {
+  if (live.state !== "live" || document.body.hasAttribute("data-plain")) return;
   const names = await appNames({ reread: true });
   if (live.state === "live") document.body.toggleAttribute("data-apps", names.length > 0);
 }
 
 async function showNames() {
-  if (isClosed) await loadNames().catch(() => {}); // The next poll tries again.
+  if (!live.status.closed) return;
+  namesReadMs = Date.now();
+  await loadNames().catch(() => (namesReadMs = null));
+}
+
+function pollNames() {
+  if (namesReadMs === null || !live.isCrowded || Date.now() - Math.max(namesReadMs, live.tipMs) >= CROWDED_NAMES_POLL_MS) showNames();
 }
 
 /** Shows the key's name or shortened address in the header, and makes the page read its data again. */
 function reload() {
   const { address, name } = identity.node ?? {};
-  document.getElementById("wallet-name").textContent = address ? (nameOf(address) ?? name ?? `${address.slice(0, 8)}…${address.slice(-4)}`) : "Wallet";
+  const revoked = ownRevokedName() && `${ownRevokedName()} (revoked)`;
+  document.getElementById("wallet-name").textContent = address ? (revoked ?? nameOf(address) ?? name ?? `${address.slice(0, 8)}…${address.slice(-4)}`) : "Wallet";
   live.dispatchEvent(new CustomEvent("reload"));
 }
 
@@ -158,6 +171,7 @@ function showState() {
 
 live.addEventListener("state", showState);
 live.addEventListener("resync", showNode);
+live.addEventListener("manifest", () => Promise.all([showAppsTab(), showNames()]));
 nameEvents.addEventListener("change", reload);
 live.addEventListener("reorg", () => forgetCalls());
 live.addEventListener("tip", (event) => hasHeight || showTip(event.detail));
@@ -179,12 +193,17 @@ document.getElementById("skip").addEventListener("click", (event) => {
 theme(document.getElementById("theme"), document.getElementById("theme-icon"));
 listenForClicks();
 setInterval(tick, 1_000);
-setInterval(() => document.hidden || live.state !== "live" || showAppsTab(), POLL_S * 1_000);
-setInterval(() => document.hidden || live.state !== "live" || showNames(), NAMES_POLL_S * 1_000);
-if (identity.isOn) {
-  identity.addEventListener("change", reload);
-  await identity.load();
-  document.getElementById("wallet").hidden = false;
+setInterval(() => document.hidden || live.isCrowded || showAppsTab(), APPS_POLL_S * 1_000);
+setInterval(() => document.hidden || live.state !== "live" || pollNames(), NAMES_POLL_S * 1_000);
+start();
+
+async function start() {
+  if (identity.isOn) {
+    identity.addEventListener("change", reload);
+    await identity.load();
+    document.getElementById("wallet").hidden = false;
+  }
+  route();
+  // The first page has chosen its kinds of event by then.
+  queueMicrotask(() => live.open());
 }
-route();
-live.open();

@@ -1,28 +1,35 @@
-/** The named accounts of a closed network. */
+/** The named accounts of a closed network, including the revoked ones. */
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
 
 let names = new Map();
 let addresses = new Map();
+let revoked = new Set();
 
 /** Dispatches `change` when the names have changed. */
 export const nameEvents = new EventTarget();
 
+/** Returns the name of an address, such as `ben` or `anna (revoked)`, or null if it has none. */
 export const nameOf = (address) => names.get(address) ?? null;
+
+export const isRevoked = (address) => revoked.has(address);
 
 /** Returns the address of the account with this name, and any other text without its surrounding blanks. */
 export const addressOf = (text) => addresses.get(text.trim().toLowerCase()) ?? text.trim();
 
-/** Reads the names, and offers them in fields with `list="names"`. */
+/** Reads the names, and offers those that are not revoked in fields with `list="names"`. */
 export async function loadNames() {
-  setNames(await get("names"));
+  setNames(await get("names", { revoked: true }));
 }
 
 export function setNames(list) {
-  if (list.length === names.size && list.every(({ name, address }) => names.get(address) === name)) return;
-  names = new Map(list.map(({ name, address }) => [address, name]));
-  addresses = new Map(list.map(({ name, address }) => [name, address]));
-  document.getElementById("names").replaceChildren(...list.map(({ name }) => h("option", { value: name })));
+  const pairs = list.map((account) => [account.address, account.revoked ? `${account.name} (revoked)` : account.name]);
+  if (pairs.length === names.size && pairs.every(([address, name]) => names.get(address) === name)) return;
+  names = new Map(pairs);
+  addresses = new Map(pairs.map(([address, name]) => [name, address]));
+  revoked = new Set(list.filter((account) => account.revoked).map((account) => account.address));
+  const current = list.filter((account) => !account.revoked);
+  document.getElementById("names").replaceChildren(...current.map(({ name }) => h("option", { value: name })));
   nameEvents.dispatchEvent(new Event("change"));
 }

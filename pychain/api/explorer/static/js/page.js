@@ -9,6 +9,10 @@ import { failure } from "./parts.js";
 const LEAST_PX = 280;
 /** How often several resources are read to get a consistent set. If blocks arrive too fast, the last read is used. */
 const TRIES = 3;
+/** Seconds between polls for what has no event, such as a changed file. The second applies if a whole class polls. */
+const POLL_S = 3, CROWDED_POLL_S = 30;
+/** The wait before a refresh that has failed is repeated. */
+const RETRY_MS = 3_000;
 
 /** Calls `read` until `agree` accepts its results as consistent, and returns them. */
 export async function agreeing(read, agree) {
@@ -20,16 +24,26 @@ export async function agreeing(read, agree) {
 
 export class Page {
   #ended = new AbortController();
-  #live;
+  #kinds = new Set();
   #root;
 
   /** `parameters` is the query of its address, and `name` and `part` are the segments after the view's name. */
   constructor(root, live, [name = "", part = ""], parameters) {
     this.#root = root;
-    this.#live = live;
+    this.live = live;
     this.name = name;
     this.part = part;
     this.parameters = parameters;
+    // The view adds its listeners right after this.
+    queueMicrotask(() => this.#selectKinds());
+  }
+
+  get isEnded() {
+    return this.#ended.signal.aborted;
+  }
+
+  #selectKinds() {
+    if (!this.isEnded) this.live.select(this.#kinds);
   }
 
   /** The width for drawings, in pixels. */
@@ -47,7 +61,7 @@ export class Page {
 
   /** Show in the corner the height that the page has, which may be a moment behind the last event. */
   at(height) {
-    this.#live.dispatchEvent(new CustomEvent("shown", { detail: { height } }));
+    this.live.dispatchEvent(new CustomEvent("shown", { detail: { height } }));
   }
 
   /** Reads a REST resource. The request is cancelled when the page ends. */
@@ -60,11 +74,18 @@ export class Page {
     return this.get(path).catch((error) => (error.status === 403 ? null : Promise.reject(error)));
   }
 
+  /** Like `get`, but an error of the node becomes the result {error}. It still throws if a login is needed. */
+  getOrError(path, parameters) {
+    return this.get(path, parameters).catch((error) => (error.status && error.status !== 401 ? { error } : Promise.reject(error)));
+  }
+
   /** Call with the data of each event of these kinds. */
   on(kinds, listener) {
     for (const kind of kinds.split(" ")) {
-      this.#live.addEventListener(kind, (event) => listener(event.detail, kind), { signal: this.#ended.signal });
+      this.live.addEventListener(kind, (event) => listener(event.detail, kind), { signal: this.#ended.signal });
+      this.#kinds.add(kind);
     }
+    queueMicrotask(() => this.#selectKinds());
   }
 
   /** Call when the width has changed. */
@@ -85,14 +106,25 @@ export class Page {
     this.#ended.signal.addEventListener("abort", () => clearInterval(timer));
   }
 
+  /** Like `every`, for a participant's page. It polls rarely if a whole class may have it open, unless `isUrgent()`. */
+  poll(tick, isUrgent = () => false) {
+    let lastMs = performance.now();
+    this.every(POLL_S, () => {
+      if (this.live.isCrowded && !isUrgent() && performance.now() - lastMs < 1_000 * CROWDED_POLL_S) return;
+      lastMs = performance.now();
+      tick();
+    });
+  }
+
   /**
    * Runs `load`, and returns a function that schedules it again. Runs never overlap, and are at least `gapMs` apart.
    * All calls during that time cause one more run. After a failure the page keeps its content, unless it is empty or
-   * its subject no longer exists.
+   * its subject no longer exists. A failure that may pass is repeated, because no further event may come.
    */
   refresher(load, gapMs = 400) {
     let running = false;
     let asked = false;
+    let retry = 0;
     const run = async () => {
       if (running) {
         asked = true;
@@ -104,6 +136,9 @@ export class Page {
         await load();
       } catch (error) {
         if (!this.#ended.signal.aborted) this.#fail(error);
+        const mayPass = !error.status || error.status === 429 || error.status >= 500;
+        clearTimeout(retry);
+        if (mayPass) retry = setTimeout(() => this.isEnded || this.live.state !== "live" || run(), RETRY_MS);
       }
       setTimeout(() => {
         running = false;
@@ -120,6 +155,7 @@ export class Page {
   }
 
   #fail(error) {
+    if (error.isTransient) this.live.onNoAnswer();
     if (error.status === 401 && identity.isOn) {
       location.replace(`#/wallet?${new URLSearchParams({ next: location.hash.replace(/^#\/?/, "") })}`);
     } else if (error.status === 404 || !this.#root.hasChildNodes()) this.show("Not shown", failure(error));

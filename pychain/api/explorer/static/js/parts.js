@@ -1,7 +1,7 @@
 /** The components of pages. */
 
 import { h, icon, s } from "./dom.js";
-import { ago, bytes, coins, date, jsonText, number, percent } from "./format.js";
+import { ago, bytes, coins, date, number, percent } from "./format.js";
 import { nameOf } from "./names.js";
 
 /** The number of colours that style.css has for addresses. */
@@ -48,11 +48,6 @@ export const heightLink = (height, hash) => h("a", { class: "height", href: `#/b
 export function accountLink(address) {
   const [href, hue, name] = [`#/account/${address}`, hueOf(address), nameOf(address)];
   return name ? h("a", { class: "long named", href, title: address, "data-hue": hue }, h("span", { class: "head" }, name)) : long(address, { href, hue });
-}
-
-/** Returns the parts of `jsonText(value)`, with a link in place of each string that is a named account's address. */
-export function jsonWithNames(value) {
-  return jsonText(value).split(/("(?:[^"\\]|\\.)*")/).map((part) => (part[0] === '"' && nameOf(part.slice(1, -1)) ? accountLink(part.slice(1, -1)) : part));
 }
 
 function hueOf(address) {
@@ -127,7 +122,7 @@ async function copy(text) {
 function copyBySelection(text) {
   const field = h("textarea", { class: "unseen" });
   field.value = text;
-  document.body.append(field);
+  (document.querySelector("dialog[open]") ?? document.body).append(field);
   field.select();
   document.execCommand("copy");
   field.remove();
@@ -136,6 +131,15 @@ function copyBySelection(text) {
 /** A section with a heading; `aside` is at the heading's other end. */
 export function card(title, aside, ...children) {
   return h("section", { class: "card" }, h("header", null, h("h2", null, title), aside), children);
+}
+
+/** A closed "Details", for what only a programmer needs. */
+export const details = (...children) => h("details", { class: "also" }, h("summary", null, "Details"), children);
+
+/** Gives a card an identity, so that an update of the page never mistakes it for its neighbour. */
+export function keyed(key, element) {
+  element.dataset.key = key;
+  return element;
 }
 
 /** A value with its name, for the row of tiles at the top of a page. */

@@ -13,14 +13,15 @@ export function theme(button, picture) {
   };
   button.addEventListener("click", () => {
     const next = THEMES[(THEMES.indexOf(root.dataset.theme ?? "auto") + 1) % THEMES.length];
-    if (next === "auto") {
-      delete root.dataset.theme;
-      localStorage.removeItem("theme");
-    } else {
-      root.dataset.theme = next;
-      localStorage.setItem("theme", next);
-    }
+    if (next === "auto") delete root.dataset.theme;
+    else root.dataset.theme = next;
     show();
+    try {
+      if (next === "auto") localStorage.removeItem("theme");
+      else localStorage.setItem("theme", next);
+    } catch {
+      // The browser denies its storage, so the choice lasts only for this page.
+    }
   });
   show();
 }

@@ -3,6 +3,7 @@
 import { decodeCall } from "../calls.js";
 import { h } from "../dom.js";
 import { coins, count, number } from "../format.js";
+import { identity } from "../identity.js";
 import { MEMO_COLUMN } from "../memos.js";
 import { findSentTransfer, multisigBadge, policyCard } from "../multisig.js";
 import { addressOf, nameOf } from "../names.js";
@@ -40,6 +41,12 @@ export function account(page) {
       show();
     }
   }, 1_000);
+  // Every name is a link to this page, so on a node for a class it must not receive every transfer.
+  if (identity.isOn) {
+    page.on("change", refresh);
+    page.poll(refresh);
+    return;
+  }
   page.on("tip reorg", refresh);
   page.on("tx", ({ sender, recipient }) => [sender, recipient].includes(addressOf(page.name).toLowerCase()) && refresh());
 }

@@ -1,73 +1,116 @@
 /**
- * One application: its state, tables, receipts and views, and a form for each action if the browser can sign.
+ * One application: a form for each action if the browser can sign, its views, its tables and its latest calls.
  *
  * With `?table=NAME` the page shows only that table, and with `?receipts` only the receipts, in larger pages.
+ *
+ * A whole class has this page open. So an empty block causes no request, and the tables and views are read only if the
+ * application's digest or version has changed.
  */
 
-import { callText, receiptOutcome, statusBadge } from "../calls.js";
-import { call } from "../development.js";
-import { h, patch } from "../dom.js";
-import { count, jsonText, number, visible } from "../format.js";
-import { parameterForm, parseArguments, toQuery, typeName } from "../forms.js";
+import { receiptOutcome, statusBadge } from "../calls.js";
+import { sendingObstacle } from "../card.js";
+import { h } from "../dom.js";
+import { count, number, visible } from "../format.js";
 import { identity } from "../identity.js";
-import { loadNames } from "../names.js";
-import { accountLink, button, card, empty, facts, heading, heightLink, jsonWithNames, long, pager, table, transactionLink } from "../parts.js";
-import { POLL_S, stateBadge } from "./apps.js";
-import { sentence } from "./key.js";
+import { writeJson } from "../json.js";
+import { ActionItem, fillList, itemList, ViewItem } from "../methods.js";
+import { accountLink, card, empty, facts, heading, heightLink, keyed, long, pager } from "../parts.js";
+import { docstring, framed, grid, partType, shape } from "../shapes.js";
+import { isOptional, kindOf, labelOf, partsOf, typeName } from "../values.js";
+import { stateBadge } from "./apps.js";
 
 const PREVIEW = 10;
 const LIMIT = 100;
 /** An application that is further behind the tip is being rebuilt, and a read would only wait for its timeout. */
 const MAX_LAG = 10;
-const DEVELOPMENT_KEYS = 10;
-const OWN_KEY = "own";
-
-const RECEIPT_COLUMNS = [
-  { title: "Transaction", kind: "short key", cell: (receipt) => transactionLink(receipt.txid) },
-  { title: "Sender", kind: "short", cell: (receipt) => accountLink(receipt.sender) },
-  { title: "Call", kind: "rest half", cell: (receipt) => callText(receipt.action ?? (receipt.status === "refused" ? "malformed call" : "payment"), receipt.arguments) },
-  { title: "Status", kind: "flag", cell: (receipt) => statusBadge(receipt.status) },
-  { title: "Outcome", kind: "value", cell: receiptOutcome },
-  { title: "Block", kind: "number when", cell: (receipt) => heightLink(receipt.height, receipt.blockhash) },
-];
 
 export function app(page) {
   const path = `apps/${encodeURIComponent(page.name)}`;
-  /** Reads a resource of the application. An error of the node becomes the result {error}. */
-  const read = (resource, parameters) => page.get(`${path}/${resource}`, parameters).catch((error) => (error.status ? { error } : Promise.reject(error)));
-  /** The last submission of each form, by the name of its action, or by the id of its view's form. */
-  const submitted = new Map();
+  const only = page.parameters.get("table");
+  const isWhole = only === null && !page.parameters.has("receipts");
+  const [actions, views] = [new Map(), new Map()];
+  /** For each resource, its last `answer` and the `state` of the application or the chain that it belongs to. */
+  const answers = new Map();
+  let details = null, tipHeight = 0, viewsState = null, hasFailed = false;
+
+  const read = async (resource, parameters, state) => {
+    if (answers.get(resource)?.state === state) return answers.get(resource).answer;
+    const answer = await page.getOrError(`${path}/${resource}`, parameters);
+    if (answer.error) hasFailed = true;
+    else answers.set(resource, { state, answer });
+    return answer;
+  };
+
+  const readCards = async (changes) => {
+    // While the application executes a block, its digest is older than the rows that a read then gets.
+    const state = writeJson([details.digest, details.file_sha256, details.state === "ready" || changes]);
+    const limit = isWhole ? PREVIEW : LIMIT;
+    const cursor = (name) => (isWhole ? null : page.parameters.get(name));
+    const table = async (name) => tableCard(details, name, await read(`tables/${name}`, { after: cursor("after"), limit }, state), isWhole, cursor("after"));
+    const receipts = async () => receiptsCard(details, await read("receipts", { before: cursor("before"), limit }, `${changes} ${details.file_sha256}`), isWhole, cursor("before"));
+    if (only !== null) return Object.hasOwn(details.tables, only) ? table(only) : empty("This application has no such table.");
+    if (!isWhole) return receipts();
+    const refreshViews = async () => {
+      if (viewsState === state) return;
+      if ((await Promise.all(Object.keys(details.views).map((name) => views.get(name).refresh()))).every(Boolean)) viewsState = state;
+      else hasFailed = true;
+    };
+    return Promise.all([...Object.keys(details.tables).map(table), receipts(), refreshViews()]);
+  };
+
   const refresh = page.refresher(async () => {
-    const [details, status] = await Promise.all([page.get(path), page.get("status")]);
-    const context = { details, status, read, submitted, refresh, parameters: page.parameters };
-    const isReadable = details.state !== "stalled" && status.height - details.height <= MAX_LAG;
-    const parts = isReadable ? await Promise.all(sections(context)) : [unreadable(details, status)];
-    page.show(details.name, heading(details.name, stateBadge(details), summary(details)), warnings(details), parts, state(details));
+    const { changes } = page.live;
+    let status;
+    [details, status] = await Promise.all([page.get(path), page.live.readStatus()]);
+    tipHeight = Math.max(tipHeight, status.height);
+    hasFailed = false;
+    const obstacle = sendingObstacle(() => {});
+    const maySend = status.development || (identity.isOn && obstacle === null);
+    const actionItems = itemsOf(actions, isWhole && maySend ? details.actions : {}, (name) => new ActionItem(page, name));
+    const viewItems = itemsOf(views, isWhole ? details.views : {}, (name) => new ViewItem(page, name));
+    for (const item of actionItems) item.offerSenders(status, obstacle === null);
+    const isReadable = details.state === "ready" || (details.state !== "stalled" && tipHeight - details.height <= MAX_LAG);
+    const cards = isReadable ? await readCards(changes) : unreadable(details, tipHeight);
+    page.show(
+      details.name,
+      keyed("heading", heading(labelOf(details.name), (!isReadable || details.error) && stateBadge(details))),
+      isWhole ? docstring(details.description) : h("a", { href: `#/app/${details.name}` }, `← All of ${labelOf(details.name)}`),
+      warnings(details),
+      isWhole && !status.development && obstacle,
+      actionItems.length > 0 && keyed("actions", card("What you can do", null, itemList("actions"))),
+      viewItems.length > 0 && keyed("views", card("What you can look up", null, itemList("views"))),
+      cards,
+      detailsCard(details),
+    );
+    if (page.isEnded) return;
+    fillList("actions", actionItems);
+    fillList("views", viewItems);
   });
-  page.on("tip reorg tx", refresh);
-  page.every(POLL_S, refresh);
+  page.on("tip", ({ height }) => (tipHeight = height));
+  page.on("change", refresh);
+  followVersions(page, () => details, refresh);
+  page.poll(refresh, () => hasFailed || (details !== null && details.state !== "ready" && tipHeight - details.height > 1));
 }
 
-/** Returns a promise for each card between the heading and the state. */
-function sections(context) {
-  const { details, parameters } = context;
-  const back = h("a", { href: `#/app/${details.name}` }, `← All of ${details.name}`);
-  const only = parameters.get("table");
-  if (only !== null) return [back, Object.hasOwn(details.tables, only) ? tableCard(context, only, LIMIT) : empty("This application has no such table.")];
-  if (parameters.has("receipts")) return [back, receiptsCard(context, LIMIT)];
-  return [
-    actionsCard(context),
-    ...Object.keys(details.tables).map((name) => tableCard(context, name, PREVIEW)),
-    formsCard(context, "Views", "results follow the tip", details.views, viewForm),
-    receiptsCard(context, PREVIEW),
-  ];
+/** Calls `refresh` after a block that activates another version, which even an empty block does. */
+export function followVersions(page, currentDetails, refresh) {
+  page.on("tip", ({ height }) => {
+    const details = currentDetails();
+    // The forms change one block earlier than the tables and views, because a call is executed by the next block.
+    if (details?.versions.some((version) => version.height > details.height && version.height <= height + 1)) refresh();
+  });
 }
 
-function summary({ height, blockhash }) {
-  return h("p", { class: "sub" }, h("span", null, "Application, at block ", heightLink(height, blockhash)));
+/** Returns an up-to-date item for each of `schemas`. `known` keeps the items by name, and `create` makes a new one. */
+function itemsOf(known, schemas, create) {
+  return Object.entries(schemas).map(([name, schema]) => {
+    if (!known.has(name)) known.set(name, create(name));
+    known.get(name).update(schema);
+    return known.get(name);
+  });
 }
 
-function warnings({ error, history_changed: hasChanged, previous, peers_differing: differing }) {
+export function warnings({ error, history_changed: hasChanged, previous, peers_differing: differing }) {
   const lines = [
     error && visible(error),
     hasChanged && "Old blocks have other results than before the file, Python or pychain changed.",
@@ -77,138 +120,76 @@ function warnings({ error, history_changed: hasChanged, previous, peers_differin
   return lines.filter(Boolean).map((line) => h("p", { class: "card warning", "data-key": line }, line));
 }
 
-function unreadable(details, status) {
-  const why = details.state === "stalled" ? "The application is stalled, so its tables are out of date." : `The application is at block ${number(details.height)} of ${number(status.height)}.`;
-  return card("Tables", null, empty(why, "The tables and receipts appear when it has reached the tip."));
+function unreadable(details, tipHeight) {
+  const why = details.state === "stalled" ? "The application is stalled, so its tables are out of date." : `The application is at block ${number(details.height)} of ${number(tipHeight)}.`;
+  return keyed("unreadable", card("Tables", null, empty(why, "The tables and receipts appear when it has reached the tip.")));
 }
 
-function state(details) {
+/** Returns a method as its file declares it, such as `vote(poll: str, option: str)`. */
+function signature(name, schema) {
+  return `${name}(${Object.entries(schema.properties).map(([parameter, type]) => `${parameter}: ${typeName(type)}`).join(", ")})`;
+}
+
+function detailsCard(details) {
   const version = ({ height, file_sha256: hash }) => [`Version from block ${number(height)}${height > details.height + 1 ? " (not active yet)" : ""}`, long(hash, { copy: true })];
+  const tableType = (name, { properties: { key, value } }) => `${name}: Table[${typeName(key)}, ${typeName(value)}]`;
+  const lines = (title, schemas, describe) => Object.keys(schemas).length > 0 && [title, Object.entries(schemas).map((entry) => h("p", { class: "hex" }, describe(...entry)))];
   const rows = [
+    ["State", [stateBadge(details), " read at block ", heightLink(details.height, details.blockhash), " ", h("a", { href: `api/v1/apps/${details.name}` }, "JSON")]],
+    lines("Actions", details.actions, signature),
+    lines("Views", details.views, signature),
+    lines("Tables", details.tables, tableType),
     ["Digest", long(details.digest, { copy: true })],
     ["SHA-256 of the file", long(details.file_sha256, { copy: true })],
     ["Source", details.published ? "published by the network's administrator" : "this node's own files"],
     ...details.versions.map(version),
   ];
-  return keyed("state", card("State", h("a", { href: `api/v1/apps/${details.name}` }, "JSON"), facts(rows)));
+  return h("details", { class: "card raw", "data-key": "details" }, h("summary", null, "Details"), facts(rows));
 }
-
-/** Gives a card an identity, so that an update of the page never mistakes it for its neighbour. */
-function keyed(key, element) {
-  element.dataset.key = key;
-  return element;
-}
-
-const errorText = (error) => visible(error.message);
 
 // --- tables and receipts
 
-async function tableCard({ details, read, parameters }, name, limit) {
-  const after = limit === LIMIT ? parameters.get("after") : null;
-  const { rows, next, error } = await read(`tables/${name}`, { after, limit });
+const jsonLink = (details, resource) => h("a", { class: "json", href: `api/v1/apps/${details.name}/${resource}` }, "JSON");
+
+function tableCard(details, name, { rows, next, error }, isPreview, after) {
   const { key, value } = details.tables[name].properties;
   const route = `#/app/${details.name}?table=${name}`;
   const columns = [...columnsOf("key", key), ...columnsOf("value", value)];
-  const content = error ? empty(errorText(error)) : rows.length ? table(name, columns, rows, (row) => jsonText(row.key)) : empty("No rows.");
-  const type = h("span", { class: "quiet method" }, `Table[${typeName(key)}, ${typeName(value)}]`);
-  if (limit === PREVIEW) return keyed(`table-${name}`, card(name, [type, next && h("a", { href: route }, `First ${PREVIEW} rows; show all`)], content));
-  return [card(name, type, content), pager(after && route, next && `${route}&after=${encodeURIComponent(next)}`, ["First", "Next"])];
+  const draw = () => grid(columns.map((column) => column.title), rows.map((row) => columns.map((column) => column.cell(row))), { label: name, keys: rows.map((row) => writeJson(row.key)) });
+  const content = error ? empty(visible(error.message)) : rows.length ? framed(draw()) : empty("Nothing yet.");
+  const more = isPreview && next && h("p", { class: "more-rows" }, h("a", { href: route }, `First ${PREVIEW} rows; show all`));
+  const made = keyed(`table-${name}`, card(labelOf(name), jsonLink(details, `tables/${name}`), content, more));
+  return isPreview ? made : [made, pager(after && route, next && `${route}&after=${encodeURIComponent(next)}`, ["First", "Next"])];
 }
 
-/** Returns the columns for the `key` or the `value` of a row. Records and fixed tuples get a column for each part. */
+/** Returns the columns for the `key` or the `value` of a row. Only the fields of a record have names, and so titles. */
 function columnsOf(side, schema) {
-  const column = (title, type, pick) => ({ title, kind: "value", cell: (row) => valueCell(pick(row[side]), type) });
-  if (schema.prefixItems) return schema.prefixItems.map((type, index) => column(`${side} ${index + 1}`, type, (parts) => parts[index]));
-  if (schema.type === "object") return Object.entries(schema.properties).map(([name, type]) => column(name, type, (record) => record[name]));
-  return [column(side, schema, (whole) => whole)];
+  if (isOptional(schema) || kindOf(schema) !== "group") return [{ title: null, cell: (row) => shape(row[side], { schema }) }];
+  // The rows of a block before a new version may lack that version's fields.
+  return partsOf(schema).map((part) => ({ title: schema.properties ? part.label : null, cell: (row) => shape(row[side][part.key] ?? null, { schema: part.schema }) }));
 }
 
-function valueCell(value, schema) {
-  if (typeof value === "string" && (schema.anyOf?.[0] ?? schema).format === "address") return accountLink(value);
-  return h("span", { class: "memo" }, schema.type === "string" && value ? visible(value) : jsonWithNames(value));
-}
-
-async function receiptsCard({ details, read, parameters }, limit) {
-  const before = limit === LIMIT ? parameters.get("before") : null;
-  const { receipts, next, error } = await read("receipts", { before, limit });
+function receiptsCard(details, { receipts, next, error }, isPreview, before) {
   const route = `#/app/${details.name}?receipts`;
-  const content = error ? empty(errorText(error)) : receipts.length ? table("Receipts", RECEIPT_COLUMNS, receipts, (receipt) => receipt.txid) : empty("No call has been mined yet.");
-  if (limit === PREVIEW) return keyed("receipts", card("Latest receipts", next && h("a", { href: route }, "All receipts"), content));
-  return [card("Receipts", null, content), pager(before && route, next && `${route}&before=${encodeURIComponent(next)}`, ["Newest", "Older"])];
+  const list = () => h("ol", { class: "receipts" }, receipts.map((receipt) => receiptItem(receipt, details.actions)));
+  const content = error ? empty(visible(error.message)) : receipts.length ? list() : empty("Nothing has been recorded yet.");
+  const more = isPreview && next && h("p", { class: "more-rows" }, h("a", { href: route }, "Show older ones"));
+  const made = keyed("receipts", card("What was sent", jsonLink(details, "receipts"), content, more));
+  return isPreview ? made : [made, pager(before && route, next && `${route}&before=${encodeURIComponent(next)}`, ["Newest", "Older"])];
 }
 
-// --- actions and views
-
-/** Returns a card with a form for each of `schemas`, or null if there are none. `build` returns a form, its outcome and a link. */
-async function formsCard(context, title, note, schemas, build) {
-  const items = Object.entries(schemas).map(async ([name, schema]) => {
-    // A new version of the application replaces only the forms whose parameters it changes.
-    const [form, outcome, link] = await build(context, name, schema, `${name}-${jsonText(schema.properties)}`);
-    const about = h("h3", null, name, schema.description && h("span", { class: "quiet" }, schema.description));
-    return h("li", { "data-key": name }, about, form, h("div", { class: "outcome", role: "status" }, outcome), link);
-  });
-  return items.length ? keyed(title, card(title, h("span", { class: "quiet" }, note), h("ol", { class: "forms" }, await Promise.all(items)))) : null;
-}
-
-function actionsCard(context) {
-  const { details, status } = context;
-  if (identity.node) return formsCard(context, "Actions", status.development ? "only your key's calls get a dry run" : "signed with your key", details.actions, actionForm);
-  if (status.development) return formsCard(context, "Actions", "sent without a dry run, and signed by a development key", details.actions, actionForm);
-  const [reason, remedy] = identity.problem ? [`The stored key cannot be used. ${sentence(identity.problem)}`, "To the wallet"] : ["Calling an action needs a key.", "Use your link, or create a key"];
-  return identity.isOn && keyed("no-key", card("Actions", null, empty(reason, h("a", { href: "#/wallet" }, remedy))));
-}
-
-async function actionForm({ details, status, read, submitted, refresh }, name, schema, id) {
-  const { node } = identity;
-  const developmentKeys = Array.from({ length: status.development ? DEVELOPMENT_KEYS : 0 }, (_, key) => [key, `key ${key}`]);
-  const senders = [...(node ? [[OWN_KEY, "your key"]] : []), ...developmentKeys];
-  const form = parameterForm({ id: `${id}-${node?.address}`, schema, button: "Send", senders }, async (texts, sender) => {
-    // The outcome is also drawn here, because a page is not updated while the node is unreachable.
-    const slot = form.nextSibling; // A new version may replace the form while its call is being sent.
-    const report = (last, ...outcome) => (submitted.set(name, last), patch(slot, outcome));
-    report(null, "Sending …");
-    try {
-      if (status.closed) await loadNames().catch(() => {}); // A name may be newer than the page.
-      const values = parseArguments(schema, texts);
-      const txid = await (sender === OWN_KEY ? node.app(details.name).send(name, values) : call("dev_callapp", details.name, name, values, Number(sender)));
-      report({ txid }, statusBadge("pending"));
-    } catch (error) {
-      report(error.txid ? { txid: error.txid } : { error }, sendingProblem(error));
-    }
-    refresh();
-  });
-  const last = submitted.get(name);
-  const receipt = last?.txid && (await read(`receipts/${last.txid}`));
-  // The form may have been sent again while its last receipt was read.
-  if (submitted.get(name) === null) return [form, "Sending …"];
-  if (!last) return [form, null];
-  if (last.error) return [form, sendingProblem(last.error)];
-  if (receipt.error) return [form, problem(`No receipt: ${errorText(receipt.error)}`)];
-  const mineOne = () => call("generatetoaddress", 1, status.development.payee).catch((error) => submitted.set(name, { error })).then(refresh);
-  const mine = status.development && keyed("mine", button("Mine a block", mineOne));
-  const block = receipt.height === null ? mine : h("span", null, "in block ", heightLink(receipt.height, receipt.blockhash));
-  return [form, [statusBadge(receipt.status), receiptOutcome(receipt), transactionLink(receipt.txid), block]];
-}
-
-const problem = (text) => h("span", { class: "problem" }, text);
-
-function sendingProblem(error) {
-  return problem(`${error.txid ? "Possibly sent" : "Not sent"}: ${visible(error.name === "CallError" ? error.reason : error.message)}`);
-}
-
-async function viewForm({ details, read, submitted, refresh }, name, schema, id) {
-  const form = parameterForm({ id, schema, button: "Run" }, (texts) => {
-    submitted.set(id, texts);
-    refresh();
-  });
-  const link = (query) => h("a", { class: "share", href: `#/app/${details.name}/${name}${query ? `?${query}` : ""}` }, "Link to this view");
-  if (!submitted.has(id)) return [form, null, schema.required.length === 0 && link("")];
-  let query;
-  try {
-    query = String(toQuery(schema, parseArguments(schema, submitted.get(id))));
-  } catch (error) {
-    return [form, problem(errorText(error))];
-  }
-  const { result, error } = await read(`views/${name}?${query}`);
-  return [form, error ? problem(errorText(error)) : h("span", { class: "memo hex" }, jsonWithNames(result)), link(query)];
+function receiptItem(receipt, actions) {
+  const { txid, sender, action, status } = receipt;
+  const title = action === null ? (status === "refused" ? "Malformed call" : "Payment") : labelOf(action);
+  const schema = Object.hasOwn(actions, action) ? actions[action] : null;
+  // A call has its arguments in alphabetical order, and the form in the order of the file.
+  const names = [...new Set([...Object.keys(schema?.properties ?? {}), ...Object.keys(receipt.arguments ?? {})])].filter((name) => Object.hasOwn(receipt.arguments ?? {}, name));
+  const values = names.map((name) => h("div", null, h("dt", null, visible(labelOf(name))), h("dd", null, framed(shape(receipt.arguments[name], { schema: partType(schema, name) })))));
+  const outcome = receiptOutcome(receipt);
+  return h(
+    "li",
+    { "data-key": txid },
+    h("p", null, h("strong", null, title), h("span", { class: "quiet" }, "by"), accountLink(sender), statusBadge(status), h("a", { class: "json", href: `#/tx/${txid}` }, "Details")),
+    (values.length > 0 || outcome) && h("dl", null, values, outcome && h("div", null, h("dt", null, receipt.reason === null ? "Result" : "Reason"), h("dd", null, outcome))),
+  );
 }

@@ -1,15 +1,19 @@
-/** `#/key/HEX`, the link that carries a key. This module also has the parts that the wallet's page shares. */
+/** `#/key/HEX`, the link on a card. It stores the key, and leads on. */
 
 import { get } from "../api.js";
+import { homeOf, isStranger, ownRevokedName, sentence, strangerWarning, takeActionLink } from "../card.js";
 import { h } from "../dom.js";
 import { identity } from "../identity.js";
 import { loadNames, nameOf } from "../names.js";
-import { card, empty, facts, heading, question } from "../parts.js";
+import { card, empty, facts, heading, keyed, question } from "../parts.js";
+import { request } from "../requests.js";
 
-const BROWSERS = "Chrome and Edge 137, Firefox 129, Safari and iOS 17, or Samsung Internet 30";
+const BROWSERS = "Chrome and Edge 137, Firefox 130, Safari and iOS 17, or Samsung Internet 30";
 
 export async function key(page) {
   const show = (...parts) => page.show("Your key", heading("Your key"), parts);
+  const showWallet = () => dispatchEvent(new Event("hashchange"));
+  show(keyed("reading", empty("Reading your card …")));
   const obstacle = await findObstacle();
   // The link stays in the address bar, so that it can be copied to a browser that works.
   if (obstacle) return show(obstacle);
@@ -17,33 +21,43 @@ export async function key(page) {
   try {
     const phrase = await identity.client.phraseFromText(`#/key/${page.name}`);
     const isAnother = identity.phrase === null ? identity.problem !== null : identity.phrase !== phrase;
-    if (isAnother && !(await askToReplace(phrase, show))) return dispatchEvent(new Event("hashchange"));
+    if (isAnother && !(await askToReplace(phrase, show))) return showWallet();
+    if (identity.phrase !== phrase && (await isStranger(phrase))) await askAboutMistake(show);
     await identity.adopt(phrase);
   } catch (error) {
     if (error.isTransient) {
       history.replaceState(null, "", `#/key/${page.name}`); // The key is not stored yet, so a reload needs the link.
       return show(card("Your link is not loaded yet", null, empty(sentence(error))));
     }
-    return show(card("This link cannot be used", null, empty(sentence(error), h("a", { href: "#/wallet" }, "Paste the link, or enter a recovery phrase"))));
+    return show(card("This link cannot be used", null, empty(sentence(error), typeInstead())));
   }
   const status = await get("status").catch(() => null);
-  // The wallet's page explains a key that could not be stored, or that may not read.
-  if (identity.isTemporary || identity.node === null || status === null) dispatchEvent(new Event("hashchange"));
-  else location.replace(status.site ? "site/" : "#/apps");
+  // The wallet's page explains a key that could not be stored, that may not read, or that may not send.
+  if (identity.isTemporary || identity.node === null || status === null || (status.closed && identity.node.name === null)) showWallet();
+  else location.replace((await takeActionLink()) ?? (await homeOf(status)));
+}
+
+/** The address bar already has `#/wallet`, so a link with only that would lead nowhere. */
+const typeInstead = () => h("a", { href: "#/wallet?next=" }, "Type the 12 words on your card");
+
+/** Resolves if the person wants a key without a name. People type links too, when the node's address has changed. */
+function askAboutMistake(show) {
+  return new Promise((resolve) => show(keyed("mistake", card("This link belongs to nobody", null, strangerWarning(resolve), h("p", { class: "more-rows" }, typeInstead())))));
 }
 
 /** Shows both keys, and resolves to true if the person wants the new one. */
 async function askToReplace(phrase, show) {
-  const { hrp } = await (await fetch("web/login")).json();
+  const { hrp } = JSON.parse((await request("web/login")).text);
   await loadNames().catch(() => {}); // Only a key that may read the chain gets the names.
-  const describe = async (words) => {
+  const describe = async (words, knownName = null) => {
     const address = identity.client.encodeAddress(hrp, (await identity.client.keyFromPhrase(words)).publicKey);
-    return [nameOf(address) && h("div", null, h("strong", null, nameOf(address))), h("span", { class: "hex" }, address)];
+    const name = nameOf(address) ?? knownName;
+    return [name && h("div", null, h("strong", null, name)), h("span", { class: "hex" }, address)];
   };
-  const stored = await describe(identity.phrase).catch(() => sentence(identity.problem));
+  const stored = await describe(identity.phrase, ownRevokedName() && `${ownRevokedName()} (revoked)`).catch(() => sentence(identity.problem));
   const both = facts([["Stored key", stored], ["Key in the link", await describe(phrase)]]);
-  const text = "Replacing deletes the stored key. Only its own link or recovery phrase brings it back.";
-  return new Promise((resolve) => show(card("This browser has another key", null, both, question(text, "Replace it", "Keep the stored key", resolve))));
+  const text = "Replacing deletes the stored key. Only its own card or recovery phrase brings it back.";
+  return new Promise((resolve) => show(keyed("replace", card("This browser has another key", null, both, question(text, "Replace it", "Keep the stored key", resolve)))));
 }
 
 /** Returns a card that says why this page cannot use a key, or null if it can. */
@@ -59,8 +73,6 @@ export async function findObstacle() {
     return null;
   } catch {
     const address = url ? ["Open your link there, or go to ", h("code", null, url.origin)] : "Open your link there.";
-    return card("This browser cannot sign", null, empty(`It lacks Ed25519, which needs at least ${BROWSERS}.`, address));
+    return card("This browser cannot sign", null, empty(`It is too old. Signing with Ed25519 needs at least ${BROWSERS}.`, address));
   }
 }
-
-export const sentence = ({ message }) => `${message[0].toUpperCase()}${message.slice(1)}.`;

@@ -6,7 +6,8 @@ import { h } from "../dom.js";
 import { bytes, coins, count, date, duration, number, quantity, visible } from "../format.js";
 import { wholeMemo } from "../memos.js";
 import { multisigBadge, policyCard } from "../multisig.js";
-import { accountLink, badge, card, copyButton, facts, heading, heightLink, jsonWithNames, long, since, sources, sum, transactionLink } from "../parts.js";
+import { accountLink, badge, card, copyButton, facts, heading, heightLink, long, since, sources, sum, transactionLink } from "../parts.js";
+import { framed, shape } from "../shapes.js";
 
 const REASONS = {
   replaced: "Its sender replaced it",
@@ -18,7 +19,8 @@ const REASONS = {
 
 export function transaction(page) {
   const refresh = page.refresher(async () => {
-    const tx = await page.get(`tx/${page.name}`, { include_dropped: true });
+    const tx = await page.get(`tx/${page.name}`, { include_dropped: true }).catch((error) => (followMempool(), Promise.reject(error)));
+    if (tx.confirmations <= 0) followMempool();
     const pending = tx.confirmations === 0 ? await readMempoolEntry(page, tx.txid) : null;
     const status = pending && (await page.get("status"));
     const call = decodeCall(tx);
@@ -37,7 +39,13 @@ export function transaction(page) {
     );
   });
   page.on("tip reorg", refresh);
-  page.on("tx", refresh);
+  // A mined transaction changes only with a block, and a class's transfers are too many to follow for nothing.
+  const followMempool = once(() => page.on("tx", refresh));
+}
+
+function once(act) {
+  let isDone = false;
+  return () => isDone || ((isDone = true), act());
 }
 
 /** Returns the transfer's mempool entry, or null if it has been mined meanwhile. */
@@ -84,14 +92,13 @@ function payment(tx) {
 /** Returns the card of a call. `receipt` is null if the node has none, and {error} if it could not be read. */
 function callCard(tx, call, isRunHere, receipt) {
   const quiet = (text) => h("span", { class: "quiet" }, text);
-  const values = Object.entries(call.arguments ?? {}).map(([name, value]) => h("span", { class: "memo" }, quiet(`${visible(name)} = `), jsonWithNames(value)));
   const outcome = receipt && !receipt.error && receiptOutcome(receipt);
   return card(
     call.action === null ? `Malformed call to ${call.app}` : `${call.app}.${call.action}`,
     isRunHere ? h("a", { href: `#/app/${call.app}` }, "Application") : quiet("this node does not run this application"),
     facts([
       ["Sender", accountLink(tx.sender)],
-      call.action !== null && ["Arguments", values.length ? values : quiet("none")],
+      call.action !== null && ["Arguments", Object.keys(call.arguments).length ? framed(shape(call.arguments)) : quiet("none")],
       receipt && ["Status", receipt.error ? quiet(`unknown: ${visible(receipt.error.message)}`) : statusBadge(receipt.status)],
       outcome && [receipt.reason === null ? "Result" : "Reason", outcome],
       receipt?.traceback && ["Traceback", receipt.traceback.map((frame) => h("span", { class: "memo" }, visible(frame)))],

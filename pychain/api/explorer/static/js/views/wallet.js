@@ -1,42 +1,43 @@
 /** `#/wallet`: the key of this browser, with its balance and a payment form, or the ways to get a key. */
 
+import { cardPrompt, homeOf, ownRevokedName, revokedCard, sentence, stableCard, takeActionLink } from "../card.js";
 import { h, patch } from "../dom.js";
+import { textField } from "../fields.js";
 import { coins, units, visible } from "../format.js";
-import { textField, whileBusy } from "../forms.js";
+import { whileBusy } from "../forms.js";
 import { identity } from "../identity.js";
 import { addressOf, loadNames, nameOf } from "../names.js";
-import { accountLink, button, card, copyButton, facts, heading, question, transactionLink } from "../parts.js";
+import { accountLink, button, copyButton, facts, heading, question, transactionLink } from "../parts.js";
 import { addressCard, balanceTiles } from "./account.js";
-import { findObstacle, sentence } from "./key.js";
+import { findObstacle } from "./key.js";
 
-/** Seconds between reads, because a new name has no event. */
-const POLL_S = 5;
 const LOCKED = `This node shows its chain only to ${identity.needsPassword ? "" : "named accounts and to "}API users.`;
 
 export function wallet(page) {
-  /** The page that needed a login, if one has led here. */
-  const wanted = page.parameters.get("next") ?? "";
+  /** The page that needed a login, if one has led here. It is empty for the first page, and null if none has. */
+  const wanted = page.parameters.get("next");
   const refresh = page.refresher(async () => {
     const { node } = identity;
-    const [obstacle, status] = await Promise.all([findObstacle(), page.get("status").catch(nullIfLocked)]);
-    const parts = obstacle ?? (node ? await withKey(page, node, status) : withoutKey());
-    page.show("Wallet", heading("Wallet", node && h("p", { class: "sub" }, nameOf(node.address) ?? node.name)), parts, status === null && passwordCard(wanted));
+    const [obstacle, status] = await Promise.all([findObstacle(), page.live.readStatus().catch(nullIfLocked)]);
+    const parts = obstacle ?? (node ? await withKey(page, node, status, () => refresh()) : withoutKey(() => leadOn(page, wanted)));
+    const name = node && (nameOf(node.address) ?? node.name);
+    page.show("Wallet", heading("Wallet", name && h("p", { class: "sub" }, name)), parts, status === null && ownRevokedName() === null && passwordCard(wanted ?? ""));
   });
-  page.on("tip reorg", refresh);
-  page.on("tx", ({ sender, recipient }) => [sender, recipient].includes(identity.node?.address) && refresh());
-  page.every(POLL_S, refresh);
+  page.on("change", refresh);
+  page.poll(refresh);
+}
+
+/** Leads on after a card was typed, as after one that was scanned. A person who came for the wallet stays. */
+async function leadOn(page, wanted) {
+  const status = await page.live.readStatus().catch(() => null);
+  if (status === null || identity.isTemporary || (status.closed && !identity.node?.name)) return;
+  const link = (await takeActionLink()) ?? (wanted ? `#/${wanted}` : wanted === "" && (await homeOf(status)));
+  if (link && !page.isEnded) location.replace(link);
 }
 
 function nullIfLocked(error) {
   if (error.status !== 401) throw error;
   return null;
-}
-
-/** Returns a card that is drawn once for each `id`, so that typed text and open questions stay. */
-function stableCard(id, title, ...children) {
-  const made = card(title, null, h("div", { class: "panel" }, children));
-  Object.assign(made.dataset, { key: id, live: id });
-  return made;
 }
 
 const notice = (key, ...text) => h("p", { class: "card warning", "data-key": key }, text);
@@ -52,41 +53,27 @@ function passwordCard(wanted) {
 
 // --- without a key
 
-function withoutKey() {
+function withoutKey(onKey) {
   // A stored key that cannot be read may be valid for another version, so only its owner's choice deletes it.
   if (identity.problem) return [notice("problem", "The stored key cannot be used. ", sentence(identity.problem)), keyCard("unusable")];
-  const outcome = h("p", { class: "outcome", role: "status" });
-  const adopt = async (findPhrase) => {
-    try {
-      await identity.adopt(await findPhrase());
-    } catch (error) {
-      patch(outcome, problem(sentence(error)));
-    }
-  };
-  const field = textField({ name: "secret", required: true });
-  const form = h("form", null, h("label", null, "Link or recovery phrase", field), h("button", { class: "button" }, "Use this key"));
-  form.addEventListener("submit", (event) => {
-    event.preventDefault();
-    adopt(() => identity.client.phraseFromText(field.value));
-  });
-  return stableCard(
-    "new",
-    "This browser has no key",
-    form,
-    h("p", { class: "quiet" }, "Never enter the phrase of a wallet that holds value. The key is stored unencrypted, and whoever serves this page can read it."),
-    h("div", null, button("Create a key", () => adopt(identity.client.newPhrase))),
-    outcome,
-  );
+  const outcome = h("p", { role: "status" });
+  const create = () => identity.client.newPhrase().then((phrase) => identity.adopt(phrase)).catch((error) => patch(outcome, problem(sentence(error))));
+  const advice = "Never enter the phrase of a wallet that holds value. The key is stored unencrypted, and whoever serves this page can read it.";
+  return [
+    cardPrompt(onKey, h("p", { class: "quiet" }, advice)),
+    stableCard("create", "No card?", h("p", { class: "quiet" }, "Ask the organiser for one, or make a new key of your own."), h("div", null, button("Create a key", create)), outcome),
+  ];
 }
 
 // --- with a key
 
-async function withKey(page, node, status) {
+async function withKey(page, node, status, onSent) {
   const { address } = node;
   const temporary = identity.isTemporary && notice("temporary", "This browser refuses to store the key, so the key lasts only until you close or reload this page. Keep your link or recovery phrase.");
+  if (ownRevokedName() !== null) return [revokedCard(ownRevokedName()), keyCard(address)];
   if (status === null) return [temporary, explainLocked(node), keyCard(address)];
-  const [account] = await Promise.all([page.get(`account/${address}`), status.closed && loadNames()]);
-  const mayPay = !status.closed || nameOf(address) !== null;
+  const account = await page.get(`account/${address}`);
+  const mayPay = !status.closed || (nameOf(address) ?? node.name) !== null;
   // The site is another page, which a key that is not stored does not reach.
   const site = status.site && !identity.isTemporary && h("a", { href: "site/" }, "Open the site");
   return [
@@ -94,8 +81,8 @@ async function withKey(page, node, status) {
     !mayPay && unnamedCard(address),
     addressCard(address),
     balanceTiles(account, { isBrief: true }),
-    h("p", { class: "sources" }, h("a", { href: `#/account/${address}` }, "History"), site),
-    mayPay && paymentCard(node),
+    h("p", { class: "sources" }, h("a", { href: `#/account/${address}` }, "History"), site || h("a", { href: "#/apps" }, "Applications")),
+    mayPay && paymentCard(node, onSent),
     keyCard(address),
   ];
 }
@@ -113,7 +100,7 @@ function unnamedCard(address) {
   return stableCard(`unnamed-${address}`, "This key has no name", h("p", null, text), h("p", { class: "hex" }, command), h("div", null, copyButton(command, "Copy the command")));
 }
 
-function paymentCard(node) {
+function paymentCard(node, onSent) {
   const to = textField({ name: "to", required: true, list: "names" });
   const amount = textField({ name: "amount", required: true, inputmode: "decimal" });
   const memo = h("input", { name: "memo", autocomplete: "off" });
@@ -125,7 +112,7 @@ function paymentCard(node) {
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     preparePayment(node, to.value, amount.value, memo.value).then(
-      (payment) => confirmPayment(node, payment, form, outcome),
+      (payment) => confirmPayment(node, payment, form, outcome, onSent),
       (error) => outcome.replaceChildren(problem(`Not sent: ${error.message}`)),
     );
   });
@@ -134,21 +121,22 @@ function paymentCard(node) {
 
 /** Checks the texts of the form, and returns the payment with its fee. */
 async function preparePayment(node, recipient, amountText, memo) {
-  const to = addressOf(recipient).toLowerCase();
   const hrp = node.address.slice(0, node.address.lastIndexOf("1"));
+  // A name may be newer than the page.
+  if (!addressOf(recipient).toLowerCase().startsWith(`${hrp}1`)) await loadNames();
+  const to = addressOf(recipient).toLowerCase();
   if (!to.startsWith(`${hrp}1`)) throw new Error(`"${recipient}" is neither a name nor an address of this network`);
   identity.client.decodeAddress(hrp, to);
-  // Many phones offer only a comma. Before three digits, it could also group thousands.
-  const amount = units(amountText.trim().replace(/^(\d+),(?!\d{3}$)/, "$1."));
-  return { to, amount, memo, fee: await node.fee({ memo }) };
+  return { to, amount: units(amountText), memo, fee: await node.fee({ memo }) };
 }
 
-function confirmPayment(node, { to, amount, memo, fee }, form, outcome) {
+function confirmPayment(node, { to, amount, memo, fee }, form, outcome, onSent) {
   const send = async () => {
     outcome.replaceChildren("Sending …");
     try {
       const txid = await node.pay(to, amount, { memo });
       form.reset();
+      onSent();
       outcome.replaceChildren(`Sent ${coins(amount)} coins to `, accountLink(to), " in ", transactionLink(txid));
     } catch (error) {
       if (error.txid) outcome.replaceChildren(problem("The node has not answered, so this payment may have been sent. Reload the page, and look it up before you pay again: "), transactionLink(error.txid));
@@ -173,9 +161,9 @@ function keyCard(id) {
     else shown.replaceChildren(words, h("p", { class: "quiet" }, "Whoever has these words owns the account."));
   };
   const forget = button("Forget this key", () => {
-    const text = "Without its link or recovery phrase, the key and its coins are then lost.";
+    const text = "Without its card or recovery phrase, the key and its coins are then lost.";
     shown.replaceChildren(question(text, "Yes, forget it", "Cancel", (isWanted) => (isWanted ? identity.forget() : (shown.replaceChildren(), forget.focus()))));
   });
-  const about = "Browsers erase their storage. Keep your link or the recovery phrase, because nothing else brings the key back.";
+  const about = "Browsers erase their storage. Keep your card or the recovery phrase, because nothing else brings the key back.";
   return stableCard(`key-${id}`, "Your key", h("p", { class: "quiet" }, about), h("div", null, identity.phrase && button("Show recovery phrase", showPhrase), forget), shown);
 }

@@ -1,0 +1,105 @@
+/**
+ * `#/app/APP/NAME?ARG=VALUE`: the form of one action, or the result of one view.
+ *
+ * Anybody can make such a link, so opening it never sends. A view needs no other resource, so that it can be public.
+ */
+
+import { ownRevokedName, sendingObstacle } from "../card.js";
+import { h } from "../dom.js";
+import { splitInvisible, visible } from "../format.js";
+import { findAddress } from "../forms.js";
+import { identity } from "../identity.js";
+import { readLink, rememberLink, takeLink } from "../links.js";
+import { ActionItem, fillList, itemList } from "../methods.js";
+import { button, card, details, empty, heading, heightLink, keyed } from "../parts.js";
+import { docstring, framed, shape, withNames } from "../shapes.js";
+import { share } from "../share.js";
+import { labelOf } from "../values.js";
+import { followVersions, warnings } from "./app.js";
+import { findObstacle } from "./key.js";
+
+export function method(page) {
+  const path = `apps/${encodeURIComponent(page.name)}`;
+  const title = visible(labelOf(page.part));
+  /** The application's details, or null if this browser may not read them. They are read again if `isOutdated`. */
+  let app = null, isOutdated = true;
+  let item = null, isRemembered = false;
+  const isAction = () => app !== null && Object.hasOwn(app.actions, page.part);
+  const show = (subject, ...parts) => page.show(title, keyed("heading", heading(title, subject)), parts);
+
+  /** Returns the card that asks for a key, or null. The next card that is scanned then leads back here. */
+  const askForKey = async () => {
+    if (!isRemembered && !page.isEnded && (identity.node === null || ownRevokedName() !== null)) {
+      rememberLink(location.hash);
+      isRemembered = true;
+    }
+    return (identity.node === null && (await findObstacle())) || sendingObstacle(takeLink);
+  };
+
+  const showAction = async () => {
+    const [schema, status] = [app.actions[page.part], await page.live.readStatus()];
+    const home = h("p", { class: "sub" }, h("a", { href: `#/app/${app.name}` }, labelOf(app.name)));
+    let given;
+    try {
+      given = readLink(schema, page.parameters, findAddress);
+    } catch (error) {
+      const text = h("span", { class: "problem" }, `Nothing can be sent, because ${splitInvisible(error.message).join("")}.`);
+      return show(home, card("This link is wrong", null, empty(text, "Ask whoever gave it to you for a new one.")));
+    }
+    const obstacle = identity.isOn ? await askForKey() : status.development ? null : await findObstacle();
+    item ??= new ActionItem(page, page.part, true);
+    item.update(schema, given);
+    item.offerSenders(status, obstacle === null);
+    const form = keyed("form", h("section", { class: "card alone" }, itemList("action")));
+    show(home, docstring(app.description), warnings(app), obstacle, form);
+    if (!page.isEnded) fillList("action", [item]);
+  };
+
+  const showView = async () => {
+    const resource = `${path}/views/${encodeURIComponent(page.part)}?${page.parameters}`;
+    const { result, height, blockhash, error } = await page.getOrError(resource);
+    const given = [...page.parameters].map(([name, text]) => h("span", { class: "given" }, h("span", null, visible(labelOf(name))), " ", shape(text)));
+    const subject = h("p", { class: "sub" }, given);
+    if (error) {
+      show(subject, h("section", { class: "card" }, empty(h("span", { class: "problem" }, withNames(error.message)))));
+      isOutdated ||= error.status === 404;
+      if (error.status === 429 || error.status >= 500) throw error;
+      return;
+    }
+    const tools = [app && keyed("share", button("Share", () => share(title, location.hash))), h("a", { href: `api/v1/${resource}` }, "JSON")];
+    show(
+      subject,
+      keyed("result", h("section", { class: "card stage" }, framed(shape(result)))),
+      keyed("tools", h("div", { class: "tools" }, tools, details(h("p", null, `${page.name}.${page.part}, computed at block `, heightLink(height, blockhash))))),
+    );
+  };
+
+  const nullIfHidden = (error) => {
+    if ([401, 403, 404].includes(error.status)) return null;
+    isOutdated = true;
+    throw error;
+  };
+
+  const refresh = page.refresher(async () => {
+    if (isOutdated) {
+      isOutdated = false;
+      app = page.live.state === "locked" ? null : await page.get(path).catch(nullIfHidden);
+    }
+    try {
+      await (isAction() ? showAction() : showView());
+    } catch (error) {
+      const obstacle = error.status === 401 && identity.isOn && (await askForKey());
+      if (!obstacle) throw error;
+      show(null, obstacle);
+    }
+  });
+  const reread = () => {
+    isOutdated = true;
+    refresh();
+  };
+  page.on("resync reload manifest", reread);
+  page.on("change", () => isAction() || refresh());
+  followVersions(page, () => app, reread);
+  // An outsider has no event stream.
+  page.poll(reread, () => page.live.state === "locked");
+}

@@ -1,0 +1,49 @@
+/**
+ * The public half of an Ed25519 key. WebCrypto reveals it only in the export of the private key.
+ *
+ * Firefox up to 141 signs with an imported key, but cannot export it. There, WebCrypto's X25519 computes the same point
+ * in another form. This module only converts that public value, and WebCrypto must then verify a signature with it.
+ */
+
+import { concat, fromHex, littleEndian, subtle, toHex, utf8 } from "./bytes.js";
+
+const X25519_PKCS8_PREFIX = fromHex("302e020100300506032b656e04220420");
+const X25519_BASE_POINT = littleEndian(9, 32);
+const PRIME = 2n ** 255n - 19n;
+const SIGN_BIT = 2n ** 255n;
+/** No transfer and no login begins like this, and its signature never leaves this module. */
+const PROBE = utf8("pychain/public-key-probe");
+
+/** Returns the 32 bytes of the public key. `key` is the imported private key, and `seed` has its bytes. */
+export async function publicKeyOf(key, seed) {
+  try {
+    const { x } = await subtle().exportKey("jwk", key);
+    return Uint8Array.from(atob(x.replaceAll("-", "+").replaceAll("_", "/")), (each) => each.charCodeAt(0));
+  } catch {
+    const found = await deriveWithX25519(key, seed).catch(() => null);
+    if (found === null) throw new DOMException("This browser cannot compute an Ed25519 public key", "NotSupportedError");
+    return found;
+  }
+}
+
+async function deriveWithX25519(key, seed) {
+  // Both curves take their secret scalar from these bytes, and clamp it alike (RFC 8032, 5.1.5; RFC 7748, 5).
+  const scalar = new Uint8Array(await subtle().digest("SHA-512", seed)).slice(0, 32);
+  const secret = await subtle().importKey("pkcs8", concat(X25519_PKCS8_PREFIX, scalar), "X25519", false, ["deriveBits"]);
+  const base = await subtle().importKey("raw", X25519_BASE_POINT, "X25519", true, []);
+  const point = new Uint8Array(await subtle().deriveBits({ name: "X25519", public: base }, secret, 256));
+  const u = BigInt(`0x${toHex(point.reverse())}`);
+  // y = (u - 1) / (u + 1) (RFC 7748, 4.1). The sign of x is lost, so there are two candidates.
+  const y = ((u + PRIME - 1n) * inverse(u + 1n)) % PRIME;
+  const signature = await subtle().sign("Ed25519", key, PROBE);
+  for (const candidate of [littleEndian(y, 32), littleEndian(y + SIGN_BIT, 32)]) {
+    const verifier = await subtle().importKey("raw", candidate, "Ed25519", true, ["verify"]);
+    if (await subtle().verify("Ed25519", verifier, signature, PROBE)) return candidate;
+  }
+  return null;
+}
+
+/** Returns 1 / value modulo the prime, by Fermat's little theorem. */
+function inverse(value) {
+  return [...(PRIME - 2n).toString(2)].reduce((power, bit) => (power * power * (bit === "1" ? value : 1n)) % PRIME, 1n);
+}

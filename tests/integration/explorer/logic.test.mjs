@@ -1,0 +1,154 @@
+// The pages' logic that needs no browser. test_explorer_logic.py runs this file beside a copy of the modules.
+
+import assert from "node:assert/strict";
+import { createPrivateKey, createPublicKey } from "node:crypto";
+import { test } from "node:test";
+
+import { splitInvisible, units } from "./js/format.js";
+import { entriesOf, parseJson, writeJson } from "./js/json.js";
+import { linkTo, readLink, rememberLink, takeLink } from "./js/links.js";
+import { request } from "./js/requests.js";
+import { firstDraft, fitDraft, labelOf, readDraft } from "./js/values.js";
+import { publicKeyOf } from "./web/public_key.js";
+
+const [STR, INT, BOOL, ADDRESS] = [{ type: "string" }, { type: "integer" }, { type: "boolean" }, { type: "string", format: "address" }];
+const optional = (inner) => ({ anyOf: [inner, { type: "null" }] });
+const rows = (items) => ({ type: "array", items });
+const pair = (...prefixItems) => ({ type: "array", prefixItems });
+const record = (properties) => ({ type: "object", properties });
+const BAG = record({ content: STR, net_kilos: INT });
+const findAddress = (schema, text) => (["anna", "net1anna"].includes(text) ? "net1anna" : null);
+const read = (schema, draft) => readDraft("my_field", schema, draft, findAddress);
+
+test("JSON keeps all digits, texts and the order of keys", () => {
+  const text = '{"9":9007199254740993,"2":[-9223372036854775808,1e+300,9007199254740991],"__proto__":"\\"1\\":12345678901234567890"}';
+  const value = parseJson(text);
+  assert.deepEqual(entriesOf(value), [["9", 9007199254740993n], ["2", [-(2n ** 63n), 1e300, 2 ** 53 - 1]], ["__proto__", '"1":12345678901234567890']]);
+  assert.equal(writeJson(value), text);
+  assert.equal(parseJson("9007199254740992"), 2n ** 53n);
+  assert.throws(() => parseJson("--9007199254740993"));
+});
+
+test("an integer is read as it was typed, or refused with its label", () => {
+  for (const [text, value] of [["01", 1n], [" +7 ", 7n], ["\u22125", -5n], ["9223372036854775807", 2n ** 63n - 1n], ["-9223372036854775808", -(2n ** 63n)]]) {
+    assert.equal(read(INT, text), value);
+  }
+  for (const text of ["12.000", "1,5", "1e3", "12 000", "0x10", "", "-", "9223372036854775808", "-9223372036854775809"]) {
+    assert.throws(() => read(INT, text), /^Error: My field /, text);
+  }
+  assert.throws(() => read(rows(BAG), [{ content: "", net_kilos: "" }, { content: "a", net_kilos: "1.0" }]), { message: /^My field, row 2, Net kilos /, path: ["my_field", 1, "net_kilos"] });
+});
+
+test("an amount has either separator, unless that may group thousands", () => {
+  for (const [text, value] of [["1,5", 150_000_000n], ["0,024", 2_400_000n], [",5", 50_000_000n], ["1.234", 123_400_000n], ["1,2340", 123_400_000n], ["1234,567", 123_456_700_000n]]) {
+    assert.equal(units(text, "en"), value, text);
+  }
+  for (const [text, locale] of [["1,234", "en"], ["12.000", "en"], ["1.234", "de"]]) assert.throws(() => units(text, locale), /ambiguous/, text);
+  for (const text of ["1,234.5", "", ".", "1e3", "-1", "0.000000001"]) assert.throws(() => units(text), (error) => error.message.startsWith(`"${text}" is not`));
+});
+
+test("empty fields, groups and rows", () => {
+  assert.equal(read(STR, ""), "");
+  assert.equal(read(optional(STR), ""), null);
+  assert.equal(read(optional(STR), ' "null" '), ' "null" ');
+  assert.equal(read(optional(BOOL), ""), null);
+  assert.equal(read(optional(pair(INT, rows(STR))), ["", [""]]), null);
+  assert.deepEqual(read(rows(STR), ["a", "", "b"]), ["a", "b"]);
+  assert.deepEqual(read(pair(ADDRESS, BOOL), ["anna", "false"]), ["net1anna", false]);
+  assert.throws(() => read(BOOL, ""), /Yes or No/);
+  assert.throws(() => read(ADDRESS, "nobody"), { isUnknownName: true });
+  assert.throws(() => read(optional(pair(INT, INT)), ["1", ""]), /Part 2 needs a number/);
+});
+
+test("a new field has its default, or one empty row", () => {
+  const first = (schema) => firstDraft(schema, () => "anna");
+  const line = record({ count: { ...INT, default: 1 } });
+  assert.equal(labelOf("price_cents"), "Price cents");
+  assert.deepEqual([first(rows(STR)), first({ ...rows(STR), default: [] }), first({ ...rows(ADDRESS), default: ["net1anna"] })], [[""], [], ["anna"]]);
+  assert.deepEqual([first(BOOL), first({ ...BOOL, default: false }), first({ ...INT, default: 2n ** 62n })], ["", "false", "4611686018427387904"]);
+  assert.deepEqual([first(line), first(optional(line)), first(rows(line))], [{ count: "1" }, { count: "" }, [{ count: "" }]]);
+});
+
+test("typed text fits the type of a new version", () => {
+  assert.deepEqual([fitDraft(optional(INT), "12"), fitDraft(rows(STR), "a"), fitDraft(STR, ["a"]), fitDraft(BOOL, "a")], ["12", ["a"], "a", ""]);
+  assert.deepEqual(fitDraft(BAG, { content: "tent", gone: "x" }), { content: "tent", net_kilos: "" });
+});
+
+const METHOD = record({ text: STR, note: optional(STR), count: INT, to: ADDRESS, pairs: rows(pair(STR, INT)), bag: BAG });
+const readQuery = (query) => readLink(METHOD, new URLSearchParams(query), findAddress);
+
+test("a link carries every value unchanged, and a repeated argument is a choice", () => {
+  const values = { text: "a&b=c+d #?%", note: "null", count: 2n ** 63n - 1n, to: "net1anna", pairs: [["x", 1]], bag: { content: "", net_kilos: -1 } };
+  const [, query] = linkTo("app", "act", METHOD, values).split("?");
+  assert.deepEqual([...readQuery(query)], Object.entries(values).map(([name, value]) => [name, [value]]));
+  assert.deepEqual(readQuery('pairs=[]&pairs=[["a",1]]').get("pairs"), [[], [["a", 1]]]);
+});
+
+test("a link with an unknown argument or a wrong type is refused by name", () => {
+  const wrong = ["other=1", "__proto__=1", "constructor=1", "count=12.000", "count=1e3", "count=", "count=null", 'count="1"', "count=9223372036854775808", "count=1&count=x", "note=plain", "to=nobody", "text=%00"];
+  for (const query of [...wrong, 'pairs=[["a",1.0]]', 'pairs=[["a"]]', 'pairs=[["a",1,2]]', "pairs={}", 'bag={"content":""}', 'bag={"content":"","net_kilos":1,"more":1}', 'note="\\ud800"']) {
+    assert.throws(() => readQuery(query), (error) => error.message.includes(query.split("=")[0]), query);
+  }
+});
+
+test("invisible characters become escapes", () => {
+  assert.equal(splitInvisible("a b\u200d\u00ad\u3164\u00a0\n\ufe0f\u{e0041} ").join(""), "a b\\u{200d}\\u{ad}\\u{3164}\\u{a0}\\u{a}\\u{fe0f}\\u{e0041}\\u{20}");
+});
+
+test("a link is remembered once, and for ten minutes", (context) => {
+  const stored = new Map();
+  Object.defineProperty(globalThis, "localStorage", { value: { setItem: (name, text) => stored.set(name, text), getItem: (name) => stored.get(name) ?? null, removeItem: (name) => stored.delete(name) } });
+  let nowMs = 1e9;
+  context.mock.method(Date, "now", () => nowMs);
+  for (const [laterMs, expected] of [[599_000, "#/app/a/b"], [601_000, null], [-1, null]]) {
+    rememberLink("#/app/a/b");
+    nowMs += laterMs;
+    assert.deepEqual([takeLink(), takeLink()], [expected, null]);
+  }
+});
+
+/** Replaces `fetch` by one whose body gets only what the returned function writes, and ends only by an abort. */
+function mockSilentNode(context) {
+  let stream;
+  context.mock.timers.enable({ apis: ["setTimeout"] });
+  context.mock.method(globalThis, "fetch", async (url, { signal }) => {
+    signal.addEventListener("abort", () => stream.error(signal.reason));
+    return new Response(new ReadableStream({ start: (controller) => (stream = controller) }));
+  });
+  return async (text) => {
+    stream.enqueue(new TextEncoder().encode(text));
+    await new Promise(setImmediate);
+  };
+}
+
+test("a request fails if its answer stops halfway", async (context) => {
+  const write = mockSilentNode(context);
+  const failure = assert.rejects(request("status"), { isTransient: true });
+  await write("{");
+  context.mock.timers.tick(30_000);
+  await failure;
+});
+
+test("a stream lasts while comments arrive, and fails after a silence", async (context) => {
+  const [write, events] = [mockSilentNode(context), []];
+  const failure = assert.rejects(request("events", { listener: { onOpen: () => {}, onEvents: (some) => events.push(...some) } }), { isTransient: true });
+  for (const piece of [":\n\n", ":\n\n", "id: 1\nevent: ti", "p\ndata: {}\n\n"]) {
+    await write(piece);
+    context.mock.timers.tick(39_000);
+  }
+  context.mock.timers.tick(1_000);
+  await failure;
+  assert.deepEqual(events, [{ kind: "tip", data: "{}" }]);
+});
+
+test("a browser that cannot export a key finds the same public key", async (context) => {
+  context.mock.method(crypto.subtle, "exportKey", () => Promise.reject(new DOMException("", "OperationError")));
+  for (let byte = 0; byte < 16; byte += 1) {
+    const seed = Buffer.alloc(32, byte);
+    const der = Buffer.concat([Buffer.from("302e020100300506032b657004220420", "hex"), seed]);
+    const expected = createPublicKey(createPrivateKey({ key: der, format: "der", type: "pkcs8" })).export({ format: "jwk" }).x;
+    const key = await crypto.subtle.importKey("pkcs8", der, "Ed25519", true, ["sign"]);
+    assert.equal(Buffer.from(await publicKeyOf(key, seed)).toString("base64url"), expected);
+    await assert.rejects(publicKeyOf(key, Buffer.alloc(32, 99)), { name: "NotSupportedError" });
+  }
+});

@@ -1,0 +1,187 @@
+"""A participant's pages: fields of each type, results by their shape, links to one action, and what a block costs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import count
+from pathlib import Path
+from urllib.parse import quote
+
+import pytest
+from selenium.webdriver.common.keys import Keys
+
+from pychain.wallet.derivation import account_key
+from pychain.wallet.keys import dev_key
+from pychain.wallet.mnemonic import mnemonic_of, seed_of
+from tests.api.node import address
+from tests.api.visitor import BALLOT, ClosedNetworkNode
+from tests.daemon.process import QUICK_NETWORK, Daemon
+from tests.integration.explorer.browser import SMALL_PHONE, Browser
+from tests.integration.explorer.client_page import script_errors
+from tests.integration.explorer.phone import LARGE_PHONE, TRIP, secure_base, stored_key, tap, type_into, wait_for_route
+from tests.integration.explorer.test_explorer_screens import UNLABELLED_ELEMENTS_JS
+from tests.support.programs import run_checked
+
+SECRET = bytes(range(16))
+ANNA = account_key(seed_of(mnemonic_of(SECRET)), 0)
+HOSTS = (f"class{number}.test" for number in count())
+PAPER = "/app/ballot/vote?poll=lunch&option=soup&option=rice&option=rice%E2%80%8D"
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClosedNetworkNode]:
+    flags = {"apps": [BALLOT, TRIP], "web": True, "api_open_reads": False, "api_allowed_hosts": ["*.test"]}
+    with ClosedNetworkNode(tmp_path_factory.mktemp("class") / "node", api_tls_port=0, **flags) as started:
+        started.name(anna=ANNA, ben=dev_key(1), gone=dev_key(2))
+        started.call("dev_callapp", "ballot", "open", {"poll": "lunch", "options": ["soup", "rice"]})
+        for voter in (ANNA, dev_key(2)):
+            started.call("dev_callapp", "ballot", "admit", {"poll": "lunch", "voter": address(voter)})
+        started.generate(1)
+        started.revoke("gone")
+        yield started
+
+
+@pytest.fixture
+def phone(chromium: Browser, node: ClosedNetworkNode) -> Iterator[Browser]:
+    chromium.base = secure_base(node, next(HOSTS))
+    chromium.view(LARGE_PHONE)
+    chromium.clear_site_data()
+    yield chromium
+    chromium.driver.get("about:blank")
+    assert script_errors(chromium) == []
+
+
+def scan_card(phone: Browser, route: str) -> None:
+    phone.pass_warning(f"{phone.base}/#/key/{SECRET.hex()}")
+    wait_for_route(phone, "/apps")
+    phone.go(route)
+
+
+def test_form_sends_each_type_without_json(phone: Browser, node: ClosedNetworkNode) -> None:
+    scan_card(phone, "/app/trip")
+    phone.wait_for_text("Our class trip in May. Book your place, and say what you will bring.")
+    assert ("tuple[" in phone.text, phone.find(".forms [name]")) == (False, [])
+    tap(phone, "Send")
+    phone.wait_for_text("Not sent: Vegetarian needs Yes or No")
+    phone.driver.switch_to.active_element.send_keys(Keys.ARROW_DOWN)
+    type_into(phone, "[data-parameter=note]", "“plain” words")
+    tap(phone, "Add")
+    phone.driver.switch_to.active_element.send_keys("tent", Keys.TAB, "12.000", Keys.ENTER)
+    phone.wait_for_text("Not sent: Bags, row 2, Kilos must be a whole number")
+    phone.driver.switch_to.active_element.send_keys(Keys.BACKSPACE * 4, Keys.TAB, Keys.SPACE)
+    type_into(phone, "[data-parameter=room_with]", "Ben\n")
+    phone.wait_for_text("has not booked yet")
+    assert phone.texts("[data-key=book] .problem a") == ["ben"]
+    type_into(phone, "[data-parameter=room_with]", "\n")
+    phone.wait_for_text("pending")
+    node.generate(1)
+    phone.until(lambda: phone.texts("[data-key=book] .outcome tr") == ["places left29", "confirmedyes"])
+    assert node.call("listappreceipts", "trip")["receipts"][0]["arguments"] == {
+        "vegetarian": False,
+        "room_with": None,
+        "note": "“plain” words",
+        "bags": [{"content": "tent", "kilos": -12}],
+        "contact": {"person": "", "may_call": True},
+        "nights": 3,
+        "arrival": None,
+    }
+    assert phone.js(UNLABELLED_ELEMENTS_JS) == []
+    phone.view(SMALL_PHONE)
+    phone.until(lambda: phone.overflow <= 0)
+
+    phone.go("/app/trip/summary")
+    phone.until(lambda: phone.texts(".bars a") == ["anna"])
+    assert phone.texts(".stage thead th") == ["content", "kilos"]
+    assert phone.texts(".pairs .pairs:not(.bars) th") == ["12", "3", "7"]
+    assert phone.texts(".stage .nothing") == ["\u2013"]
+
+
+def test_card_in_a_new_tab_leads_once_to_the_remembered_ballot_paper(phone: Browser, node: ClosedNetworkNode) -> None:
+    phone.pass_warning(f"{phone.base}/#{PAPER}")
+    phone.wait_for_text("Your card is needed")
+    first_tab = phone.driver.current_window_handle
+    phone.driver.switch_to.new_window("tab")
+    phone.driver.get(f"{phone.base}/#/key/{SECRET.hex()}")
+    phone.until(lambda: phone.driver.current_url.endswith(PAPER) and phone.find(".choice"))
+    phone.driver.get(f"{phone.base}/#/key/{SECRET.hex()}")
+    wait_for_route(phone, "/apps")
+    phone.driver.close()
+    phone.driver.switch_to.window(first_tab)
+    phone.until(lambda: phone.texts(".choice") == ["soup", "rice", "rice\\u{200d}"] and "card" not in phone.text)
+    tap(phone, "Send")
+    phone.wait_for_text("Not sent: Option needs a choice")
+    assert node.call("getrawmempool") == []
+    phone.find(".choice")[0].click()
+    phone.find(".choice")[1].click()
+    tap(phone, "Send")
+    phone.wait_for_text("pending")
+    node.generate(1)
+    phone.wait_for_text("done")
+    assert node.call("viewapp", "ballot", "result", {"poll": "lunch"})["result"] == {"rice": 1}
+    tap(phone, "Share")
+    assert phone.texts("dialog .hex") == [f"{phone.base}/#{PAPER}"]
+    for query, name in (("nights=12.000", "Nights"), ("price=1", "price")):
+        phone.go(f"/app/trip/book?{query}")
+        phone.wait_for_text(name)
+        assert (phone.find("main button"), phone.find("dialog")) == ([], [])
+
+
+@pytest.mark.needs("zbarimg")
+def test_share_draws_a_link_with_only_the_changed_fields(phone: Browser, tmp_path: Path) -> None:
+    scan_card(phone, "/app/ballot")
+    phone.wait_for_text("gone (revoked)")
+    assert phone.js("return [...document.querySelectorAll('#names option')].map(o => o.value)") == ["anna", "ben"]
+    phone.go("/app/trip")
+    type_into(phone, "[data-parameter=note]", "a&b")
+    tap(phone, "Add")
+    tap(phone, "Share")
+    phone.until(lambda: phone.js("return document.querySelector('dialog img').naturalWidth"))
+    link = f"{phone.base}/#/app/trip/book?note=" + quote('"a&b"', safe="")
+    assert (phone.texts("dialog .hex"), phone.find("dialog .warning")) == ([link], [])
+    phone.driver.save_screenshot(tmp_path / "code.png")
+    assert run_checked(["zbarimg", "--quiet", "--raw", "--nodbus", "code.png"], tmp_path).strip() == link
+
+
+def test_typed_key_without_a_name_is_first_treated_as_a_typing_mistake(phone: Browser) -> None:
+    phone.pass_warning(f"{phone.base}/#/key/{SECRET.hex()[:-1]}0")
+    phone.wait_for_text("typing mistake")
+    tap(phone, "Type the 12 words on your card")
+    type_into(phone, "[name=secret]", "abandon " * 11 + "about\n")
+    phone.wait_for_text("typing mistake")
+    assert (stored_key(phone), "pychain network name" in phone.text) == (None, False)
+    type_into(phone, "[name=secret]", mnemonic_of(SECRET) + "\n")
+    wait_for_route(phone, "/apps")
+    assert phone.texts("#wallet") == ["anna"]
+
+
+def test_empty_block_causes_no_request_and_a_waiting_call_shows_the_warning(phone: Browser, tmp_path: Path) -> None:
+    spec = tmp_path / "quick.toml"  # a development network has no warning, and its pages poll
+    spec.write_text(QUICK_NETWORK.toml())
+    with Daemon(tmp_path / "node", network=str(spec), web=True, apps=[BALLOT]).wait_ready() as node:
+        assert node.ready is not None
+        phone.driver.get(f"{node.ready['api']}/#/key/{SECRET.hex()}")
+        wait_for_route(phone, "/app/ballot")
+        payee = phone.js("return import('/js/identity.js').then(({ identity }) => identity.node.address)")
+        phone.one("#pulse[data-state=live]")
+        assert {url.rpartition("?")[2] for url in phone.requests() if "/events" in url} == {"types=tip,reorg"}
+        phone.js("""
+            const original = EventTarget.prototype.dispatchEvent;
+            window.kinds = [];
+            EventTarget.prototype.dispatchEvent = function (event) {
+              kinds.push(event.type);
+              return original.call(this, event);
+            };
+        """)
+        node.rpc("generatetoaddress", 1, payee)
+        phone.until(lambda: "tip" in phone.js("return kinds"))
+        assert not {"change", "manifest"} & set(phone.js("return kinds"))
+        node.rpc("generatetoaddress", 2, payee)  # The first reward matures, and pays the fee.
+        phone.go("/app/ballot/open?poll=a&options=[]")
+        tap(phone, "Share")
+        assert "Phones cannot open" in phone.texts("dialog .warning")[0]
+        tap(phone, "Close")
+        tap(phone, "Send")
+        phone.wait_for_text("--mine")
+        node.rpc("generatetoaddress", 1, payee)
+        phone.wait_for_text("done")
+        assert "--mine" not in phone.text
