@@ -227,7 +227,7 @@ def _grant_wait_s(file: Path, outage: str) -> float:
         with suppress(OSError, PychainError):  # then the next command waits too
             write_whole(file, f"{outage} {time.time() + wait_s}".encode())
     if wait_s > 0:
-        note(f"The node has not compared its chain with a peer's. Waiting up to {OUTAGE_WAIT_S:g} s for that.")
+        note(f"The node has not caught up with a peer. Waiting up to {OUTAGE_WAIT_S:g} s for that.")
     return wait_s
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
 
@@ -141,3 +144,21 @@ def test_daemon_with_a_faulty_core_stays_with_its_network_and_warns(tmp_path) ->
             assert "wrongly rejected" in faulty.rpc("getblockchaininfo")["warnings"]
             assert "wrongly rejected" not in sound.rpc("getblockchaininfo")["warnings"]
             faulty.wait_until(lambda: "wrongly rejected" in faulty.log)
+
+
+@pytest.mark.wide
+def test_import_with_a_faulty_core_follows_the_reference_and_warns(tmp_path) -> None:
+    spec, file = tmp_path / "network.toml", tmp_path / "chain.dat"
+    spec.write_text(NETWORK.toml())
+    with Daemon(tmp_path / "sound", network=str(spec)).wait_ready() as sound:
+        assert sound.rpc("submitblock", forge(NETWORK, "b", genesis(NETWORK), [pay(0)]).raw.hex()) is None
+        assert sound.stop() == 0
+    command = [sys.executable, "-c", f"{REJECT_EVERYTHING}\nfrom pychain.cli.main import main\nmain()", "chain"]
+    for action, datadir in (("export", "sound"), ("import", "faulty")):
+        options = ["--network", str(spec), "--datadir", str(tmp_path / datadir), "--json"]
+        done = subprocess.run(
+            [*command, action, str(file), *options], check=False, capture_output=True, text=True, timeout=300
+        )
+        assert done.returncode == 0, done.stderr
+    assert json.loads(done.stdout)["height"] == 1
+    assert "wrongly rejected" in done.stderr
