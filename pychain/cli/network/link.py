@@ -85,7 +85,7 @@ def link(
     with administer(context) as admin:
         if class_list is None:
             check_unused(admin, names)
-            people, skipped = dict.fromkeys(names, ""), []
+            people, skipped = dict.fromkeys(names, ""), list[str]()
         else:
             people, skipped = _select_new(admin, class_list)
         files = {} if roster is None or class_list is None else _plan_roster(roster, class_list)
