@@ -40,6 +40,7 @@ def _read_type(schema: Schema) -> ValueType:
             return TupleType(tuple(map(_read_type, parts)), is_variable=False)
         case {"items": part}:
             return TupleType((_read_type(part),), is_variable=True)
-        case {"title": name}:
-            return RecordType(type(name, (Record,), {}), read_fields(schema), {}, {})
+        case {"title": name, "properties": fields}:
+            defaults = {field: each["default"] for field, each in fields.items() if "default" in each}
+            return RecordType(type(name, (Record,), {}), read_fields(schema), defaults, {})
     return _SCALARS[schema["type"]]
