@@ -18,6 +18,7 @@ from pychain.api.services.fees import FeeEstimator
 from pychain.api.services.forecast import SyncForecast
 from pychain.api.services.instamine import instamine_warnings
 from pychain.api.services.keyed_calls import KeyedCalls
+from pychain.api.services.names import Names
 from pychain.api.services.projection import Projection
 from pychain.api.services.records import Records
 from pychain.api.services.richest import RichestAccounts
@@ -60,6 +61,7 @@ class Context:
         Dev networks may delay blocks on this parent.
         """
         self.block_summaries = BlockSummaryCache(backend)
+        self.names = Names(backend.queries)
         self.block_index = BlockIndex(backend)
         self.automine = Automine(backend)
         self._core_faults = CoreFaults()

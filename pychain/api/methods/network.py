@@ -11,12 +11,12 @@ from pychain import __version__
 from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, raise_if_refused
 from pychain.api.method import Group
-from pychain.api.types import Address, Bytes, Count, FeeRate, Hex, UnixTime, Warnings
+from pychain.api.services.names import NamedAccount
+from pychain.api.types import Bytes, Count, FeeRate, Hex, UnixTime, Warnings
 from pychain.api.views.members import MembersView, members_view
 from pychain.api.views.peers import AddressNetwork, PeerId, PeerView, network_of, peer_view, time_offset
 from pychain.base.entropy import Random
 from pychain.base.errors import PychainError
-from pychain.chain.address import encode_address
 from pychain.node.requests import (
     AddPeer,
     Ban,
@@ -186,19 +186,10 @@ async def setnetworkactive(context: Context, state: bool) -> bool:
     return context.queries.networking
 
 
-class NamedAccount(Struct):
-    """An account that has a name in a closed network's manifest."""
-
-    name: str
-    address: Address
-
-
 @group.method()
 def listnames(context: Context) -> list[NamedAccount]:
     """Returns the named accounts of a closed network, sorted by name. The list is empty on other networks."""
-    manifest = context.queries.manifest
-    accounts = {} if manifest is None else manifest.accounts
-    return [NamedAccount(name, encode_address(context.spec.hrp, key)) for name, key in accounts.items()]
+    return context.names.accounts()
 
 
 @group.method(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, cast
 
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
@@ -14,8 +14,9 @@ from pychain.api.methods import dev, mempool, mining, network
 from pychain.api.methods.dev import AutomineView
 from pychain.api.methods.mempool import MempoolInfo
 from pychain.api.methods.mining import MiningInfo
-from pychain.api.methods.network import NamedAccount, NetworkInfo
+from pychain.api.methods.network import NetworkInfo
 from pychain.api.privacy import without_peers
+from pychain.api.services.names import AccountName
 from pychain.api.types import Address, Count, Difficulty, HashHex, Height, Share, UnixTime, Work
 from pychain.api.views.members import MembersView
 from pychain.api.views.peers import OutageName, PeerView, SyncProblemCode
@@ -168,24 +169,13 @@ def network_view(context: Context) -> NetworkInfo:
     return network.getnetworkinfo(context)
 
 
-class AccountName(NamedAccount):
-    """The name of an account in a closed network's manifest."""
-
-    revoked: Annotated[bool, Meta(description="present if the name is revoked")] | UnsetType = UNSET
-
-
 @node_resources.get("/names")
 def names(
     context: Context,
     revoked: Annotated[bool, Meta(description="append the revoked accounts whose keys have no other name")] = False,
 ) -> list[AccountName]:
     """Returns the named accounts of a closed network, sorted by name. The list is empty on other networks."""
-    manifest = context.queries.manifest
-    former = manifest.former_names if revoked and manifest is not None else {}
-    return [
-        *[AccountName(each.name, each.address) for each in network.listnames(context)],
-        *[AccountName(name, encode_address(context.spec.hrp, key), revoked=True) for key, name in former.items()],
-    ]
+    return cast("list[AccountName]", context.names.json(with_revoked=revoked))
 
 
 @node_resources.get("/mining/stratum", audience=Audience.PEERS)
