@@ -231,18 +231,36 @@ class Context:
             raise self._find_node_elsewhere() or error from None
 
     def _find_node_elsewhere(self) -> UnreachableError | None:
-        """Returns an error that advises to add --network if the user chose no network, and another one has a node.
+        """Returns an error that names the option which selects a running node, on another network or in the devnet.
 
-        Otherwise returns None.
+        Returns None if there is no such node, or if the user has chosen another one.
         """
+        import shlex
+
         from pychain.client import UnreachableError
         from pychain.daemon.datadir import is_in_use
         from pychain.system.networks import other_networks
 
         others = other_networks(self.location, is_in_use)
-        if not others:
+        if others:
+            return UnreachableError(f"no node runs on '{self.location.name}', but one runs {_suggest_networks(others)}")
+        if (node := self._find_devnet_node()) is not None:
+            advice = f"add --datadir {shlex.quote(str(node))} for one of its nodes, or see `pychain devnet status`"
+            return UnreachableError(f"no node runs in {self.datadir}, but a devnet runs; {advice}")
+        return None
+
+    def _find_devnet_node(self) -> Path | None:
+        """Returns the directory of a running node of the default devnet, unless the user has chosen something else."""
+        from pychain.client.endpoint import network_of
+        from pychain.daemon.datadir import is_in_use
+        from pychain.system.networks import chosen_datadir, default_devnet_directory
+
+        if chosen_datadir(self.options.get("datadir"), None) is not None or "config" in self.options:
             return None
-        return UnreachableError(f"no node runs on '{self.location.name}', but one runs {_suggest_networks(others)}")
+        nodes = filter(is_in_use, sorted(default_devnet_directory().glob("node*")))
+        return next(
+            (node for node in nodes if not self.location.is_chosen or network_of(node) == self.location.name), None
+        )
 
 
 def _suggest_networks(names: list[str]) -> str:

@@ -47,7 +47,7 @@ def report_error(error: Expected, context: Context, arguments: Sequence[str] = (
     if isinstance(error, click.exceptions.NoArgsIsHelpError):  # prints the help text, even with --json
         error.show()
         return error.exit_code
-    exit_code, message = _describe(error)
+    exit_code, message = _describe(error, arguments)
     message = _INVITATION.sub("(an invitation, not shown)", context.add_options_to_hints(message))
     for argument in arguments:
         message = _hide_phrase(message, argument.partition("=")[2] if argument.startswith("--") else argument)
@@ -78,11 +78,17 @@ def _hide_phrase(message: str, argument: str) -> str:
     return re.sub(pattern, "(a recovery phrase, not shown)", message, flags=re.IGNORECASE)
 
 
-def _describe(error: Expected) -> tuple[int, str]:
+def _describe(error: Expected, arguments: Sequence[str]) -> tuple[int, str]:
     """Returns the exit code and the message for an error."""
     match error:
+        case click.UsageError():
+            from pychain.cli.words import advise_on_usage
+
+            return error.exit_code, (advise_on_usage(error, arguments) or _format_click_error(error)) + _help_hint(
+                error
+            )
         case click.ClickException():
-            return error.exit_code, f"{_format_click_error(error)}{_help_hint(error)}"
+            return error.exit_code, _format_click_error(error)
         case click.Abort() | KeyboardInterrupt():
             return FAILED, "interrupted"
         case UnicodeError():  # it may be a secret, so it is not repeated
@@ -117,7 +123,6 @@ def _format_click_error(error: click.ClickException) -> str:
     return text[:1].lower() + text[1:] + (f"; did you mean {' or '.join(close)}?" if close else "")
 
 
-def _help_hint(error: click.ClickException) -> str:
-    """Returns a pointer to the command's --help for a usage error, or "" for other errors."""
-    ctx = error.ctx if isinstance(error, click.UsageError) else None
-    return "" if ctx is None else f"; see `{ctx.command_path} --help`"
+def _help_hint(error: click.UsageError) -> str:
+    """Returns a pointer to the --help of the command, or "" if that is unknown."""
+    return "" if error.ctx is None else f"; see `{error.ctx.command_path} --help`"

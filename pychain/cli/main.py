@@ -91,11 +91,20 @@ class _Commands(click.Group):
             return super().resolve_command(ctx, args)
         from pychain.api.names import METHODS
 
+        if args[0] == "help" and not _asks_for_api_help(ctx, args[1:]):
+            return self._resolve_help(ctx, args[1:])
         if args[0] in METHODS:
             return "rpc", self.get_command(ctx, "rpc"), args
         from pychain.cli.words import suggest_command
 
         raise click.UsageError(f"there is no command '{args[0][:MAX_QUOTED]}'{suggest_command(ctx, args[0])}", ctx)
+
+    def _resolve_help(self, ctx: click.Context, words: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
+        """Run `pychain help WORDS` as `pychain WORDS --help`."""
+        if not words or words[0] in ctx.help_option_names:
+            click.echo(ctx.get_help())
+            ctx.exit()
+        return self.resolve_command(ctx, [*words, "--help"])
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Complete command names, or API method names if no command matches."""
@@ -113,6 +122,18 @@ class _Commands(click.Group):
         for title, commands in _SECTIONS.items():
             with formatter.section(title):
                 formatter.write_dl([(f"{name:<{width}}", about) for name, about in commands.items()])
+
+
+def _asks_for_api_help(ctx: click.Context, words: list[str]) -> bool:
+    """Returns True if `pychain help WORDS` names a method of the API, or has an option such as --network or --json."""
+    from pychain.api.names import METHODS
+    from pychain.daemon.datadir import is_in_use
+
+    context = ctx.ensure_object(Context)
+    if context.options or any(word.startswith("-") and word not in ctx.help_option_names for word in words):
+        return True
+    # `stop` is both a method and a command.
+    return bool(words) and words[0] in METHODS and (words[0] not in _COMMANDS or is_in_use(context.datadir))
 
 
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100})

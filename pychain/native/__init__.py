@@ -8,7 +8,7 @@ wrong type or length.
 
 from __future__ import annotations
 
-from os import getenv
+from os import getenv, path
 from typing import TYPE_CHECKING
 
 from pychain.native._arguments import MAX_VERSIONS
@@ -113,6 +113,9 @@ except ImportError as error:
 
     compiled = False
     fallback_reason = f"the C core is not available ({error}), so hashing runs in pure Python, far slower"
+    # Python prefers the current directory, so in a clone it finds this source before an installed copy.
+    if path.isfile(path.join(__path__[0], "..", "..", "csrc", "pychain.h")):
+        fallback_reason += ". This is an unbuilt source tree: run `pip install -e .` in it, or leave its directory"
 
 __all__ = [
     "MAX_VERSIONS",

@@ -26,6 +26,9 @@ CONFIG_FILE = "pychain.toml"
 MAX_CONFIG_BYTES = 1_000_000
 """A larger file is refused before it is parsed."""
 
+_NAMES_OF_DEV = ("regtest", "simnet", "hardhat", "anvil", "ganache", "localhost", "local", "development")
+"""What other programs call their development network."""
+
 
 class UnnamedSpecError(ConfigError):
     """A spec file has no valid name. The full parser can say more about what is wrong with its `text`."""
@@ -111,6 +114,8 @@ def find_network(network: str | None = None, datadir: str | None = None) -> Loca
             kept = _kept_network(data_directory(place, network))
             if kept is not None and kept.name == network:
                 return kept._replace(datadir=directory)
+    if network.lower() in _NAMES_OF_DEV:
+        raise ConfigError(f"network '{network}' is unknown; the network with blocks on demand is called 'dev'")
     known = known_networks()
     raise ConfigError(
         f"network '{network}' is unknown; there are {', '.join(known)}, or a file's path"
@@ -141,6 +146,11 @@ def known_networks() -> list[str]:
     except (ConfigError, OSError):
         names = []
     return [*PACKAGED_NETWORKS, *[each for each in names if each not in PACKAGED_NETWORKS]]
+
+
+def default_devnet_directory() -> Path:
+    """Returns the directory of the devnet that `pychain devnet up` starts without --dir."""
+    return user_directory("pychain", "--dir") / "devnet"
 
 
 def other_networks(location: Location, has_it: Callable[[Path], bool]) -> list[str]:

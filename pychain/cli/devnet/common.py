@@ -17,7 +17,8 @@ from pychain.devnet.directory import is_up
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.network import Devnet
 from pychain.devnet.record import read_record, require_record
-from pychain.system.reading import expand_home, user_directory
+from pychain.system.networks import default_devnet_directory
+from pychain.system.reading import expand_home
 from pychain.system.signals import unignored_signals
 
 T = TypeVar("T")
@@ -57,7 +58,7 @@ def directory_of(chosen: str | None) -> Path:
     """Returns the devnet's directory: `chosen`, which is the value of --dir, or the default."""
     if chosen is not None:
         return expand_home(Path(chosen)).absolute()
-    return user_directory("pychain", "--dir") / "devnet"
+    return default_devnet_directory()
 
 
 def dir_option_text(chosen: str | None) -> str:

@@ -1,0 +1,64 @@
+"""What a newcomer from Bitcoin Core or Hardhat types first gets an answer that leads to the right command."""
+
+import json
+import shlex
+
+import pytest
+
+from tests.cli.run import EXIT_UNREACHABLE, EXIT_USAGE, Shell
+from tests.daemon.process import Daemon
+
+ADVICE = {
+    "status --network regtest": "is called 'dev'",
+    "node --network hardhat": "is called 'dev'",
+    "-regtest getblockcount": "no such option '-regtest'; use --network dev",
+    "mine 101 --regtest": "use --network dev",
+    "-datadir=/srv/secret status": "no such option '-datadir'; did you mean --datadir?",
+    "-help": "did you mean --help?",
+    "node -daemon": "runs in the foreground",
+    "node --rpcport 8332": "use --api-port",
+    "node --reindex": "`pychain chain reindex`",
+    "--rpc-url http://localhost:8545 status": "--network or --datadir",
+    "devnet up 3": "`pychain devnet up -n 3`",
+    "node start": "`pychain node` needs no further word",
+    "wallet new": "`pychain wallet create`",
+    "app deploy shop.py": "`pychain app publish`",
+    "evm_mine": "`pychain mine`",
+    "eth_blockNumber": "`pychain getblockcount`",
+    "help getbalance": "`pychain wallet balance`",
+}
+
+
+@pytest.fixture
+def shell(capsys, tmp_path, monkeypatch):
+    """A shell of a user whose default data directories are in `tmp_path / "pychain"`."""
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    monkeypatch.setenv("HOME", str(tmp_path))
+    return Shell(capsys)
+
+
+@pytest.mark.parametrize("line", ADVICE)
+def test_word_of_another_program_gets_advice(shell, line):
+    error = shell.fails(EXIT_USAGE, *shlex.split(line))
+    assert ADVICE[line] in error
+    assert "secret" not in error
+
+
+@pytest.mark.parametrize("command", [(), ("wallet",), ("wallet", "send"), ("stop",)])
+def test_help_shows_the_help_of_a_command_without_a_node(shell, command):
+    assert shell.ok("help", *command).out == shell.ok(*command, "--help").out
+
+
+@pytest.mark.linux("the data directories follow XDG_DATA_HOME")
+def test_node_of_a_devnet_is_suggested_and_answers_the_help_of_the_api(shell, tmp_path):
+    datadir = tmp_path / "pychain" / "devnet" / "node0"
+    datadir.parent.mkdir(parents=True)
+    with Daemon(datadir, network="dev").wait_ready():
+        for words in (["status"], ["help", "getblock"], ["getblockcount", "--network", "dev"]):
+            assert f"a devnet runs; add --datadir {datadir}" in shell.fails(EXIT_UNREACHABLE, *words)
+        assert "devnet" not in shell.fails(EXIT_UNREACHABLE, "status", "--network", "test").replace(str(tmp_path), "")
+
+        # With one of a node's options, `help` is the method of the API, as in earlier releases.
+        assert "getblock blockhash" in shell.ok("help", "getblock", "--datadir", str(datadir)).out
+        assert "getblockcount" in shell.ok("--datadir", str(datadir), "help").out
+        assert "getblockcount" in json.loads(shell.ok("help", "--json", "--datadir", str(datadir)).out)
