@@ -20,6 +20,7 @@ from pychain.client.waiting import BlockingScheduler, Deadline, PlainCaller
 from pychain.testing import Node, network
 from pychain.wallet import dev_key
 from tests.daemon.process import TIMEOUT_S, Daemon
+from tests.support.ports import reserve_port
 
 HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n"
 RESET = Event("reset", {"reason": "restarted"})
@@ -79,8 +80,8 @@ def test_event_stream_raises_on_a_silent_connection(monkeypatch: pytest.MonkeyPa
 @pytest.mark.wide
 def test_events_survive_a_restart_that_changes_the_cookie(tmp_path: Path) -> None:
     with ThreadPoolExecutor(1) as pool:
-        with Daemon(tmp_path / "node", network="dev", api_open_reads=False).wait_ready() as first:
-            client = BlockingClient.connect(datadir=first.datadir)
+        with Daemon(tmp_path / "node", network="dev", api_open_reads=False, api_port=reserve_port()) as first:
+            client = BlockingClient.connect(datadir=first.wait_ready().datadir)
             events = client.events("tip", reconnect_s=TIMEOUT_S)
             waiting = pool.submit(next, events)
             while not waiting.done():
