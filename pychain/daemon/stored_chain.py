@@ -11,9 +11,9 @@ from pychain.base.networks import MAX_SPEC_BYTES, PACKAGED_NETWORKS
 from pychain.chain.hashes import HASH_BYTES, hash_hex
 from pychain.chain.header import HEADER_BYTES, PREV_HASH
 from pychain.chain.spec import packaged_spec
-from pychain.daemon.reindex.scanner import Gap, scan_records
 from pychain.daemon.settings import Settings
 from pychain.daemon.store.block_files import BlockFiles
+from pychain.daemon.store.block_scanner import Gap, scan_records
 
 
 def require_own_chain(settings: Settings, genesis: bytes | None) -> None:

@@ -240,6 +240,25 @@ def test_keys_survive_the_loss_of_their_index(dev: Shell, datadir: Path) -> None
         assert find_order(node, 0)["txid"] == expected["orders"][0]
 
 
+@pytest.mark.wide
+def test_marks_of_the_operator_survive_the_loss_of_their_record(dev: Shell, datadir: Path) -> None:
+    copy_stopped_node(datadir)
+    flip_bit(datadir / "state" / "data.mdb", b"upgrades")
+    assert dev.ok(*REINDEX, "--json").json["height"] == HEIGHT
+
+
+@pytest.mark.wide
+def test_invalidated_header_without_a_body_stays_invalid(shell: Shell, datadir: Path) -> None:
+    import_blocks(shell, datadir, MAIN[:-1])
+    with Daemon(datadir).wait_ready() as node:
+        node.rpc("submitheader", MAIN[-1].header.hex())
+        node.rpc("invalidateblock", hash_hex(MAIN[-1].hash))
+        assert node.stop() == 0
+    assert assert_rebuilt(shell, datadir, MAIN[:-1]) == []
+    with Daemon(datadir).wait_ready() as node:
+        assert node.rpc("submitblock", MAIN[-1].raw.hex()) == "duplicate-invalid"
+
+
 def test_damaged_log_of_own_transfers_is_reported(dev: Shell, datadir: Path) -> None:
     copy_stopped_node(datadir)
     (datadir / "state" / "own-transfers-v1.9.log").write_bytes(

@@ -11,8 +11,8 @@ from pathlib import PurePosixPath
 from unittest.mock import patch
 
 from pychain.daemon.backup.archive import ArchiveError, ArchiveReader, Description, Member, small_file, write_archive
-from pychain.daemon.reindex import scanner
-from pychain.daemon.reindex.scanner import Gap, scan_records
+from pychain.daemon.store import block_scanner
+from pychain.daemon.store.block_scanner import Gap, scan_records
 
 _MAX_BLOCK_BYTES = 200
 _DESCRIPTION = Description(network="dev", genesis="00", created=0, height=0)
@@ -31,7 +31,7 @@ def block_files(data: bytes) -> None:
         expected += [(offset, body)] if is_record else []
         offset += len(_record(body)) if is_record else 1
     records, pieces = [], []
-    with patch.object(scanner, "SEARCH_BYTES", 7):
+    with patch.object(block_scanner, "SEARCH_BYTES", 7):
         for found in scan_records(BytesIO(data), 0, 0, len(data), _MAX_BLOCK_BYTES):
             if isinstance(found, Gap):
                 pieces.append(data[found.start : found.end])

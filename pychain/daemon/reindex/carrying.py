@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from pychain.base.errors import ConfigError
 from pychain.base.time import Now
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import decode_header
@@ -18,6 +17,7 @@ from pychain.ledger.ledger import Ledger
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch, Status
 from pychain.node.key_table import rebuild_key_index
+from pychain.node.queries import Queries
 from pychain.node.requests import InvalidateBlock, Refused, SubmitHeader
 from pychain.node.tables import Tables
 from pychain.system.entropy import SystemEntropy
@@ -50,6 +50,12 @@ def describe_lost_tables(old: Salvage, state: Path, rulebook: Rulebook) -> list[
     return [_KEYS_LOST] if warnings else []
 
 
+def needs_old_headers(old: Salvage, chain: Queries) -> bool:
+    """Returns True if the old tip or an invalidated block may be known only from the old state's headers."""
+    hashes = [*([] if old.tip is None else [old.tip]), *_invalidated_by_operator(old)]
+    return _has_lost_marks(old) or any(chain.entry(block_hash) is None for block_hash in hashes)
+
+
 async def invalidate_again(driver: Driver, old: Salvage) -> list[str]:
     """Invalidate the blocks that the operator had invalidated. Returns a sentence for each that is not known now.
 
@@ -64,13 +70,13 @@ async def invalidate_again(driver: Driver, old: Salvage) -> list[str]:
     return lost
 
 
+def _has_lost_marks(old: Salvage) -> bool:
+    return not old.tables_complete and upgrade_record.TABLE not in old.tables
+
+
 def _invalidated_by_operator(old: Salvage) -> list[bytes]:
-    content = old.tables.get(upgrade_record.TABLE)
-    try:
-        record = None if content is None else upgrade_record.decode_record(content)
-    except (OSError, ConfigError):
-        record = None
-    if record is not None:
-        return [*record.invalidated, *record.cut]
-    # Without the record, a block that was once part of the chain can only have been invalidated by hand.
-    return [each.hash for each in old.invalid if each.status & Status.CONNECTED]
+    if _has_lost_marks(old):
+        # A block that was once part of the chain has not broken a rule.
+        return [each.hash for each in old.invalid if each.status & Status.CONNECTED]
+    record = upgrade_record.decode_record(old.tables.get(upgrade_record.TABLE))
+    return [*record.invalidated, *record.cut]

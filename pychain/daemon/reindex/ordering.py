@@ -21,8 +21,8 @@ from pychain.base.errors import DecodeError
 from pychain.chain.block import read_coinbase_height
 from pychain.chain.header import HEADER_BYTES, PREV_HASH
 from pychain.chain.spec import ChainSpec
-from pychain.daemon.reindex.scanner import Gap, Record, scan_records
 from pychain.daemon.store.block_files import RECORD, BlockFiles, BodyLocation
+from pychain.daemon.store.block_scanner import Gap, Record, scan_records
 
 if TYPE_CHECKING:
     from _typeshed import WriteableBuffer

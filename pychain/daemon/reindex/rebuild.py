@@ -25,7 +25,7 @@ from pychain.daemon.datadir import DataDirectory, is_mount_point, refuse_half_re
 from pychain.daemon.engine import disk_limits
 from pychain.daemon.interpreter import BATCH_TUNING
 from pychain.daemon.loop import loop_factory
-from pychain.daemon.reindex.carrying import describe_lost_tables, invalidate_again, tables_to_carry
+from pychain.daemon.reindex.carrying import describe_lost_tables, invalidate_again, needs_old_headers, tables_to_carry
 from pychain.daemon.reindex.feeding import Feeder
 from pychain.daemon.reindex.losses import find_loss
 from pychain.daemon.reindex.ordering import OrderedBlocks
@@ -73,13 +73,13 @@ def reindex(settings: Settings, report: Callable[[int, int], None], *, allow_los
         if previous is not None and previous.spec.genesis_hash == settings.spec.genesis_hash:
             settings = previous
     with closing(DataDirectory(datadir)):
-        old = salvage_store(state, locks=False)
+        old = salvage_store(state, locks=False, headers=False)
         require_own_chain(settings, old.genesis)
         _require_rebuildable(datadir, old, allow_loss=allow_loss)
         work = _work_directory(datadir)
         try:
-            work.mkdir(mode=0o700)
-            give_to_owner(work, datadir)
+            for directory in (work, datadir / "blocks"):
+                _make_for_owner(directory, datadir)
             BATCH_TUNING.apply()
             with asyncio.Runner(loop_factory=loop_factory()) as runner:
                 result = runner.run(_build(settings, old, work, report, allow_loss=allow_loss))
@@ -140,7 +140,7 @@ async def _build(
         for name in (_DATA_FILE, _LOCK_FILE):
             give_to_owner(work / name, datadir)
         loader = Loader(settings, stack, store)
-        engine, driver = loader.engine, loader.engine.driver
+        engine, driver, chain = loader.engine, loader.engine.driver, loader.engine.node.queries
         # The blocks were not too new when they were stored, whatever this machine's clock says now.
         engine.clock.mock(MAX_WALL_S)
         driver.feed(Start())
@@ -148,6 +148,8 @@ async def _build(
         try:
             with suppress(NodeEndedError):
                 await Feeder(engine, locations).feed(blocks, report)
+                if needs_old_headers(old, chain):
+                    old = salvage_store(datadir / "state", locks=False)
                 lost = await invalidate_again(driver, old)
                 if old.tip is not None:
                     await driver.ask(PreciousBlock(old.tip))
@@ -156,7 +158,6 @@ async def _build(
             fault = await driver.ended
         if fault is not None:
             raise PychainError(f"{fault}; nothing was changed, and the command can be run again")
-        chain = engine.node.queries
         loss = find_loss(chain, old, blocks, files, loader.refused)
         if loss is not None and loss.is_certain and not allow_loss:
             raise PychainError(
@@ -171,13 +172,16 @@ async def _build(
         return Reindexed(chain.tip.height, chain.tip.hash, lost)
 
 
+def _make_for_owner(directory: Path, datadir: Path) -> None:
+    if not directory.exists():
+        make_directory(directory)
+        give_to_owner(directory, datadir)
+
+
 def _replace_state(work: Path, datadir: Path) -> None:
     """Put the new index, which is closed and synced, in the place of the old one."""
     state = datadir / "state"
-    for directory in (state, datadir / "blocks"):
-        if not directory.exists():
-            make_directory(directory)
-            give_to_owner(directory, datadir)
+    _make_for_owner(state, datadir)
     # A reader that still has the old index open must not share its transaction ids with the new one.
     (state / _LOCK_FILE).unlink(missing_ok=True)
     commit_rename(work / _DATA_FILE, state / _DATA_FILE)

@@ -115,8 +115,10 @@ def check_store(
     return found
 
 
-def salvage_store(state: Path, *, locks: bool = True) -> Salvage:
+def salvage_store(state: Path, *, locks: bool = True, headers: bool = True) -> Salvage:
     """Read what is readable in the directory `state`, which may be missing. `locks` is as in `check_store`.
+
+    headers: if False, `height`, `work` and `invalid` are not read, because that takes a pass over the whole chain.
 
     Raises StoreError if the files cannot be opened for another reason than damage.
     """
@@ -124,7 +126,7 @@ def salvage_store(state: Path, *, locks: bool = True) -> Salvage:
     # The child reports after each stage, so a crash loses only the later ones.
     try:
         if has_data_file(state):
-            run_in_child(_salvage, state, locks, report=stages.append)
+            run_in_child(_salvage, state, locks, headers, report=stages.append)
     except ReaderCrashedError as crash:
         stages[-1].damage.append(str(DamagedStoreError(crash.fault, state / DATA_FILE)))
     return stages[-1]
@@ -250,13 +252,13 @@ class _Check:
             self._report(min(self._done, self._total), self._total)
 
 
-def _salvage(state: Path, locks: bool, report: Callable[[Salvage], None]) -> None:
+def _salvage(state: Path, locks: bool, headers: bool, report: Callable[[Salvage], None]) -> None:
     found = Salvage()
     with _noting_damage(found.damage), closing(_open(state, locks)) as environment:
         if environment.truncation is not None:
             found.damage.append(str(environment.truncation))
         rescue = _Rescue(environment, found)
-        for stage in (rescue.read_tables, rescue.read_meta, rescue.read_headers):
+        for stage in (rescue.read_tables, rescue.read_meta, *([rescue.read_headers] if headers else [])):
             with _noting_damage(found.damage):
                 stage()
             report(found)
