@@ -15,13 +15,13 @@ from pychain.node.idempotency import CALLER_KEY_S, IdempotencyKeys, new_record
 from pychain.node.inputs import Stop
 from pychain.node.requests import ForgetUnusedKeys, SubmitTransfer, SubmitTransfers
 from pychain.p2p import saved
-from tests.node.test_local_transfers import COLD, OTHER, NodeWithChain, pay, txid
+from tests.support.vocabulary import ALICE, BOB, SHOP, NodeWithChain, txid
 
-TRANSFER, OTHER_TRANSFER = decode_transfer(pay(COLD, 0)), decode_transfer(pay(OTHER, 0))
+TRANSFER, OTHER_TRANSFER = decode_transfer(ALICE.pay(SHOP, sequence=0)), decode_transfer(BOB.pay(SHOP, sequence=0))
 DAY_S = 86_400
 
 
-def key(name: object, pool: KeyPool = KeyPool.CALLER, sender: bytes = COLD.key) -> IdempotencyKey:
+def key(name: object, pool: KeyPool = KeyPool.CALLER, sender: bytes = ALICE.key) -> IdempotencyKey:
     return IdempotencyKey.of(str(name), pool, sender)
 
 
@@ -29,24 +29,24 @@ def after(seconds: int) -> Now:
     return Now(seconds * NS, 0)
 
 
-def has_room(chain: NodeWithChain, limit: int) -> bool:
-    return chain.queries.idempotency_keys.has_room(1, limit, Now(chain.harness.mono_ns, chain.harness.wall_s))
+def has_room(node: NodeWithChain, limit: int) -> bool:
+    return node.queries.idempotency_keys.has_room(1, limit, Now(node.mono_ns, node.wall_s))
 
 
-def cut_power(chain: NodeWithChain) -> None:
-    chain.harness.store.transfer_log.cut_power()
-    chain.restart()
+def cut_power(node: NodeWithChain) -> None:
+    node.store.transfer_log.cut_power()
+    node.restart(after="crash")
 
 
-def submit_with_keys(chain: NodeWithChain, sequences: range, pool: KeyPool = KeyPool.CALLER) -> None:
+def submit_with_keys(node: NodeWithChain, sequences: range, pool: KeyPool = KeyPool.CALLER) -> None:
     for sequence in sequences:
-        raw = pay(COLD, sequence)
-        assert chain.harness.request(SubmitTransfer(raw, True, key(sequence, pool))) == txid(raw)
+        raw = ALICE.pay(SHOP, sequence=sequence)
+        assert node.request(SubmitTransfer(raw, True, key(sequence, pool))) == txid(raw)
 
 
-def sequences_with_keys(chain: NodeWithChain, count: int) -> list[int]:
+def sequences_with_keys(node: NodeWithChain, count: int) -> list[int]:
     """Returns the sequences of the transfers whose keys the node has."""
-    found = [chain.queries.idempotency_keys.find(key(sequence)) for sequence in range(count)]
+    found = [node.queries.idempotency_keys.find(key(sequence)) for sequence in range(count)]
     return [each.sequence for each in found if each is not None]
 
 
@@ -56,84 +56,84 @@ def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("small_pages")
-@pytest.mark.parametrize("shutdown", ["crash", "stop", "crash during a checkpoint"])
-def test_keys_in_pages_and_in_the_log_survive_a_restart(shutdown: str) -> None:
-    chain = NodeWithChain()
+@pytest.mark.parametrize(("shutdown", "is_checkpoint_unfinished"), [("crash", False), ("stop", False), ("crash", True)])
+def test_keys_in_pages_and_in_the_log_survive_a_restart(shutdown: str, is_checkpoint_unfinished: bool) -> None:
+    node = NodeWithChain()
     for first in (0, 4, 8):
-        submit_with_keys(chain, range(first, first + 4))
-        if shutdown == "crash during a checkpoint":
-            chain.harness.held_back = (Commit,)
+        submit_with_keys(node, range(first, first + 4))
+        if is_checkpoint_unfinished:
+            node.held_back = (Commit,)
         # The node writes a checkpoint once a minute.
-        chain.harness.wait(61)
-        chain.restart(shutdown)
-    submit_with_keys(chain, range(12, 14))
-    chain.restart(shutdown)
-    assert sequences_with_keys(chain, 14) == list(range(14))
-    assert len(chain.queries.idempotency_keys.queues[KeyPool.CALLER].records) == 14
+        node.wait(61)
+        node.restart(after=shutdown)
+    submit_with_keys(node, range(12, 14))
+    node.restart(after=shutdown)
+    assert sequences_with_keys(node, 14) == list(range(14))
+    assert len(node.queries.idempotency_keys.queues[KeyPool.CALLER].records) == 14
 
 
 def test_torn_log_entry_loses_the_key_together_with_its_transfer() -> None:
-    chain = NodeWithChain()
-    submit_with_keys(chain, range(2))
-    log = chain.harness.store.transfer_log
+    node = NodeWithChain()
+    submit_with_keys(node, range(2))
+    log = node.store.transfer_log
     [(number, segment)] = log.segments().items()
     log.discard(number + 1)
     log.append(number, segment[:-1])
-    chain.restart()
-    assert (sequences_with_keys(chain, 2), chain.mempool()) == ([0], [pay(COLD, 0)])
+    node.restart(after="crash")
+    assert (sequences_with_keys(node, 2), node.mempool()) == ([0], [ALICE.pay(SHOP, sequence=0)])
 
 
 def test_key_is_unknown_if_its_transfer_cannot_be_written(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(segment: int, data: bytes) -> None:
         raise StoreError("the disk is full")
 
-    chain = NodeWithChain()
-    monkeypatch.setattr(chain.harness.store.transfer_log, "append", fail)
-    assert chain.harness.request(SubmitTransfer(pay(COLD, 0), True, key(0))).code == "stopping"
-    assert sequences_with_keys(chain, 1) == []
+    node = NodeWithChain()
+    monkeypatch.setattr(node.store.transfer_log, "append", fail)
+    assert node.request(SubmitTransfer(ALICE.pay(SHOP, sequence=0), True, key(0))).code == "stopping"
+    assert sequences_with_keys(node, 1) == []
 
 
 def test_key_of_a_transfer_that_was_pending_already_is_stored() -> None:
-    chain = NodeWithChain()
-    chain.submit(pay(COLD, 0))
-    chain.harness.request(SubmitTransfer(pay(COLD, 0), False, key(0)))
-    chain.restart()
-    assert (sequences_with_keys(chain, 1), chain.mempool()) == ([0], [pay(COLD, 0)])
+    node = NodeWithChain()
+    node.submit(ALICE.pay(SHOP, sequence=0))
+    node.request(SubmitTransfer(ALICE.pay(SHOP, sequence=0), False, key(0)))
+    node.restart(after="crash")
+    assert (sequences_with_keys(node, 1), node.mempool()) == ([0], [ALICE.pay(SHOP, sequence=0)])
 
 
 @pytest.mark.usefixtures("small_pages")
 def test_pages_of_forgotten_keys_are_deleted_from_the_store(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the last four keys are kept. A page holds three keys, so pages 0 and 1 are deleted."""
     monkeypatch.setattr(idempotency, "MAX_AUTOMATIC_KEYS", 4)
-    chain = NodeWithChain()
+    node = NodeWithChain()
     for first in (0, 5):
-        submit_with_keys(chain, range(first, first + 5), KeyPool.AUTOMATIC)
-        chain.restart("stop")
-    assert sequences_with_keys(chain, 10) == [6, 7, 8, 9]
-    assert [bool(chain.harness.store.table(f"keys v1 automatic {page}")) for page in range(4)] == [0, 0, 1, 1]
+        submit_with_keys(node, range(first, first + 5), KeyPool.AUTOMATIC)
+        node.restart(after="stop")
+    assert sequences_with_keys(node, 10) == [6, 7, 8, 9]
+    assert [bool(node.store.table(f"keys v1 automatic {page}")) for page in range(4)] == [0, 0, 1, 1]
 
 
 def test_keys_of_reverted_transfers_do_not_return_after_a_crash() -> None:
-    chain = NodeWithChain()
-    submit_with_keys(chain, range(3))
+    node = NodeWithChain()
+    submit_with_keys(node, range(3))
     # Transfer 0 is mined, a conflicting transfer replaces transfer 1, and transfer 2 stays pending.
-    chain.mine(pay(COLD, 0), pay(COLD, 1, fee=2_000))
-    chain.harness.request(ForgetUnusedKeys())
-    chain.restart()
-    assert sequences_with_keys(chain, 3) == [0, 2]
+    node.mine(ALICE.pay(SHOP, sequence=0), ALICE.pay(SHOP, sequence=1, fee=2_000))
+    node.request(ForgetUnusedKeys())
+    node.restart(after="crash")
+    assert sequences_with_keys(node, 3) == [0, 2]
 
 
 @pytest.mark.usefixtures("small_pages")
 @pytest.mark.parametrize("body", ["text", (3, [b"short"]), (3, [b"\xff" * 105]), (9, [])])
 def test_damaged_page_loses_only_its_own_keys(body: object) -> None:
     """A page holds three keys, so page 1 has the keys 3 to 5."""
-    chain = NodeWithChain()
-    submit_with_keys(chain, range(7))
-    chain.restart("stop")
-    chain.harness.node._ledger.overlay.put_table("keys v1 caller 1", saved.dump(b"pychain key page 1\n", body))
+    node = NodeWithChain()
+    submit_with_keys(node, range(7))
+    node.restart(after="stop")
+    node.node._ledger.overlay.put_table("keys v1 caller 1", saved.dump(b"pychain key page 1\n", body))
     for _ in range(2):
-        chain.restart("stop")
-        assert sequences_with_keys(chain, 7) == [0, 1, 2, 6]
+        node.restart(after="stop")
+        assert sequences_with_keys(node, 7) == [0, 1, 2, 6]
 
 
 def test_callers_key_is_kept_for_72_hours_and_then_makes_room() -> None:
@@ -153,12 +153,12 @@ def test_web_keys_are_counted_by_sender_and_apart_from_the_others(monkeypatch: p
     monkeypatch.setattr(idempotency, "MAX_WEB_KEYS_PER_SENDER", 2)
     monkeypatch.setattr(idempotency, "MAX_AUTOMATIC_KEYS", 3)
     keys = IdempotencyKeys(RunningTime())
-    keys.add(new_record(key(0, KeyPool.WEB, OTHER.key), OTHER_TRANSFER, 1, 0))
+    keys.add(new_record(key(0, KeyPool.WEB, BOB.key), OTHER_TRANSFER, 1, 0))
     for number in range(5):
         keys.add(new_record(key(number, KeyPool.WEB), TRANSFER, 1, 0))
-    assert keys.find(key(0, KeyPool.WEB, OTHER.key)).txid == OTHER_TRANSFER.txid
+    assert keys.find(key(0, KeyPool.WEB, BOB.key)).txid == OTHER_TRANSFER.txid
     assert [keys.find(key(number, KeyPool.WEB)) is not None for number in range(3)] == [True, True, False]
-    assert keys.is_short_of_room(KeyPool.WEB, COLD.key)
+    assert keys.is_short_of_room(KeyPool.WEB, ALICE.key)
     assert (keys.find(key(0)), keys.has_room(1, 1, after(0))) == (None, True)
 
 
@@ -168,60 +168,62 @@ def test_web_keys_are_counted_by_sender_and_apart_from_the_others(monkeypatch: p
 @pytest.mark.parametrize("pool", KeyPool)
 @pytest.mark.parametrize("shutdown", ["stop", "crash after a save"])
 def test_submission_is_not_saved_during_its_signature_check(pool: KeyPool, shutdown: str) -> None:
-    chain = NodeWithChain()
-    chain.harness.held_back = (VerifyTransfers,)
-    chain.harness.start_request(SubmitTransfer(pay(COLD, 0), True, key(0, pool)))
-    chain.harness.feed(Stop()) if shutdown == "stop" else chain.harness.wait(61)
-    chain.restart()
-    assert (sequences_with_keys(chain, 1), chain.mempool()) == ([], [])
+    node = NodeWithChain()
+    node.held_back = (VerifyTransfers,)
+    node.start_request(SubmitTransfer(ALICE.pay(SHOP, sequence=0), True, key(0, pool)))
+    node.feed(Stop()) if shutdown == "stop" else node.wait(61)
+    node.restart(after="crash")
+    assert (sequences_with_keys(node, 1), node.mempool()) == ([], [])
 
 
 @pytest.mark.parametrize(("pool", "kept"), [(KeyPool.CALLER, [0]), (KeyPool.AUTOMATIC, []), (KeyPool.WEB, [])])
 def test_only_a_callers_key_is_synced_in_the_turn_that_accepts_its_transfer(pool: KeyPool, kept: list[int]) -> None:
-    chain = NodeWithChain()
-    submit_with_keys(chain, range(1), pool)
-    cut_power(chain)
-    assert (len(chain.queries.idempotency_keys.queues[pool].records), len(chain.mempool())) == (len(kept), len(kept))
+    node = NodeWithChain()
+    submit_with_keys(node, range(1), pool)
+    cut_power(node)
+    assert (len(node.queries.idempotency_keys.queues[pool].records), len(node.mempool())) == (len(kept), len(kept))
 
 
 @pytest.mark.parametrize("pool", KeyPool)
 def test_key_of_a_mined_transfer_survives_a_power_cut(pool: KeyPool) -> None:
-    chain = NodeWithChain()
-    submit_with_keys(chain, range(1), pool)
-    chain.mine(pay(COLD, 0))
-    cut_power(chain)
-    assert chain.queries.idempotency_keys.find(key(0, pool)).txid == TRANSFER.txid
+    node = NodeWithChain()
+    submit_with_keys(node, range(1), pool)
+    node.mine(ALICE.pay(SHOP, sequence=0))
+    cut_power(node)
+    assert node.queries.idempotency_keys.find(key(0, pool)).txid == TRANSFER.txid
 
 
 def test_key_that_a_killed_process_has_not_synced_is_synced_at_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    chain = NodeWithChain()
+    node = NodeWithChain()
     with monkeypatch.context() as patch:
-        patch.setattr(chain.harness.store.transfer_log, "sync", lambda: None)
-        submit_with_keys(chain, range(1))
-    chain.harness.store.crash()
-    monkeypatch.setattr(chain.harness.store, "start", lambda batch: pytest.fail("a commit would sync the log too"))
-    chain.restart()
-    cut_power(chain)
-    assert sequences_with_keys(chain, 1) == [0]
+        patch.setattr(node.store.transfer_log, "sync", lambda: None)
+        submit_with_keys(node, range(1))
+    node.store.crash()
+    monkeypatch.setattr(node.store, "start", lambda batch: pytest.fail("a commit would sync the log too"))
+    node.restart(after="crash")
+    cut_power(node)
+    assert sequences_with_keys(node, 1) == [0]
 
 
 def test_transfers_of_one_request_share_a_sync(monkeypatch: pytest.MonkeyPatch) -> None:
-    chain, syncs = NodeWithChain(), []
-    monkeypatch.setattr(chain.harness.store.transfer_log, "sync", lambda: syncs.append(None))
-    chain.harness.request(SubmitTransfers(tuple(SubmitTransfer(pay(COLD, n), True, key(n)) for n in range(50)), True))
-    assert (len(chain.mempool()), len(syncs)) == (50, 1)
+    node, syncs = NodeWithChain(), []
+    monkeypatch.setattr(node.store.transfer_log, "sync", lambda: syncs.append(None))
+    node.request(
+        SubmitTransfers(tuple(SubmitTransfer(ALICE.pay(SHOP, sequence=n), True, key(n)) for n in range(50)), True)
+    )
+    assert (len(node.mempool()), len(syncs)) == (50, 1)
 
 
 def test_transfer_is_neither_confirmed_nor_announced_if_its_sync_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail() -> None:
         raise StoreError("the disk is broken")
 
-    chain = NodeWithChain()
-    peer = chain.harness.connect_peer()
-    chain.harness.wait(30)
-    monkeypatch.setattr(chain.harness.store.transfer_log, "sync", fail)
-    assert chain.harness.request(SubmitTransfer(pay(COLD, 0), True, key(0))).code == "stopping"
-    assert (sequences_with_keys(chain, 1), peer.all("inv"), peer.all("txs")) == ([], [], [])
+    node = NodeWithChain()
+    peer = node.connect_peer()
+    node.wait(30)
+    monkeypatch.setattr(node.store.transfer_log, "sync", fail)
+    assert node.request(SubmitTransfer(ALICE.pay(SHOP, sequence=0), True, key(0))).code == "stopping"
+    assert (sequences_with_keys(node, 1), peer.all("inv"), peer.all("txs")) == ([], [], [])
 
 
 # --- wrong clocks
@@ -231,33 +233,33 @@ def test_transfer_is_neither_confirmed_nor_announced_if_its_sync_fails(monkeypat
 @pytest.mark.parametrize("restart", [None, "crash", "stop"])
 @pytest.mark.parametrize("offsets_s", [(0, 365 * DAY_S, 0), (-30 * DAY_S, 0, 0), (0, -30 * DAY_S, 30 * DAY_S)])
 def test_wrong_clock_forgets_no_key(pool: KeyPool, restart: str | None, offsets_s: tuple[int, ...]) -> None:
-    chain = NodeWithChain()
-    true_s = chain.harness.wall_s
+    node = NodeWithChain()
+    true_s = node.wall_s
     for sequence, offset_s in enumerate(offsets_s):
-        chain.harness.wall_s = true_s + offset_s
+        node.wall_s = true_s + offset_s
         if restart:
-            chain.restart(restart)
-        submit_with_keys(chain, range(sequence, sequence + 1), pool)
-        chain.harness.wait(61)
-        assert not has_room(chain, limit=1) or pool is not KeyPool.CALLER
-    assert sequences_with_keys(chain, 3) == [0, 1, 2]
-    assert chain.queries.idempotency_keys.find(key(1)).time in range(true_s + offsets_s[1], true_s + offsets_s[1] + 2)
+            node.restart(after=restart)
+        submit_with_keys(node, range(sequence, sequence + 1), pool)
+        node.wait(61)
+        assert not has_room(node, limit=1) or pool is not KeyPool.CALLER
+    assert sequences_with_keys(node, 3) == [0, 1, 2]
+    assert node.queries.idempotency_keys.find(key(1)).time in range(true_s + offsets_s[1], true_s + offsets_s[1] + 2)
 
 
 @pytest.mark.parametrize("restart", [None, "crash", "stop"])
 def test_key_from_the_future_expires_after_72_hours_of_running(restart: str | None) -> None:
-    chain = NodeWithChain()
-    chain.harness.wall_s += 365 * DAY_S
-    submit_with_keys(chain, range(1))
-    chain.harness.wall_s -= 365 * DAY_S
-    chain.mine(pay(COLD, 0))
+    node = NodeWithChain()
+    node.wall_s += 365 * DAY_S
+    submit_with_keys(node, range(1))
+    node.wall_s -= 365 * DAY_S
+    node.mine(ALICE.pay(SHOP, sequence=0))
     for hours, is_expired in ((36, False), (35, False), (2, True)):
-        chain.harness.move_clock(chain.harness.wall_s + hours * 3600)
+        node.move_clock(node.wall_s + hours * 3600)
         if restart:
-            chain.restart(restart)
-        assert has_room(chain, limit=1) == is_expired
-    submit_with_keys(chain, range(1, 2))
-    assert sequences_with_keys(chain, 2) == [1]
+            node.restart(after=restart)
+        assert has_room(node, limit=1) == is_expired
+    submit_with_keys(node, range(1, 2))
+    assert sequences_with_keys(node, 2) == [1]
 
 
 def test_keys_of_version_05_are_kept_for_72_hours_after_the_upgrade_and_take_no_room() -> None:

@@ -1,10 +1,12 @@
 """A node keeps the transfers that were submitted to it until they are deep in the chain, or reports why it dropped
 them.
+
+Such a transfer is local, unlike one from a peer. It is deferred while it is pending but cannot enter the mempool, for
+example because a reorganisation has undone its funding. NEWCOMER and SHOP have only the coins that a test pays them.
 """
 
 from __future__ import annotations
 
-import random
 import re
 from random import Random
 
@@ -15,684 +17,795 @@ from pychain.base.time import NS
 from pychain.ledger.mempool import MempoolLimits
 from pychain.ledger.store import Batch, StoreError
 from pychain.node import local_table
-from pychain.node.config import NodeConfig
 from pychain.node.effects import Commit, VerifyTransfers
-from pychain.node.events import Notice, TransferDropped
-from pychain.node.inputs import Stop
-from pychain.node.requests import DropTransfer, DropTransfers, Refused, SubmitBlock, SubmitTransfer
+from pychain.node.requests import DropTransfer, DropTransfers, Refused, SubmitTransfer
 from pychain.p2p import saved
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
-from pychain.testing.chainspec.wire import sha256d as txid
-from tests.support.puppet import TRANSACTION, PeerHarness, forge_chain
-
-COLD, HOT, SHOP, OTHER = map(signer, ("cold", "hot", "shop", "other"))
-NETWORK = Network(allocations=((COLD.key, 10_000_000), (OTHER.key, 10_000_000)))
-ROOT = genesis(NETWORK)
-HOUR_S = 3600
-TRANSFER_BYTES = 155
-SAVE_WAIT_S = 61
-"""Long enough for the node to save its tables, which it does once a minute."""
-
-
-def pay(sender, sequence, recipient=SHOP, amount=1, fee=1000):
-    return sender.transfer(NETWORK.genesis_hash, sequence, recipient.key, amount, fee)
-
-
-FUNDING, SPENDING = pay(COLD, 0, HOT, 500_000), pay(HOT, 0, SHOP, 100_000)
-"""`HOT` has no coins of its own, so `SPENDING` is valid only after `FUNDING`."""
-
-
-class NodeWithChain:
-    """A node, and the blocks that the test makes for it."""
-
-    def __init__(self, **limits):
-        self.config = lambda rulebook: NodeConfig(rulebook, mempool=MempoolLimits(**limits))
-        self.harness = PeerHarness(NETWORK, config=self.config)
-        self.blocks, self.block_count = [ROOT], 0
-
-    @property
-    def queries(self):
-        return self.harness.node.queries
-
-    def submit(self, *raws):
-        for raw in raws:
-            assert self.harness.request(SubmitTransfer(raw)) == txid(raw)
-
-    def mine(self, *raws):
-        self.block_count += 1
-        self.blocks.append(forge(NETWORK, f"block {self.block_count}", self.blocks[-1], list(raws)))
-        self.harness.start_request(SubmitBlock(self.blocks[-1].raw))
-
-    def reorganise(self, depth, *raws):
-        """Replace the last blocks by a longer branch, whose first block has `raws`."""
-        del self.blocks[-depth:]
-        self.mine(*raws)
-        for _ in range(depth):
-            self.mine()
-        assert self.queries.tip.hash == self.blocks[-1].hash
-
-    def restart(self, shutdown="crash"):
-        if shutdown == "stop":
-            self.harness.feed(Stop())
-        self.harness.store.crash()
-        self.harness = PeerHarness(NETWORK, store=self.harness.store, config=self.config, wall_s=self.harness.wall_s)
-
-    def mempool(self):
-        return [pending.transfer.raw for pending in self.queries.mempool.entries()]
-
-    def pending(self, sender):
-        """Returns the sender's pending transfers. They include deferred ones, which the mempool cannot hold yet."""
-        return [pending.transfer.raw for pending in self.queries.pending.queue(sender.key)]
-
-    def drop_reason(self, raw):
-        dropped = self.queries.dropped(txid(raw))
-        return dropped and dropped.reason
-
-    def drop_events(self):
-        return [(each.transfer.raw, each.reason) for each in self.harness.events if isinstance(each, TransferDropped)]
-
-    def defer_spending(self):
-        """Mine `FUNDING` and `SPENDING`, and disconnect both.
-
-        `SPENDING` is then deferred: it is pending, but stays out of the mempool until it is funded again.
-        """
-        for raw in (FUNDING, SPENDING):
-            self.submit(raw)
-            self.mine(raw)
-        self.reorganise(2)
-        assert (self.mempool(), self.pending(HOT)) == ([FUNDING], [SPENDING])
-
-
-restarts = pytest.mark.parametrize("restart", [None, "crash", "stop"])
-
+from tests.support.puppet import TRANSACTION
+from tests.support.vocabulary import (
+    ALICE,
+    BOB,
+    HOUR_S,
+    NEWCOMER,
+    SHOP,
+    TRANSFER_BYTES,
+    Blocks,
+    NodeWithChain,
+    txid,
+    with_bad_signature,
+)
 
 # --- reorganisations
 
 
-@restarts
-def test_unfunded_transfer_stays_pending_and_returns_with_its_funding(restart):
-    chain = NodeWithChain()
-    chain.defer_spending()
-    assert chain.drop_events() == []
-    if restart:
-        chain.restart(restart)
-    assert chain.queries.pending.next_sequence(HOT.key) == 1
-    assert txid(SPENDING) in chain.queries.pending
-    chain.submit(SPENDING)
-    assert chain.pending(HOT) == [SPENDING]
-    listener = chain.harness.connect_peer()
-    chain.mine(FUNDING)
-    chain.harness.wait(30)
-    assert chain.mempool() == [SPENDING]
-    assert listener.all("inv") == [[TRANSACTION, [txid(SPENDING)]]]
+@pytest.mark.parametrize("shutdown", [None, "crash", "stop"])
+def test_unfunded_transfer_stays_pending_and_returns_with_its_funding(shutdown):
+    node = NodeWithChain()
+    funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
+    node.submit_and_mine(funding)
+    node.submit_and_mine(spending)
+
+    # Both blocks are disconnected, so the newcomer has no coins. The spending is deferred, and not dropped.
+    node.reorganise(depth=2)
+    assert node.mempool() == [funding]
+    assert node.pending(NEWCOMER) == [spending]
+    assert node.published_drops() == []
+
+    if shutdown:
+        node.restart(after=shutdown)
+    assert node.queries.pending.next_sequence(NEWCOMER.key) == 1
+    assert txid(spending) in node.queries.pending
+
+    # Submitting it again changes nothing.
+    node.submit(spending)
+    assert node.pending(NEWCOMER) == [spending]
+
+    # Once the funding is mined again, the spending enters the mempool and is announced.
+    peer = node.connect_peer()
+    node.mine(funding)
+    node.wait(30)
+    assert node.mempool() == [spending]
+    assert peer.all("inv") == [[TRANSACTION, [txid(spending)]]]
 
 
-@restarts
-def test_transfers_beyond_the_account_limit_return_block_by_block(restart):
-    chain, raws = NodeWithChain(), [pay(COLD, sequence) for sequence in range(150)]
-    for start in range(0, 150, 50):
-        chain.submit(*raws[start : start + 50])
-        chain.mine(*raws[start : start + 50])
-    if restart:
-        chain.restart(restart)
-    chain.reorganise(3)
-    assert chain.pending(COLD) == raws
-    assert chain.queries.pending.next_sequence(COLD.key) == 150
-    # The mempool holds at most 64 transfers of one account.
+@pytest.mark.parametrize("shutdown", [None, "crash", "stop"])
+def test_transfers_beyond_the_account_limit_return_block_by_block(shutdown):
+    node = NodeWithChain()
+    payments = [ALICE.pay(SHOP, sequence=sequence) for sequence in range(150)]
+    for start in (0, 50, 100):
+        node.submit_and_mine(*payments[start : start + 50])
+    if shutdown:
+        node.restart(after=shutdown)
+
+    node.reorganise(depth=3)
+    assert node.pending(ALICE) == payments
+    assert node.queries.pending.next_sequence(ALICE.key) == 150
+
+    # The mempool holds at most 64 transfers of one account, so each block makes room for the next 64.
     for start in (0, 64, 128):
-        assert chain.mempool() == raws[start : start + 64]
-        chain.mine(*chain.mempool())
-    assert (chain.pending(COLD), chain.drop_events()) == ([], [])
+        assert node.mempool() == payments[start : start + 64]
+        node.mine(*node.mempool())
+    assert node.pending(ALICE) == []
+    assert node.published_drops() == []
 
 
-@pytest.mark.parametrize(("depth", "is_kept"), [(100, True), (101, False)])
-def test_mined_transfer_is_kept_for_100_blocks(depth, is_kept):
-    chain = NodeWithChain()
-    chain.mine(FUNDING)
-    chain.submit(SPENDING)
-    chain.mine(SPENDING)
-    for _ in range(depth - 1):
-        chain.mine()
-    chain.restart("stop")
-    chain.reorganise(depth + 1)
-    assert chain.pending(HOT) == [SPENDING] * is_kept
+@pytest.mark.parametrize(("confirmations", "is_kept"), [(100, True), (101, False)])
+def test_mined_transfer_is_kept_for_100_blocks(confirmations, is_kept):
+    node, spending = NodeWithChain(), NEWCOMER.pay(SHOP, amount=100_000)
+    node.mine(ALICE.pay(NEWCOMER, amount=500_000))
+    node.submit_and_mine(spending)
+    for _ in range(confirmations - 1):
+        node.mine()
+    node.restart(after="stop")
+
+    # The funding is disconnected too, so the spending stays pending only if the node still knows that it is local.
+    node.reorganise(depth=confirmations + 1)
+    assert node.pending(NEWCOMER) == ([spending] if is_kept else [])
 
 
-@pytest.mark.parametrize("when", ["in the reorganisation", "in a later block", "in the mempool"])
-def test_funding_conflict_drops_a_transfer_and_its_dependents(when):
-    chain, from_shop, second = (
-        NodeWithChain(),
-        pay(SHOP, sequence=0, recipient=OTHER, amount=50_000),
-        pay(HOT, 1, OTHER),
-    )
-    for raws in ([FUNDING], [SPENDING], [from_shop, second]):
-        chain.submit(*raws)
-        chain.mine(*raws)
-    double_spend = pay(COLD, sequence=0, recipient=OTHER, amount=500_000, fee=5000)
-    if when == "in the reorganisation":
-        chain.reorganise(3, double_spend)
+@pytest.mark.parametrize(
+    ("where", "funding_reason"),
+    [("in the reorganisation", "conflict"), ("in a later block", "conflict"), ("in the mempool", "replaced")],
+)
+def test_funding_conflict_drops_a_transfer_and_its_dependents(where, funding_reason):
+    node = NodeWithChain()
+    funding = ALICE.pay(NEWCOMER, amount=500_000, sequence=0, fee=1_000)
+    spending, second_spending = NEWCOMER.pay(SHOP, amount=100_000, sequence=0), NEWCOMER.pay(BOB, sequence=1)
+    from_shop = SHOP.pay(BOB, amount=50_000)
+    node.submit_and_mine(funding)
+    node.submit_and_mine(spending)
+    node.submit_and_mine(from_shop, second_spending)
+
+    # All three blocks are disconnected, and Alice uses the funding's sequence to pay Bob instead.
+    double_spend = ALICE.pay(BOB, amount=500_000, sequence=0, fee=5_000)
+    if where == "in the reorganisation":
+        node.reorganise(depth=3, including=[double_spend])
     else:
-        chain.reorganise(3)
-        assert chain.drop_events() == []
-        chain.mine(double_spend) if when == "in a later block" else chain.submit(double_spend)
-    expected = {FUNDING: "replaced" if when == "in the mempool" else "conflict"}
-    expected |= dict.fromkeys((SPENDING, second, from_shop), "bad-tx-balance")
-    assert sorted(chain.drop_events()) == sorted(expected.items())
-    chain.restart()
-    assert {raw: chain.drop_reason(raw) for raw in expected} == expected
-    chain.mine(pay(OTHER, sequence=0, recipient=HOT, amount=500_000))
-    assert (chain.pending(HOT), chain.queries.pending.next_sequence(HOT.key)) == ([], 0)
+        node.reorganise(depth=3)
+        assert node.published_drops() == []
+        if where == "in a later block":
+            node.mine(double_spend)
+        else:
+            node.submit(double_spend)
+    reasons = {
+        funding: funding_reason,
+        spending: "bad-tx-balance",
+        second_spending: "bad-tx-balance",
+        from_shop: "bad-tx-balance",
+    }
+    assert sorted(node.published_drops()) == sorted(reasons.items())
+
+    # The drops are final. Neither a crash nor new coins for the newcomer bring a transfer back.
+    node.restart(after="crash")
+    assert {transfer: node.drop_reason(transfer) for transfer in reasons} == reasons
+    node.mine(BOB.pay(NEWCOMER, amount=500_000))
+    assert node.pending(NEWCOMER) == []
+    assert node.queries.pending.next_sequence(NEWCOMER.key) == 0
 
 
 def test_fee_bump_of_the_funding_drops_nothing_else():
-    chain, bumped = NodeWithChain(), pay(COLD, sequence=0, recipient=HOT, amount=500_000, fee=5000)
-    chain.defer_spending()
-    chain.submit(bumped)
-    chain.mine(bumped)
-    assert (chain.mempool(), chain.drop_events()) == ([SPENDING], [(FUNDING, "replaced")])
+    node = NodeWithChain()
+    funding = ALICE.pay(NEWCOMER, amount=500_000, sequence=0, fee=1_000)
+    spending = NEWCOMER.pay(SHOP, amount=100_000)
+    node.defer(spending, funded_by=funding)
+
+    # The replacement pays the newcomer the same amount, so it funds the spending too.
+    node.submit_and_mine(ALICE.pay(NEWCOMER, amount=500_000, sequence=0, fee=5_000))
+    assert node.mempool() == [spending]
+    assert node.published_drops() == [(funding, "replaced")]
 
 
-@restarts
-@pytest.mark.parametrize(("amount", "recipient"), [(1, HOT), (1, SHOP), (900_000, SHOP)])
-def test_third_party_cannot_get_an_unfunded_transfer_dropped(restart, amount, recipient):
-    """A third party pays the unfunded account, and then replaces its own payment."""
-    chain = NodeWithChain()
-    chain.defer_spending()
-    chain.harness.request(DropTransfer(txid(FUNDING)))
-    if restart:
-        chain.restart(restart)
-    chain.submit(pay(OTHER, 0, HOT, amount), pay(OTHER, 0, recipient, amount, fee=5000))
-    chain.mine(FUNDING)
-    assert SPENDING in chain.mempool()
+@pytest.mark.parametrize("shutdown", [None, "crash", "stop"])
+@pytest.mark.parametrize(("amount", "new_recipient"), [(1, NEWCOMER), (1, SHOP), (900_000, SHOP)], ids=str)
+def test_third_party_cannot_get_an_unfunded_transfer_dropped(shutdown, amount, new_recipient):
+    node = NodeWithChain()
+    funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
+    node.defer(spending, funded_by=funding)
+    node.drop(funding)
+    if shutdown:
+        node.restart(after=shutdown)
+
+    # Bob pays the newcomer, and then replaces his payment. That must not count as a conflict with the funding.
+    node.submit(BOB.pay(NEWCOMER, amount=amount, sequence=0, fee=1_000))
+    node.submit(BOB.pay(new_recipient, amount=amount, sequence=0, fee=5_000))
+
+    node.mine(funding)
+    assert spending in node.mempool()
 
 
 def test_third_party_payment_does_not_mask_missing_funding():
-    chain = NodeWithChain()
-    chain.defer_spending()
-    chain.submit(pay(OTHER, sequence=0, recipient=HOT, amount=900_000))
-    chain.harness.request(DropTransfer(txid(FUNDING)))
-    chain.submit(pay(OTHER, 0, SHOP, fee=5000))
-    assert chain.pending(HOT) == [SPENDING]
+    node = NodeWithChain()
+    funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
+    node.defer(spending, funded_by=funding)
+
+    # The funding disappears, while an unrelated payment to the newcomer is pending.
+    node.submit(BOB.pay(NEWCOMER, amount=900_000, sequence=0, fee=1_000))
+    node.drop(funding)
+
+    # Replacing that payment must not drop the spending, because its own funding may still return.
+    node.submit(BOB.pay(SHOP, sequence=0, fee=5_000))
+    assert node.pending(NEWCOMER) == [spending]
 
 
-@pytest.mark.parametrize("source", ["a peer", "the saved mempool"])
-def test_conflict_with_reorganised_funding_drops_a_transfer(source):
-    chain = NodeWithChain()
-    chain.mine(FUNDING)
-    chain.submit(SPENDING)
-    chain.reorganise(1)
-    if source == "a peer":
-        chain.harness.request(DropTransfer(txid(FUNDING)))
-        chain.harness.connect_peer().say("txs", [FUNDING])
+@pytest.mark.parametrize("funding_source", ["a peer", "the saved mempool"])
+def test_conflict_with_reorganised_funding_drops_a_transfer(funding_source):
+    node = NodeWithChain()
+    funding, spending = ALICE.pay(NEWCOMER, amount=500_000, sequence=0), NEWCOMER.pay(SHOP, amount=100_000)
+    node.mine(funding)
+    node.submit(spending)
+    node.reorganise(depth=1)
+
+    # The funding is not local. It leaves the mempool, and returns from another source.
+    if funding_source == "a peer":
+        node.drop(funding)
+        node.connect_peer().send_transfers(funding)
     else:
-        chain.restart("stop")
-    chain.mine(pay(COLD, 0, OTHER))
-    assert chain.drop_reason(SPENDING) == "bad-tx-balance"
+        node.restart(after="stop")
+
+    # A block uses the funding's sequence for another payment.
+    node.mine(ALICE.pay(BOB, sequence=0))
+    assert node.drop_reason(spending) == "bad-tx-balance"
 
 
 @pytest.mark.parametrize("count", [3, 150])
 def test_deferred_transfers_all_report_the_reason_of_the_first_one(count):
-    chain, raws = NodeWithChain(max_pending_per_account=200), [pay(HOT, sequence) for sequence in range(count)]
-    chain.mine(FUNDING)
-    chain.submit(*raws)
-    chain.reorganise(1)
-    assert {chain.queries.pending.obstacle(txid(raw)) for raw in raws} == {"bad-tx-balance"}
+    node = NodeWithChain(mempool=MempoolLimits(max_pending_per_account=200))
+    payments = [NEWCOMER.pay(SHOP, sequence=sequence) for sequence in range(count)]
+    node.mine(ALICE.pay(NEWCOMER, amount=500_000))
+    node.submit(*payments)
+
+    # The funding is disconnected. The later payments report the missing coins, and not a gap in the sequences.
+    node.reorganise(depth=1)
+    assert {node.queries.pending.obstacle(txid(payment)) for payment in payments} == {"bad-tx-balance"}
 
 
 def test_replacement_of_a_deferred_transfer_releases_the_later_ones():
-    chain, cheaper = NodeWithChain(), pay(HOT, 0, fee=2000)
-    chain.mine(FUNDING)
-    chain.submit(SPENDING, pay(HOT, 1))
-    chain.reorganise(1, pay(OTHER, sequence=0, recipient=HOT, amount=10_000))
-    chain.submit(cheaper)
-    assert chain.mempool() == [FUNDING, cheaper, pay(HOT, 1)]
+    node, funding = NodeWithChain(), ALICE.pay(NEWCOMER, amount=500_000)
+    large, later = NEWCOMER.pay(SHOP, amount=100_000, sequence=0, fee=1_000), NEWCOMER.pay(SHOP, amount=1, sequence=1)
+    node.mine(funding)
+    node.submit(large, later)
+
+    # On the new branch the newcomer cannot afford the large transfer, and the later one waits behind it.
+    node.reorganise(depth=1, including=[BOB.pay(NEWCOMER, amount=10_000)])
+
+    affordable = NEWCOMER.pay(SHOP, amount=1, sequence=0, fee=2_000)
+    node.submit(affordable)
+    assert node.mempool() == [funding, affordable, later]
 
 
 def test_deferred_transfer_is_not_offered_before_the_tip_is_durable():
-    chain = NodeWithChain()
-    chain.defer_spending()
-    chain.harness.held_back = (Commit,)
-    chain.mine(FUNDING)
-    assert chain.mempool() == []
-    chain.harness.release()
-    assert chain.mempool() == [SPENDING]
+    node = NodeWithChain()
+    funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
+    node.defer(spending, funded_by=funding)
+
+    # The funding is mined again, but its block is not on the disk yet.
+    node.hold(Commit)
+    node.mine(funding)
+    assert node.mempool() == []
+
+    node.release()
+    assert node.mempool() == [spending]
 
 
 def test_deferred_transfer_is_replaced_only_by_a_higher_fee():
-    chain = NodeWithChain()
-    chain.defer_spending()
-    chain.mine(pay(OTHER, sequence=0, recipient=HOT, amount=10_000))
-    assert chain.harness.request(SubmitTransfer(pay(HOT, 0))).code == "insufficient-fee"
-    refused = chain.harness.request(SubmitTransfer(pay(HOT, 1)))
-    assert refused.code == "bad-tx-sequence-gap"
-    assert "keeps sequence 0" in refused.text
-    chain.submit(pay(HOT, 0, fee=2000))
-    assert (chain.pending(HOT), chain.drop_reason(SPENDING)) == ([pay(HOT, 0, fee=2000)], "replaced")
+    node, deferred = NodeWithChain(), NEWCOMER.pay(SHOP, amount=100_000, sequence=0, fee=1_000)
+    node.defer(deferred, funded_by=ALICE.pay(NEWCOMER, amount=500_000))
+    node.mine(BOB.pay(NEWCOMER, amount=10_000))
+
+    # The newcomer can afford small transfers now, but the deferred one still occupies sequence 0.
+    assert node.refusal_of(NEWCOMER.pay(SHOP, amount=1, sequence=0, fee=1_000)).code == "insufficient-fee"
+    refusal = node.refusal_of(NEWCOMER.pay(SHOP, amount=1, sequence=1))
+    assert refusal.code == "bad-tx-sequence-gap"
+    assert "keeps sequence 0" in refusal.text
+
+    replacement = NEWCOMER.pay(SHOP, amount=1, sequence=0, fee=2_000)
+    node.submit(replacement)
+    assert node.pending(NEWCOMER) == [replacement]
+    assert node.drop_reason(deferred) == "replaced"
 
 
 def test_disconnected_transfer_of_a_peer_returns_with_its_funding():
-    chain = NodeWithChain()
-    chain.mine(FUNDING)
-    chain.mine(SPENDING)
-    chain.reorganise(2)
-    chain.restart("stop")
-    assert chain.pending(HOT) == []
-    chain.mine(FUNDING)
-    assert chain.mempool() == [SPENDING]
+    node = NodeWithChain()
+    funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
+    node.mine(funding)
+    node.mine(spending)
+
+    # The spending was never submitted here, so it is not pending. The node still saves it at a stop.
+    node.reorganise(depth=2)
+    node.restart(after="stop")
+    assert node.pending(NEWCOMER) == []
+
+    node.mine(funding)
+    assert node.mempool() == [spending]
 
 
 # --- expiry and drops
 
 
-@restarts
-def test_deferred_transfer_expires_after_72_hours(restart):
-    chain = NodeWithChain()
-    chain.defer_spending()
-    chain.harness.move_clock(chain.harness.wall_s + 71 * HOUR_S)
-    if restart:
-        chain.restart(restart)
-    assert chain.pending(HOT) == [SPENDING]
-    chain.harness.connect_chain_peer(chain.blocks[1:])
-    chain.harness.move_clock(chain.harness.wall_s + 2 * HOUR_S)
-    assert [chain.drop_reason(raw) for raw in (FUNDING, SPENDING)] == ["expired"] * 2
-    assert chain.pending(HOT) == chain.mempool() == []
+@pytest.mark.parametrize("shutdown", [None, "crash", "stop"])
+def test_deferred_transfer_expires_after_72_hours(shutdown):
+    node = NodeWithChain()
+    funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
+    node.defer(spending, funded_by=funding)
+
+    node.move_clock(node.wall_s + 71 * HOUR_S)
+    if shutdown:
+        node.restart(after=shutdown)
+    assert node.pending(NEWCOMER) == [spending]
+
+    # Expiry waits until a peer has shown that the node's chain is up to date.
+    node.connect_chain_peer(node.chain)
+    node.move_clock(node.wall_s + 2 * HOUR_S)
+    assert node.drop_reason(funding) == node.drop_reason(spending) == "expired"
+    assert node.pending(NEWCOMER) == node.mempool() == []
 
 
-def restarted_after_four_days(*raws):
-    """Returns a node whose transfers had become too old when it was stopped, without a turn to expire them."""
-    chain = NodeWithChain()
-    chain.submit(*raws)
-    chain.harness.wall_s += 96 * HOUR_S
-    chain.harness.mono_ns += 96 * HOUR_S * NS
-    chain.restart("stop")
-    return chain
+@pytest.mark.parametrize("shutdown", [None, "crash", "stop"])
+@pytest.mark.parametrize("clock_error_s", [-96 * HOUR_S, 96 * HOUR_S])
+def test_wrong_clock_neither_expires_a_transfer_nor_keeps_it_longer(shutdown, clock_error_s):
+    node, local, relayed = NodeWithChain(), ALICE.pay(SHOP), BOB.pay(SHOP)
+    node.submit(local)
+    node.connect_peer().send_transfers(relayed)
+    node.wait_until_saved()
 
+    def run_for(hours):
+        if shutdown:
+            node.restart(after=shutdown)
+        node.move_clock(node.wall_s + hours * HOUR_S)
+        node.wait(1_000)  # longer than the ten minutes for which expiry waits for a peer
 
-@restarts
-@pytest.mark.parametrize("offset_s", [-96 * HOUR_S, 96 * HOUR_S])
-def test_wrong_clock_neither_expires_a_transfer_nor_keeps_it_longer(restart, offset_s):
-    chain, relayed = NodeWithChain(), pay(OTHER, 0)
-    chain.submit(FUNDING)
-    chain.harness.connect_peer().say("txs", [relayed])
-    chain.harness.wait(SAVE_WAIT_S)
-    chain.harness.wall_s += offset_s
-    for hours, pending in ((1, [FUNDING, relayed]), (70, [FUNDING, relayed]), (2, [relayed] if restart else [])):
-        if restart:  # this begins the time of a peer's transfer anew
-            chain.restart(restart)
-        chain.harness.move_clock(chain.harness.wall_s + hours * HOUR_S)
-        chain.harness.wait(1_000)
-        assert sorted(chain.mempool()) == sorted(pending)
-    assert chain.drop_reason(FUNDING) == "expired"
+    # The wall clock jumps by four days, but only the time that really passes counts towards the 72 hours.
+    node.wall_s += clock_error_s
+    for hours in (1, 70):
+        run_for(hours)
+        assert sorted(node.mempool()) == sorted([local, relayed])
+
+    # Only a local transfer keeps its age over a restart.
+    run_for(hours=2)
+    assert node.mempool() == ([relayed] if shutdown else [])
+    assert node.drop_reason(local) == "expired"
 
 
 def test_expiry_after_a_start_waits_ten_minutes_for_a_peer():
-    chain = restarted_after_four_days(FUNDING)
-    chain.harness.wait(599)
-    assert chain.mempool() == [FUNDING]
-    chain.harness.wait(2)
-    assert chain.drop_reason(FUNDING) == "expired"
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    node.submit(payment)
+
+    # The payment is older than 72 hours at the stop, but the node has had no turn to expire it.
+    node.wall_s += 96 * HOUR_S
+    node.mono_ns += 96 * HOUR_S * NS
+    node.restart(after="stop")
+
+    node.wait(599)
+    assert node.mempool() == [payment]
+
+    node.wait(2)
+    assert node.drop_reason(payment) == "expired"
 
 
 @pytest.mark.parametrize("seconds_per_block", [0, 50])
 def test_expiry_after_a_start_waits_for_the_end_of_the_sync(seconds_per_block):
-    never_mined = pay(OTHER, 0)
-    chain, blocks = restarted_after_four_days(FUNDING, never_mined), forge_chain(NETWORK, ROOT, 15)
-    peer = chain.harness.connect_chain_peer([*blocks, forge(NETWORK, "last", blocks[-1], [FUNDING])], ready=False)
-    peer.silent = {"want"}
-    peer.greet()
-    for block in peer.chain[1:]:
-        chain.harness.wait(seconds_per_block)
+    node, mined_meanwhile, never_mined = NodeWithChain(), ALICE.pay(SHOP), BOB.pay(SHOP)
+    node.submit(mined_meanwhile, never_mined)
+    blocks = Blocks("genesis - a1..a15")
+    blocks.add("a16", on="a15", transfers=[mined_meanwhile])
+
+    # Both transfers are older than 72 hours at the stop, but the node has had no turn to expire them.
+    node.wall_s += 96 * HOUR_S
+    node.mono_ns += 96 * HOUR_S * NS
+    node.restart(after="stop")
+
+    # Even if the sync takes over ten minutes, the transfer in its last block is not reported as expired.
+    peer = node.connect_chain_peer(blocks.up_to("a16"), ignores={"want"})
+    for block in blocks.up_to("a16"):
+        node.wait(seconds_per_block)
         peer.serve(block.hash)
-    chain.harness.wait(1)
-    assert chain.drop_events() == [(never_mined, "expired")]
+    node.wait(1)
+    assert node.published_drops() == [(never_mined, "expired")]
 
 
-def woken_after_four_days(is_monotonic_clock_stopped, *raws):
-    """Returns a node that has slept, and whose only peer has stopped answering in the meantime."""
-    chain = NodeWithChain()
-    chain.harness.connect_chain_peer().silent = {"get_headers"}
-    chain.harness.wait(61)
-    chain.submit(*raws)
-    if is_monotonic_clock_stopped:
-        chain.harness.wall_s += 96 * HOUR_S
+@pytest.mark.parametrize("monotonic_clock_counts_sleep", [True, False])
+def test_expiry_after_a_sleep_waits_until_the_node_has_caught_up(monotonic_clock_counts_sleep):
+    node, mined_meanwhile, never_mined = NodeWithChain(), ALICE.pay(SHOP), BOB.pay(SHOP)
+    node.connect_chain_peer().silent = {"get_headers"}  # the only peer stops answering after the first sync
+    node.wait(61)
+    node.submit(mined_meanwhile, never_mined)
+
+    # The machine sleeps for four days. Afterwards the node knows that its chain may be out of date.
+    if monotonic_clock_counts_sleep:
+        node.move_clock(node.wall_s + 96 * HOUR_S)
     else:
-        chain.harness.move_clock(chain.harness.wall_s + 96 * HOUR_S)
-    chain.harness.wait(61)
-    return chain
+        node.wall_s += 96 * HOUR_S
+    node.wait(61)
+    assert node.queries.peer_outage() is not None
 
-
-@pytest.mark.parametrize("is_monotonic_clock_stopped", [False, True])
-def test_expiry_after_a_sleep_waits_until_the_node_has_caught_up(is_monotonic_clock_stopped):
-    never_mined = pay(OTHER, 0)
-    chain = woken_after_four_days(is_monotonic_clock_stopped, FUNDING, never_mined)
-    assert chain.queries.peer_outage() is not None
-    chain.harness.connect_chain_peer([forge(NETWORK, "mined meanwhile", ROOT, [FUNDING])])
-    chain.harness.wait(6)
-    assert chain.drop_events() == ([] if is_monotonic_clock_stopped else [(never_mined, "expired")])
-    assert chain.queries.peer_outage() is None
+    # A new peer brings the missed block. If only the wall clock has moved, the other transfer has not aged either.
+    node.connect_chain_peer([Blocks().add("a1", on="genesis", transfers=[mined_meanwhile])])
+    node.wait(6)
+    assert node.published_drops() == ([(never_mined, "expired")] if monotonic_clock_counts_sleep else [])
+    assert node.queries.peer_outage() is None
 
 
 def test_expiry_after_a_sleep_waits_ten_minutes_for_a_peer():
-    chain = woken_after_four_days(False, FUNDING)
-    # The helper has waited 61 s already, so the ten minutes end between these two checks.
-    chain.harness.wait(530)
-    assert chain.mempool() == [FUNDING]
-    chain.harness.wait(10)
-    assert chain.drop_reason(FUNDING) == "expired"
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    node.connect_chain_peer().silent = {"get_headers"}  # the only peer stops answering after the first sync
+    node.wait(61)
+    node.submit(payment)
+
+    # The machine sleeps for four days, which is longer than the 72 hours for which a transfer is kept.
+    node.move_clock(node.wall_s + 96 * HOUR_S)
+
+    node.wait(591)
+    assert node.mempool() == [payment]
+
+    node.wait(10)
+    assert node.drop_reason(payment) == "expired"
 
 
 @pytest.mark.parametrize("origin", ["the API", "a peer"])
 def test_dropped_transfer_does_not_return_from_the_saved_mempool(origin):
-    chain, raws = NodeWithChain(), [pay(COLD, sequence) for sequence in range(3)]
-    chain.submit(*raws) if origin == "the API" else chain.harness.connect_peer().say("txs", raws)
-    chain.harness.wait(SAVE_WAIT_S)
-    assert chain.harness.request(DropTransfer(txid(raws[1]))) is None
-    chain.restart()
-    chain.mine()
-    assert chain.mempool() == raws[:1]
-    assert [chain.drop_reason(raw) for raw in raws] == [None, "dropped", "dropped"]
-    chain.submit(raws[1])
-    assert (chain.mempool(), chain.drop_reason(raws[1])) == (raws[:2], None)
+    node = NodeWithChain()
+    first, second, third = (ALICE.pay(SHOP, sequence=sequence) for sequence in range(3))
+    if origin == "the API":
+        node.submit(first, second, third)
+    else:
+        node.connect_peer().send_transfers(first, second, third)
+    node.wait_until_saved()
+
+    # The node crashes before it saves again, so the saved mempool still has all three transfers.
+    node.drop(second)
+    node.restart(after="crash")
+    node.mine()
+    assert node.mempool() == [first]
+    assert [node.drop_reason(transfer) for transfer in (first, second, third)] == [None, "dropped", "dropped"]
+
+    # The user can still submit it again.
+    node.submit(second)
+    assert node.mempool() == [first, second]
+    assert node.drop_reason(second) is None
 
 
 def test_saved_mempool_does_not_replace_a_newer_local_transfer():
-    chain, evicted, local = NodeWithChain(max_bytes=TRANSFER_BYTES), pay(COLD, 0, fee=2000), pay(COLD, 0)
-    chain.harness.connect_peer().say("txs", [evicted])
-    chain.harness.wait(SAVE_WAIT_S)
-    chain.submit(pay(OTHER, 0, fee=3000))
-    chain.mine(*chain.mempool())
-    chain.submit(local)
-    chain.restart()
-    assert chain.mempool() == [local]
+    node = NodeWithChain(mempool=MempoolLimits(max_bytes=1 * TRANSFER_BYTES))
+    node.connect_peer().send_transfers(ALICE.pay(SHOP, sequence=0, fee=2_000))
+    node.wait_until_saved()
+
+    # Bob's higher fee evicts Alice's transfer, which frees her sequence.
+    node.submit_and_mine(BOB.pay(SHOP, fee=3_000))
+    local = ALICE.pay(SHOP, sequence=0, fee=1_000)
+    node.submit(local)
+
+    # The saved mempool still has the evicted transfer, whose fee would be enough to replace the local one.
+    node.restart(after="crash")
+    assert node.mempool() == [local]
 
 
-@restarts
-def test_dropped_transfer_is_relayed_for_a_peer_and_then_stays_pending(restart):
-    chain = NodeWithChain()
-    chain.submit(FUNDING)
-    chain.harness.request(DropTransfer(txid(FUNDING)))
-    if restart:
-        chain.restart(restart)
-    source, listener = chain.harness.connect_peer(), chain.harness.connect_peer()
-    source.say("inv", TRANSACTION, [txid(FUNDING)])
-    chain.harness.wait(5)
-    assert source.wanted(TRANSACTION) == [txid(FUNDING)]
-    source.say("txs", [FUNDING])
-    chain.harness.wait(30)
-    assert listener.all("inv") == [[TRANSACTION, [txid(FUNDING)]]]
-    chain.restart()
-    assert (chain.mempool(), chain.drop_reason(FUNDING)) == ([FUNDING], None)
+@pytest.mark.parametrize("shutdown", [None, "crash", "stop"])
+def test_dropped_transfer_is_relayed_for_a_peer_and_then_stays_pending(shutdown):
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    node.submit(payment)
+    node.drop(payment)
+    if shutdown:
+        node.restart(after=shutdown)
+
+    # A peer still has the dropped transfer. The node fetches and relays it like any other.
+    source, listener = node.connect_peer(), node.connect_peer()
+    source.say("inv", TRANSACTION, [txid(payment)])
+    node.wait(5)
+    assert source.wanted(TRANSACTION) == [txid(payment)]
+    source.send_transfers(payment)
+    node.wait(30)
+    assert listener.all("inv") == [[TRANSACTION, [txid(payment)]]]
+
+    node.restart(after="crash")
+    assert node.mempool() == [payment]
+    assert node.drop_reason(payment) is None
 
 
 def test_dropped_transfer_does_not_return_as_an_orphan():
-    chain = NodeWithChain()
-    chain.mine(FUNDING)
-    chain.mine(SPENDING)
-    chain.reorganise(2)
-    chain.harness.held_back = (Commit,)  # so that the orphan is not retried before it is submitted
-    chain.mine(FUNDING)
-    chain.submit(SPENDING)
-    chain.harness.request(DropTransfer(txid(SPENDING)))
-    chain.harness.release()
-    assert (chain.mempool(), chain.drop_reason(SPENDING)) == ([], "dropped")
+    node = NodeWithChain()
+    funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
+
+    # The spending was never submitted here, so the reorganisation makes it an orphan.
+    node.mine(funding)
+    node.mine(spending)
+    node.reorganise(depth=2)
+
+    # Orphans are retried when the funding's block is committed. Before that, the spending is submitted and dropped.
+    node.hold(Commit)
+    node.mine(funding)
+    node.submit(spending)
+    node.drop(spending)
+
+    node.release()
+    assert node.mempool() == []
+    assert node.drop_reason(spending) == "dropped"
 
 
-@pytest.mark.parametrize("request_", [DropTransfer(txid(FUNDING)), DropTransfers(10)], ids=["drop", "revert"])
-def test_discarded_transfer_stays_discarded_despite_a_stale_checkpoint(request_):
-    chain = NodeWithChain()
-    chain.submit(FUNDING)
-    chain.mine(FUNDING)
-    chain.restart("stop")
-    chain.reorganise(1)
-    chain.harness.request(request_)
-    reason = chain.drop_reason(FUNDING)
+@pytest.mark.parametrize("discarded", ["one transfer", "all transfers"])
+def test_discarded_transfer_stays_discarded_despite_a_stale_checkpoint(discarded):
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    node.submit_and_mine(payment)
+    node.restart(after="stop")  # the stop writes a checkpoint, which lists the payment as mined
+
+    node.reorganise(depth=1)
+    if discarded == "one transfer":
+        node.drop(payment)
+    else:
+        node.request(DropTransfers(accounts=10))
+    reason = node.drop_reason(payment)
+
+    # A start finds that the checkpoint's block is disconnected, but must not make the payment pending again.
     for _ in range(2):
-        chain.restart()
-        assert (chain.pending(COLD), chain.drop_reason(FUNDING)) == ([], reason)
+        node.restart(after="crash")
+        assert node.pending(ALICE) == []
+        assert node.drop_reason(payment) == reason
 
 
 def test_drop_also_removes_the_later_deferred_transfers():
-    chain, later = NodeWithChain(), [pay(HOT, sequence) for sequence in (1, 2)]
-    chain.mine(FUNDING)
-    chain.submit(SPENDING, *later)
-    chain.reorganise(1)
-    # The totals are the number of transfers, and the sum of their amounts and fees.
-    assert chain.queries.pending.totals(HOT.key) == (3, 103_002)
-    chain.harness.request(DropTransfer(txid(later[0])))
-    assert [chain.drop_reason(raw) for raw in (SPENDING, *later)] == [None, "dropped", "dropped"]
-    assert chain.queries.pending.totals(HOT.key) == (1, 101_000)
+    node = NodeWithChain()
+    first = NEWCOMER.pay(SHOP, amount=100_000, sequence=0, fee=1_000)
+    second = NEWCOMER.pay(SHOP, amount=1, sequence=1, fee=1_000)
+    third = NEWCOMER.pay(SHOP, amount=1, sequence=2, fee=1_000)
+    node.mine(ALICE.pay(NEWCOMER, amount=500_000))
+    node.submit(first, second, third)
+
+    # All three are deferred. The totals are the number of transfers, and the sum of their amounts and fees.
+    node.reorganise(depth=1)
+    assert node.queries.pending.totals(NEWCOMER.key) == (3, 103_002)
+
+    node.drop(second)
+    assert [node.drop_reason(transfer) for transfer in (first, second, third)] == [None, "dropped", "dropped"]
+    assert node.queries.pending.totals(NEWCOMER.key) == (1, 101_000)
 
 
 @pytest.mark.parametrize("crashes", [False, True])
 def test_replaced_transfer_that_was_mined_after_all_is_kept(crashes):
-    chain, first, second = NodeWithChain(), pay(COLD, 0), pay(COLD, 1)
-    chain.submit(first, second, pay(COLD, 0, fee=5000))
-    chain.mine(first)
+    node = NodeWithChain()
+    first, second = ALICE.pay(SHOP, sequence=0, fee=1_000), ALICE.pay(SHOP, sequence=1)
+    replacement_of_first = ALICE.pay(SHOP, sequence=0, fee=5_000)
+    node.submit(first, second, replacement_of_first)
+
+    # A miner has not seen the replacement, and mines the original.
+    node.mine(first)
     if crashes:
-        chain.restart()
-    assert chain.drop_reason(first) is None
-    chain.reorganise(1)
-    assert sorted(chain.mempool()) == sorted([first, second])
-    assert chain.pending(COLD) == [first, second]
+        node.restart(after="crash")
+    assert node.drop_reason(first) is None
+
+    node.reorganise(depth=1)
+    assert sorted(node.mempool()) == sorted([first, second])
+    assert node.pending(ALICE) == [first, second]
 
 
 def test_operator_drops_a_deferred_transfer():
-    chain = NodeWithChain()
-    chain.defer_spending()
-    assert chain.harness.request(DropTransfer(txid(SPENDING))) is None
-    chain.mine(FUNDING)
-    assert (chain.mempool(), chain.drop_events()) == ([], [(SPENDING, "dropped")])
+    node = NodeWithChain()
+    funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
+    node.defer(spending, funded_by=funding)
+
+    # After the drop, the spending does not return with its funding.
+    node.drop(spending)
+    node.mine(funding)
+    assert node.mempool() == []
+    assert node.published_drops() == [(spending, "dropped")]
 
 
 def test_dropping_all_transfers_forgets_local_ones_even_after_a_crash():
-    chain = NodeWithChain()
-    chain.defer_spending()
-    chain.harness.request(DropTransfers(10))
-    chain.restart()
-    assert chain.pending(HOT) == chain.mempool() == []
-    chain.harness.connect_peer().say("txs", [FUNDING])
-    assert chain.mempool() == [FUNDING]
+    node = NodeWithChain()
+    funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
+    node.defer(spending, funded_by=funding)
+
+    node.request(DropTransfers(accounts=10))
+    node.restart(after="crash")
+    assert node.pending(NEWCOMER) == node.mempool() == []
+
+    # A forgotten transfer is not banned.
+    node.connect_peer().send_transfers(funding)
+    assert node.mempool() == [funding]
 
 
 def test_evicted_transfer_has_its_reason_and_does_not_return():
-    chain, cheap = NodeWithChain(max_bytes=TRANSFER_BYTES), pay(COLD, 0)
-    chain.submit(cheap, pay(OTHER, 0, fee=2000))
-    chain.mine(*chain.mempool())
-    assert (chain.mempool(), chain.drop_reason(cheap)) == ([], "mempool-full")
+    node = NodeWithChain(mempool=MempoolLimits(max_bytes=1 * TRANSFER_BYTES))
+    low_fee, high_fee = ALICE.pay(SHOP, fee=1_000), BOB.pay(SHOP, fee=2_000)
+    node.submit(low_fee, high_fee)
+
+    # The block makes room in the mempool again.
+    node.mine(high_fee)
+    assert node.mempool() == []
+    assert node.drop_reason(low_fee) == "mempool-full"
 
 
 def test_deferred_transfers_count_against_the_limit():
-    chain = NodeWithChain(max_bytes=3 * TRANSFER_BYTES)
-    chain.defer_spending()
-    chain.submit(pay(COLD, 1))
-    refused = chain.harness.request(SubmitTransfer(pay(COLD, 2)))
-    assert refused.code == "mempool-full"
-    assert "max_mempool_bytes" in refused.text
-    chain.submit(pay(COLD, 1, fee=2000))
+    node = NodeWithChain(mempool=MempoolLimits(max_bytes=3 * TRANSFER_BYTES))
+    funding, spending = ALICE.pay(NEWCOMER, amount=500_000, sequence=0), NEWCOMER.pay(SHOP, amount=100_000)
+    node.defer(spending, funded_by=funding)
+    node.submit(ALICE.pay(SHOP, sequence=1, fee=1_000))
+
+    # The mempool has only two transfers, but the deferred one is the third.
+    refusal = node.refusal_of(ALICE.pay(SHOP, sequence=2))
+    assert refusal.code == "mempool-full"
+    assert "max_mempool_bytes" in refusal.text
+
+    # A replacement needs no more room, so it is accepted.
+    node.submit(ALICE.pay(SHOP, sequence=1, fee=2_000))
 
 
 # --- repeated submissions
 
 
-@pytest.mark.parametrize("first", ["the API", "a peer", "a peer, behind a forgery"])
-def test_submission_during_the_signature_check_waits_for_it(first):
-    chain = NodeWithChain()
-    chain.harness.held_back = (VerifyTransfers,)
-    if "forgery" in first:
-        chain.harness.connect_peer().say("txs", [with_bad_signature(pay(COLD, 0, fee=200))])
-    if first != "the API":
-        chain.harness.connect_peer().say("txs", [FUNDING])
-    requests = [chain.harness.start_request(SubmitTransfer(FUNDING)) for _ in range(20)]
-    assert not chain.harness.answers
-    chain.harness.release()
-    assert {chain.harness.answers[request] for request in requests} == {txid(FUNDING)}
-    chain.restart()
-    assert chain.mempool() == [FUNDING]
+@pytest.mark.parametrize("first_source", ["the API", "a peer", "a peer, behind a forgery"])
+def test_submission_during_the_signature_check_waits_for_it(first_source):
+    node, payment = NodeWithChain(), ALICE.pay(SHOP, sequence=0, fee=1_000)
+    node.hold(VerifyTransfers)
+    if first_source == "a peer, behind a forgery":
+        node.connect_peer().send_transfers(with_bad_signature(ALICE.pay(SHOP, sequence=0, fee=200)))
+    if first_source != "the API":
+        node.connect_peer().send_transfers(payment)
 
+    requests = [node.start_request(SubmitTransfer(payment)) for _ in range(20)]
+    assert node.answers == {}
 
-def with_bad_signature(raw):
-    return raw[:-40] + bytes([raw[-40] ^ 1]) + raw[-39:]
+    node.release()
+    assert {node.answers[request] for request in requests} == {txid(payment)}
+
+    # The payment is local even if a peer sent it first, so it survives a crash.
+    node.restart(after="crash")
+    assert node.mempool() == [payment]
 
 
 @pytest.mark.parametrize("code", ["bad-tx-signature", "stopping"])
 def test_repeated_submissions_get_the_same_refusal(code):
-    chain = NodeWithChain()
-    chain.harness.held_back = (VerifyTransfers,)
-    requests = [chain.harness.start_request(SubmitTransfer(with_bad_signature(FUNDING))) for _ in range(3)]
-    chain.harness.feed(Stop()) if code == "stopping" else chain.harness.release()
-    assert [chain.harness.answers[request].code for request in requests] == [code] * 3
+    node, forgery = NodeWithChain(), with_bad_signature(ALICE.pay(SHOP))
+    node.hold(VerifyTransfers)
+    requests = [node.start_request(SubmitTransfer(forgery)) for _ in range(3)]
+
+    # All three requests wait for one signature check, which either is cut short or fails.
+    if code == "stopping":
+        node.stop()
+    else:
+        node.release()
+    assert [node.answers[request].code for request in requests] == [code] * 3
 
 
 # --- crashes
 
 
 def test_transfer_whose_block_was_lost_in_a_crash_is_pending():
-    chain = NodeWithChain()
-    chain.submit(FUNDING)
-    chain.harness.held_back = (Commit,)
-    chain.harness.start_request(SubmitBlock(forge(NETWORK, "lost", ROOT, [FUNDING]).raw))
-    chain.harness.wait(SAVE_WAIT_S)
-    assert chain.mempool() == []
-    chain.restart()
-    assert (chain.queries.tip.height, chain.mempool()) == (0, [FUNDING])
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    node.submit(payment)
+
+    # The payment leaves the mempool for a block that never reaches the disk, and the time to save the mempool passes.
+    node.hold(Commit)
+    node.mine(payment)
+    node.wait_until_saved()
+    assert node.mempool() == []
+
+    node.restart(after="crash")
+    assert node.height == 0
+    assert node.mempool() == [payment]
 
 
 def test_relayed_transfer_becomes_local_when_it_is_submitted():
-    chain = NodeWithChain()
-    chain.harness.connect_peer().say("txs", [FUNDING, pay(OTHER, 0)])
-    chain.submit(FUNDING)
-    chain.restart()
-    assert chain.mempool() == [FUNDING]
+    node, also_submitted, only_relayed = NodeWithChain(), ALICE.pay(SHOP), BOB.pay(SHOP)
+    node.connect_peer().send_transfers(also_submitted, only_relayed)
+    node.submit(also_submitted)
+
+    # The mempool has not been saved yet, so only local transfers survive.
+    node.restart(after="crash")
+    assert node.mempool() == [also_submitted]
 
 
 def test_transfers_accepted_together_share_one_log_write(monkeypatch):
-    chain, writes = NodeWithChain(), []
-    monkeypatch.setattr(chain.harness.store.transfer_log, "append", lambda segment, data: writes.append(data))
-    chain.harness.held_back = (VerifyTransfers,)
+    node, writes = NodeWithChain(), []
+    monkeypatch.setattr(node.store.transfer_log, "append", lambda segment, data: writes.append(data))
+    node.hold(VerifyTransfers)
     for sequence in range(30):
-        chain.harness.start_request(SubmitTransfer(pay(COLD, sequence)))
-    chain.harness.release()
-    assert len(chain.harness.answers) == 30
-    assert len(writes) == 2, "the first signature is checked at once, and the others together"
+        node.start_request(SubmitTransfer(ALICE.pay(SHOP, sequence=sequence)))
+
+    # The first signature has its own job, and the other 29 are checked together after it.
+    node.release()
+    assert len(node.answers) == 30
+    assert len(writes) == 2
 
 
 def test_transfer_that_cannot_be_written_is_refused_and_not_announced(monkeypatch):
     def fail(segment, data):
         raise StoreError("the disk is full")
 
-    chain = NodeWithChain()
-    peer = chain.harness.connect_peer(inbound=False)
-    monkeypatch.setattr(chain.harness.store.transfer_log, "append", fail)
-    assert isinstance(chain.harness.request(SubmitTransfer(FUNDING)), Refused)
-    assert (chain.harness.stopped.fault, peer.all("inv")) == ("the disk is full", [])
+    node = NodeWithChain()
+    peer = node.connect_peer(inbound=False)
+    monkeypatch.setattr(node.store.transfer_log, "append", fail)
+
+    assert node.refusal_of(ALICE.pay(SHOP)).code == "stopping"
+    assert node.stopped.fault == "the disk is full"
+    assert peer.all("inv") == []
 
 
-@pytest.mark.parametrize("cut", [1, 100, 185])
-def test_truncated_log_keeps_its_complete_records(cut):
-    chain, raws = NodeWithChain(), [pay(COLD, sequence) for sequence in range(3)]
-    chain.submit(*raws[:2])
-    log = chain.harness.store.transfer_log
-    ((number, data),) = log.segments().items()
-    log.discard(number + 1)
-    log.append(number, data[:-cut])
-    chain.restart()
-    assert chain.mempool() == raws[:1]
-    assert not [each for each in chain.harness.events if isinstance(each, Notice) and each.level == "warning"]
-    chain.submit(*raws[1:])
-    chain.restart()
-    assert chain.mempool() == raws
+@pytest.mark.parametrize("lost_bytes", [1, 100, 185])
+def test_truncated_log_keeps_its_complete_records(lost_bytes):
+    node = NodeWithChain()
+    first, second, third = (ALICE.pay(SHOP, sequence=sequence) for sequence in range(3))
+    node.submit(first, second)
+
+    # A crash cuts off the end of the second record. That is normal, so there is no warning.
+    log = node.store.transfer_log
+    [(segment, data)] = log.segments().items()
+    log.discard(segment + 1)
+    log.append(segment, data[:-lost_bytes])
+    node.restart(after="crash")
+    assert node.mempool() == [first]
+    assert node.logged_warnings() == []
+
+    # The incomplete record does not hide the records that are written after it.
+    node.submit(second, third)
+    node.restart(after="crash")
+    assert node.mempool() == [first, second, third]
 
 
 def test_damaged_log_is_reported():
-    chain = NodeWithChain()
-    chain.submit(FUNDING)
-    chain.harness.store.transfer_log.append(0, (5).to_bytes(4, "big") + b"noise")
-    chain.restart()
-    assert chain.mempool() == [FUNDING]
-    assert any(isinstance(each, Notice) and "log of local transfers" in each.text for each in chain.harness.events)
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    node.submit(payment)
+
+    # A record has its full length of five bytes, but cannot be decoded.
+    node.store.transfer_log.append(0, (5).to_bytes(4, "big") + b"noise")
+    node.restart(after="crash")
+    assert node.mempool() == [payment]
+    assert any("log of local transfers" in warning for warning in node.logged_warnings())
 
 
 def test_flipped_bit_in_the_log_loses_at_most_one_entry_and_is_reported():
-    raws, rng = [pay(COLD, sequence) for sequence in range(3)], random.Random(1)
-    for flip in range(24):
-        chain = NodeWithChain()
-        for raw in raws:
-            chain.submit(raw)
-        log = chain.harness.store.transfer_log
-        ((number, data),) = log.segments().items()
-        # The first flips hit each byte of each entry's length.
-        lengths = [found.start() - back for found in re.finditer(b"pychain own log", data) for back in (1, 2, 3, 4)]
+    payments, random = [ALICE.pay(SHOP, sequence=sequence) for sequence in range(3)], Random(1)
+    for attempt in range(24):
+        node = NodeWithChain()
+        node.submit(*payments)
+        log = node.store.transfer_log
+        [(segment, data)] = log.segments().items()
+
+        # An entry is a length of four bytes, and then this text. Damage each byte of each length, and then random ones.
+        texts = [found.start() for found in re.finditer(b"pychain own log", data)]
+        length_bytes = [text - back for text in texts for back in (1, 2, 3, 4)]
+        position = length_bytes[attempt] if attempt < len(length_bytes) else random.randrange(len(data))
         damaged = bytearray(data)
-        damaged[lengths[flip] if flip < len(lengths) else rng.randrange(len(data))] ^= 1 << rng.randrange(8)
-        log.discard(number + 1)
-        log.append(number, bytes(damaged))
-        chain.restart()
-        kept = [each.transfer.raw for each in chain.harness.node._parts.ledger.transfers.local.unmined.values()]
-        is_reported = any(isinstance(each, Notice) and "log of local" in each.text for each in chain.harness.events)
-        assert set(kept) <= set(raws)
-        assert len(kept) == len(raws) - is_reported, flip
+        damaged[position] ^= 1 << random.randrange(8)
+        log.discard(segment + 1)
+        log.append(segment, bytes(damaged))
+
+        # Either one transfer is lost with a warning, or none is lost.
+        node.restart(after="crash")
+        has_warned = any("log of local" in warning for warning in node.logged_warnings())
+        assert set(node.local_transfers()) <= set(payments)
+        assert len(node.local_transfers()) == (2 if has_warned else 3), attempt
 
 
 def test_checkpoints_keep_the_log_short_and_a_stop_empties_it(monkeypatch):
-    monkeypatch.setattr(local_table, "MIN_LOG_BYTES", 2000)
-    chain, raws = NodeWithChain(), [pay(COLD, sequence) for sequence in range(60)]
-    for raw in raws:
-        chain.submit(raw)
-        chain.mine(raw)
-        assert sum(map(len, chain.harness.store.transfer_log.segments().values())) < 2500
-    chain.restart()
-    chain.reorganise(60)
-    assert len(chain.harness.node._parts.ledger.transfers.local.unmined) == 60
-    chain.harness.feed(Stop())
-    assert chain.harness.store.transfer_log.segments() == {}
+    monkeypatch.setattr(local_table, "MIN_LOG_BYTES", 2_000)
+    node = NodeWithChain()
+
+    # Without checkpoints, the log would grow by more than 155 bytes for each transfer.
+    for sequence in range(60):
+        node.submit_and_mine(ALICE.pay(SHOP, sequence=sequence))
+        log_bytes = sum(len(data) for data in node.store.transfer_log.segments().values())
+        assert log_bytes < 2_500
+
+    # The checkpoints and the rest of the log still have every transfer.
+    node.restart(after="crash")
+    node.reorganise(depth=60)
+    assert len(node.local_transfers()) == 60
+
+    node.stop()
+    assert node.store.transfer_log.segments() == {}
 
 
 def test_log_stays_until_its_checkpoint_is_durable():
-    chain = NodeWithChain()
-    chain.harness.held_back = (Commit,)
-    chain.harness.start_request(SubmitBlock(forge_chain(NETWORK, ROOT, 1)[0].raw))
-    chain.submit(FUNDING)
-    chain.harness.wait(SAVE_WAIT_S)
-    chain.harness.execute_oldest_held()  # commits the block, so that only the checkpoint's commit is unfinished
-    chain.restart()
-    assert chain.mempool() == [FUNDING]
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+
+    # The checkpoint with the payment waits behind the commit of an empty block.
+    node.hold(Commit)
+    node.mine()
+    node.submit(payment)
+    node.wait_until_saved()
+
+    # Only the block's commit finishes, so the payment can only return from the log.
+    node.execute_oldest_held()
+    node.restart(after="crash")
+    assert node.mempool() == [payment]
 
 
 def test_reorganisation_missing_from_the_log_is_detected_at_startup():
-    chain = NodeWithChain()
-    chain.mine(FUNDING)
-    chain.submit(SPENDING)
-    chain.mine(SPENDING)
-    chain.restart("stop")
-    chain.reorganise(2)
-    # Discard every segment of the log.
-    chain.harness.store.transfer_log.discard(2**32)
-    chain.restart()
-    chain.harness.wait(1)
-    assert chain.pending(HOT) == [SPENDING]
+    node, spending = NodeWithChain(), NEWCOMER.pay(SHOP, amount=100_000)
+    node.mine(ALICE.pay(NEWCOMER, amount=500_000))
+    node.submit_and_mine(spending)
+    node.restart(after="stop")  # the stop writes a checkpoint, which lists the spending as mined
+
+    # The reorganisation reaches the disk, but every segment of the log is lost.
+    node.reorganise(depth=2)
+    node.store.transfer_log.discard(2**32)
+    node.restart(after="crash")
+
+    node.wait(1)
+    assert node.pending(NEWCOMER) == [spending]
 
 
 def test_version_1_table_identifies_the_local_transfers():
-    chain = NodeWithChain()
+    node, local, relayed = NodeWithChain(), ALICE.pay(SHOP), BOB.pay(SHOP)
+
+    # Version 1 saved only the txids of local transfers. The transfers themselves are in the saved mempool.
     tables = {
-        "own": saved.dump(b"pychain own transfers 1\n", [txid(FUNDING)]),
-        "mempool": saved.dump(b"pychain mempool 1\n", [FUNDING, pay(OTHER, 0)]),
+        "own": saved.dump(b"pychain own transfers 1\n", [txid(local)]),
+        "mempool": saved.dump(b"pychain mempool 1\n", [local, relayed]),
     }
-    chain.harness.store.commit(Batch(tables=tables))
-    chain.restart()
-    assert chain.mempool() == [FUNDING, pay(OTHER, 0)]
-    assert list(chain.harness.node._parts.ledger.transfers.local.unmined) == [txid(FUNDING)]
+    node.store.commit(Batch(tables=tables))
+
+    node.restart(after="crash")
+    assert node.mempool() == [local, relayed]
+    assert node.local_transfers() == [local]
 
 
 @pytest.mark.parametrize("content", [[b"short"], 7, [0, [[b"no transfer", 0]], []], [0, [], [[b"hash", 1, []]]]])
 @pytest.mark.parametrize("version", [1, 2])
 def test_malformed_table_raises_decode_error(version, content):
+    table = NodeWithChain().node._parts.tables.local
+    malformed = saved.dump(b"pychain own transfers %d\n" % version, content)
+
     with pytest.raises(DecodeError):
-        NodeWithChain().harness.node._parts.tables.local.load(
-            saved.dump(b"pychain own transfers %d\n" % version, content)
-        )
+        table.load(malformed)
 
 
 # --- random histories
@@ -701,59 +814,68 @@ def test_malformed_table_raises_decode_error(version, content):
 class RandomHistory:
     """Pays, replaces, drops, mines and reorganises at random, with three accounts of which each funds the next."""
 
-    def __init__(self, seed):
-        self.random, self.chain = Random(seed), NodeWithChain(max_pending_per_account=4)
-        self.accepted = []
+    def __init__(self, node, random):
+        self.node, self.random = node, random
+        self.accepted_txids = []
 
     def statuses(self):
-        queries = self.chain.queries
-        return [queries.transaction(key) or key in queries.pending or queries.dropped(key) for key in self.accepted]
+        """Returns for each accepted transfer where it is mined, or True if it is pending, or why it was dropped."""
+        queries = self.node.queries
+        return [
+            queries.transaction(each) or each in queries.pending or queries.dropped(each)
+            for each in self.accepted_txids
+        ]
 
     def obstacles(self):
-        return [self.chain.queries.pending.obstacle(key) for key in self.accepted]
+        """Returns for each accepted transfer why it is deferred, or None."""
+        return [self.node.queries.pending.obstacle(each) for each in self.accepted_txids]
 
     def sign(self, *, is_mined_next=False):
         """Returns a random transfer, and whether its sender's balance covers it."""
-        sender, recipient = self.random.choice([(COLD, HOT), (HOT, SHOP), (SHOP, OTHER)])
-        account = self.chain.queries.account(sender.key)
-        last = account.sequence if is_mined_next else self.chain.queries.pending.next_sequence(sender.key)
-        sequence = self.random.choice([last, last, self.random.randint(account.sequence, last)])
-        amount, fee = 1 + account.balance // self.random.randint(2, 20), self.random.randint(200, 5000)
-        raw = pay(sender, sequence, self.random.choice([recipient, recipient, OTHER]), amount, fee)
-        return raw, amount + fee <= account.balance
+        sender, usual_recipient = self.random.choice([(ALICE, NEWCOMER), (NEWCOMER, SHOP), (SHOP, BOB)])
+        account = self.node.queries.account(sender.key)
+        unused = account.sequence if is_mined_next else self.node.queries.pending.next_sequence(sender.key)
+        # A lower sequence makes the transfer a replacement.
+        sequence = self.random.choice([unused, unused, self.random.randint(account.sequence, unused)])
+        amount, fee = 1 + account.balance // self.random.randint(2, 20), self.random.randint(200, 5_000)
+        recipient = self.random.choice([usual_recipient, usual_recipient, BOB])
+        return sender.pay(recipient, amount=amount, sequence=sequence, fee=fee), amount + fee <= account.balance
 
     def step(self):
-        chain, action = self.chain, self.random.choice(["pay"] * 4 + ["mine", "conflict", "undo", "drop", "save"])
+        node, action = self.node, self.random.choice(["pay"] * 4 + ["mine", "conflict", "reorganise", "drop", "save"])
         if action == "pay":
-            raw, _ = self.sign()
-            if not isinstance(chain.harness.request(SubmitTransfer(raw)), Refused):
-                self.accepted.append(txid(raw))
+            transfer, _ = self.sign()
+            if not isinstance(node.request(SubmitTransfer(transfer)), Refused):
+                self.accepted_txids.append(txid(transfer))
         elif action == "mine":
-            chain.mine(
-                *[each.transfer.raw for one in (COLD, HOT, SHOP) for each in chain.queries.mempool.queue(one.key)]
-            )
+            queues = [node.queries.mempool.queue(sender.key) for sender in (ALICE, NEWCOMER, SHOP)]
+            node.mine(*[entry.transfer.raw for queue in queues for entry in queue])
         elif action == "conflict":
-            raw, is_funded = self.sign(is_mined_next=True)
-            chain.mine(*[raw] * is_funded)
-        elif action == "undo" and len(chain.blocks) > 1:
-            chain.reorganise(self.random.randint(1, min(6, len(chain.blocks) - 1)))
-        elif action == "drop" and self.accepted:
-            chain.harness.request(DropTransfer(self.random.choice(self.accepted)))
+            transfer, is_funded = self.sign(is_mined_next=True)
+            node.mine(*([transfer] if is_funded else []))
+        elif action == "reorganise" and node.chain:
+            node.reorganise(depth=self.random.randint(1, min(6, len(node.chain))))
+        elif action == "drop" and self.accepted_txids:
+            node.request(DropTransfer(self.random.choice(self.accepted_txids)))
         elif action == "save":
-            chain.harness.wait(SAVE_WAIT_S)
+            node.wait_until_saved()
 
 
 @pytest.mark.parametrize("seed", range(4))
 def test_statuses_are_the_same_after_a_restart(seed):
-    history = RandomHistory(seed)
+    node, random = NodeWithChain(mempool=MempoolLimits(max_pending_per_account=4)), Random(seed)
+    history = RandomHistory(node, random)
     for _ in range(12):
         for _ in range(6):
             history.step()
         statuses, obstacles = history.statuses(), history.obstacles()
-        assert None not in statuses
-        shutdown = history.random.choice(["crash", "crash", "stop"])
-        history.chain.restart(shutdown)
-        history.chain.harness.wait(1)
+        assert None not in statuses, "every accepted transfer is mined, pending or dropped"
+
+        shutdown = random.choice(["crash", "crash", "stop"])
+        node.restart(after=shutdown)
+        node.wait(1)
         assert history.statuses() == statuses
-        # A crash may lose a transfer that is not local, and so leave a gap.
-        assert shutdown == "crash" or history.obstacles() == obstacles
+
+        # A crash may lose a transfer that is not local, and so leave a gap in the sequences.
+        if shutdown == "stop":
+            assert history.obstacles() == obstacles

@@ -6,7 +6,7 @@ committing, and reading bodies from the disk.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import count
 from typing import TypeVar
@@ -67,6 +67,27 @@ class Puppet(plain.Puppet):
     def send(self, data: bytes) -> None:
         if self.closed is None:
             self.harness.deliver(BytesReceived(self.peer, data))
+
+    @property
+    def misbehaviour_points(self) -> int:
+        """The points that the node holds against this peer now."""
+        return self.harness.node.queries.misbehaviour_points(self.peer, self.harness.now)
+
+    def send_transfers(self, *transfers: bytes) -> None:
+        """Send raw transfers in one message."""
+        self.say("txs", transfers)
+
+    def send_block(self, block: Forged) -> None:
+        self.say("block", block.raw)
+
+    def received_blocks(self) -> list[bytes]:
+        """Returns the raw blocks that the node has sent to this peer, in order."""
+        return [fields[0] for fields in self.all("block")]
+
+    def received_inventory(self, kind: int) -> list[bytes]:
+        """Returns the hashes that the node has announced to this peer, in order. `kind` is TRANSACTION or BLOCK."""
+        # The fields of `inv` are the kind and the list of hashes.
+        return [announced for fields in self.all("inv") if fields[0] == kind for announced in fields[1]]
 
     def leave(self) -> None:
         """Break the connection."""
@@ -135,11 +156,18 @@ class PeerHarness(LoneNode):
         return self.connect(Puppet, host, inbound=inbound, ready=ready)
 
     def connect_chain_peer(
-        self, blocks: Sequence[Forged] = (), host: str | None = None, *, inbound: bool = True, ready: bool = True
+        self,
+        blocks: Sequence[Forged] = (),
+        host: str | None = None,
+        *,
+        inbound: bool = True,
+        ready: bool = True,
+        ignores: Iterable[str] = (),
     ) -> ChainPuppet:
-        """Connect a peer that serves `blocks`."""
+        """Connect a peer that serves `blocks`, but does not answer the message types in `ignores`."""
         puppet = self.connect(ChainPuppet, host, inbound=inbound, ready=False)
         puppet.follow(blocks)
+        puppet.silent = set(ignores)
         if ready:
             puppet.greet()
         return puppet
