@@ -120,6 +120,7 @@ def test_only_top_level_links_are_followed_and_outside_paths_are_listed(shell: S
     assert Path("new/pychain.toml").read_text() == settings
 
 
+@pytest.mark.wide
 def test_memory_does_not_grow_with_the_files(shell: Shell) -> None:
     write_files("node", "large")
     shell.ok("backup", "small.tar", *DEV)  # imports the modules
@@ -155,7 +156,9 @@ def test_backup_replaces_only_a_backup_of_the_same_chain(shell: Shell) -> None:
     assert b"later" in Path("main.tar").read_bytes()
 
 
-@pytest.mark.parametrize("damage", ["row", "block", "no state"])
+@pytest.mark.parametrize(
+    "damage", ["row", *[pytest.param(each, marks=pytest.mark.wide) for each in ("block", "no state")]]
+)
 def test_damaged_chain_goes_to_another_file_and_keeps_the_last_backup(shell: Shell, damage: str) -> None:
     expected = copy_stopped_node(Path("node"))
     shell.ok("backup", "b.tar", *DEV)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import mmap
 import os
 import shutil
 import struct
@@ -210,11 +211,15 @@ DAMAGES: dict[str, Callable[[Path], object]] = {
     "truncated": lambda state: os.truncate(state / "data.mdb", 3 * 4096 + 100),
     "empty": lambda state: os.truncate(state / "data.mdb", 0),
     "noise": lambda state: (state / "data.mdb").write_bytes(Random(0).randbytes(50_000)),
+    "version of LMDB": lambda state: flip_bit(state / "data.mdb", 22),
+    "count of pages": lambda state: [flip_bit(state / "data.mdb", page + 141) for page in (0, mmap.PAGESIZE)],
     "missing": shutil.rmtree,
 }
 
 
-@pytest.mark.parametrize("damage", DAMAGES)
+@pytest.mark.parametrize(
+    "damage", ["truncated", *[pytest.param(each, marks=pytest.mark.wide) for each in [*DAMAGES][1:]]]
+)
 def test_unreadable_state_is_rebuilt_and_its_loss_reported(shell: Shell, datadir: Path, damage: str) -> None:
     import_blocks(shell, datadir, MAIN)
     DAMAGES[damage](datadir / "state")
@@ -276,7 +281,10 @@ def test_unknown_table_is_carried_over(shell: Shell, datadir: Path) -> None:
         assert store.table("addresses 9") == b"of a later version"
 
 
-@pytest.mark.parametrize(("version", "is_newer"), [(9, True), (99, True), (8 + 256, False), (0, False)])
+@pytest.mark.parametrize(
+    ("version", "is_newer"),
+    [(9, True), *[pytest.param(*each, marks=pytest.mark.wide) for each in [(99, True), (8 + 256, False), (0, False)]]],
+)
 def test_store_that_may_be_newer_needs_consent(shell: Shell, datadir: Path, version: int, is_newer: bool) -> None:
     import_blocks(shell, datadir, MAIN)
     with lmdb.open(str(datadir / "state"), max_dbs=32) as opened, opened.begin(write=True) as transaction:

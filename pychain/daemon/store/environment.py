@@ -225,7 +225,7 @@ class Environment:
             try:
                 self._lmdb = self._open(map_bytes)
             except (lmdb.MemoryError, OverflowError):  # OverflowError on 32-bit systems
-                self._lmdb = self._open(min(map_bytes, SMALL_MAP_BYTES))
+                self._lmdb = self._open_small(map_bytes)
             with ExitStack() as stack:
                 stack.callback(self._lmdb.close)  # on failure, or this process could not open it again
                 self._extend_short_file()
@@ -248,6 +248,16 @@ class Environment:
             max_dbs=_MAX_DATABASES,
             max_spare_txns=0,
         )
+
+    def _open_small(self, map_bytes: int) -> lmdb.Environment:
+        """Open with the smallest map. LMDB raises its size to that of the pages which the file's header counts."""
+        try:
+            return self._open(min(map_bytes, SMALL_MAP_BYTES))
+        except lmdb.MemoryError:
+            path = self.directory / DATA_FILE
+            if path.exists() and _can_map(path.stat().st_size + _MAX_UNUSED_BYTES + _SPARE_BYTES):
+                raise self.damaged("its header counts far more pages than it has") from None
+            raise
 
     def _extend_short_file(self) -> None:
         """Extend a short data file with zeros, so that it has every page that LMDB's header counts.
@@ -417,7 +427,9 @@ class Environment:
 
     def _convert(self, error: lmdb.Error) -> StoreError:
         """Convert an LMDB error to the matching StoreError."""
-        return self.damaged(str(error)) if isinstance(error, _DAMAGE) else to_store_error(error, self.directory)
+        # py-lmdb has no class for a header with an unknown version.
+        is_damage = isinstance(error, _DAMAGE) or "LMDB data format" in str(error)
+        return self.damaged(str(error)) if is_damage else to_store_error(error, self.directory)
 
     def _grow(self) -> None:
         """Double the map, or grow it by less if address space is short. Raises StoreFullError if none is left."""
