@@ -84,6 +84,7 @@ class CheckedTable:
             if not cursor.first():
                 return [None] * len(keys)
             for key in keys:
+                # This is `seek`, without the step down after a hit.
                 if cursor.set_range(key):
                     found, stored = cursor.item()
                     value = self.value(found, stored)
@@ -143,7 +144,7 @@ class CheckedTable:
                 if replaced is None:
                     self._check_neighbours(cursor, key)
                 else:
-                    self.value(key, replaced)
+                    self.value(key, replaced)  # it may be another row, whose key is damaged
             # Appending needs no search, and leaves the pages full.
             consumed, added = cursor.putmulti(stored[inner:], append=True)
             if added != consumed:
@@ -178,10 +179,11 @@ class CheckedTable:
 
     def _check_neighbours(self, cursor: lmdb.Cursor[bytes], key: bytes) -> None:
         """Check the rows on both sides of the row `key`, which the cursor has just added."""
-        if self.step_down(cursor, key) is None:
-            cursor.first()
-        else:
+        if cursor.prev():
+            self._row_below(cursor, key)
             cursor.next()
+        else:
+            cursor.first()
         if cursor.next():
             self._row_from(cursor, key + b"\0")
 

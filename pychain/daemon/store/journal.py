@@ -47,6 +47,8 @@ _ACCOUNT_BYTES = KEY_BYTES + 16
 _ACCOUNT_FIELDS = (0, KEY_BYTES), (KEY_BYTES, _ACCOUNT_BYTES)
 _COUNT = struct.Struct("<I")
 _BLOCK = struct.Struct("<III")
+_EMPTY_BLOCK = struct.Struct("<III32s32sII")
+"""A whole block that has only its coinbase, as nearly all blocks do."""
 _KEY = struct.Struct(">Q")
 
 
@@ -71,21 +73,21 @@ def block_rows(blocks: Iterable[tuple[BlockAccounts, bytes]]) -> Iterator[bytes]
     """
     parts, size = [bytes((_BLOCKS,))], 0
     for block_accounts, txids in blocks:
-        head = _BLOCK.pack(block_accounts.number, len(txids) // HASH_BYTES, len(block_accounts.keys) // KEY_BYTES)
-        parts += (
-            head,
-            txids,
-            block_accounts.keys,
-            little_endian(block_accounts.senders),
-            little_endian(block_accounts.recipients),
-        )
-        size += len(head) + len(txids) + block_accounts.size
+        parts.append(_encode_block(block_accounts, txids))
+        size += len(parts[-1])
         if size >= ROW_BYTES:
             yield b"".join(parts)
             # The next row starts with the same kind byte.
             parts, size = parts[:1], 0
     if size:
         yield b"".join(parts)
+
+
+def _encode_block(block: BlockAccounts, txids: bytes) -> bytes:
+    if len(txids) == HASH_BYTES:
+        return _EMPTY_BLOCK.pack(block.number, 1, 1, txids, block.keys, block.senders[0], block.recipients[0])
+    head = _BLOCK.pack(block.number, len(txids) // HASH_BYTES, len(block.keys) // KEY_BYTES)
+    return b"".join((head, txids, block.keys, little_endian(block.senders), little_endian(block.recipients)))
 
 
 def replay(rows: Iterable[tuple[bytes, bytes]]) -> Layer:

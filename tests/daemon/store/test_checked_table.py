@@ -2,6 +2,7 @@
 
 import random
 from contextlib import closing, suppress
+from functools import partial
 
 import pytest
 
@@ -66,6 +67,17 @@ def test_write_next_to_a_damaged_key_leaves_no_outdated_row(tmp_path):
             keys = [key for key, _ in outer.cursor(table.database)]
             assert len(keys) == len(rows)
             outer.abort()
+
+
+def test_write_of_many_rows_fails_as_a_whole_if_one_of_them_is_damaged(tmp_path):
+    for environment, table in damaged_copies(tmp_path, 3):
+        rows = dict.fromkeys(KEYS[::2], b"new" * 60)
+        try:
+            environment.write(partial(table.put, rows=list(rows.items())))
+        except DamagedStoreError:
+            rows = dict.fromkeys(rows, b"old" * 60)
+        assert environment.newest.count(table) == len(rows)
+        assert_right_or_noticed(environment.newest, table, rows)
 
 
 def test_row_of_another_table_does_not_match_its_checksum(tmp_path):
