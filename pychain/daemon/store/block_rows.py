@@ -50,12 +50,13 @@ _ONE_ACCOUNT = struct.Struct("<B32sQQ")
 class _Block(Struct, array_like=True, gc=False):
     """A row of `blocks`. A part that is not stored is None.
 
+    location: a `BodyLocation`, as a plain tuple, which is decoded faster.
     reward: the recipient's number and the amount.
     undo: the number, balance and sequence of its only account, or a record that is shorter than that, or True if the
         record is in the table `undo`.
     """
 
-    location: BodyLocation | None = None
+    location: tuple[int, int, int, int] | None = None
     reward: tuple[int, int] | None = None
     undo: tuple[int, int, int] | bytes | bool | None = None
 
@@ -101,7 +102,8 @@ class BlockRows:
             start = data[-size:][: _HEADER_KEY.size] + b"\0"
 
     def location(self, block_hash: bytes) -> BodyLocation | None:
-        return self._read(self._environment.newest, block_hash).location
+        location = self._read(self._environment.newest, block_hash).location
+        return None if location is None else BodyLocation._make(location)
 
     def reward(self, block_hash: bytes) -> Reward | None:
         reward = self._read(self._environment.pinned, block_hash).reward
@@ -131,18 +133,18 @@ class BlockRows:
 
         forgotten: the hashes of blocks that the same transaction deletes first.
         """
-        tables, is_forgotten = self._tables, set(forgotten)
+        tables, number = self._tables, self._number
         hashes = sorted({*locations, *rewards, *undo})
         # A block that gets all its parts at once, which is the usual case, need not be read.
-        partial = [each for each in hashes if not (each in locations and each in rewards and each in undo)]
-        keys = [block_hash[:KEY_BYTES] for block_hash in partial]
-        stored = dict(zip(partial, self._environment.newest.get_many(tables.blocks, keys), strict=True))
+        partial = sorted({*hashes} - (locations.keys() & rewards.keys() & undo.keys()) - {*forgotten})
+        values = self._environment.newest.get_many(tables.blocks, [block_hash[:KEY_BYTES] for block_hash in partial])
+        stored = {block_hash: self._decode(value) for block_hash, value in zip(partial, values, strict=True) if value}
         blocks, long_undo = [], []
         for block_hash in hashes:
-            block = self._decode(None if block_hash in is_forgotten else stored.get(block_hash))
+            block = stored.get(block_hash) or _Block()
             block.location = locations.get(block_hash, block.location)
             if (reward := rewards.get(block_hash)) is not None:
-                block.reward = self._number(reward.recipient), reward.amount
+                block.reward = number(reward[0]), reward[1]
             if (record := undo.get(block_hash)) is not None:
                 block.undo = self._shorten(record)
                 if block.undo is True:
@@ -164,7 +166,7 @@ class BlockRows:
         """Delete a block's location and undo record if its body is in this block file. Returns True if it was."""
         key = block_hash[:KEY_BYTES]
         block = self._decode(self._tables.blocks.get(transaction, key))
-        if block.location is None or block.location.file != file:
+        if block.location is None or BodyLocation._make(block.location).file != file:
             return False
         if block.undo is True:
             self._tables.undo.delete(transaction, block_hash)
