@@ -29,7 +29,8 @@ PAYER, FEE = dev_key(0), 1_000
 NETWORK = Network(allocations=((PAYER.public_key, 10**12),), maturity=3)
 SPEC = spec_of(NETWORK)
 ACCOUNTS = [PAYER.public_key, *[PrivateKey(bytes((number,)) * 32).public_key for number in range(1, 120)]]
-TABLES = {"bans": b"some bans", "mempool": bytes(range(256)) * 20}
+TABLES = {"a small one": b"some bytes", "big": bytes(range(256)) * 20}
+"""Not the names of a node's tables, so that no node changes them."""
 HEIGHT, LATER_HEIGHT, STALE_HEIGHT = 36, 40, 33
 """The store has the chain up to `HEIGHT`, and a stale block. A test can then add the blocks up to `LATER_HEIGHT`."""
 
