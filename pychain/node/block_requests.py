@@ -169,7 +169,7 @@ class BlockRequests:
             else:
                 # The block is stored but not on the durable chain. It may still get there, until the chain is idle.
                 is_idle = self._is_chain_idle() if is_idle is None else is_idle
-                if not is_idle:
+                if not is_idle or self._awaits_ancestor(entry):
                     continue
                 answer = INCONCLUSIVE
             for request_id in self._submitted.pop(block_hash):
@@ -185,6 +185,11 @@ class BlockRequests:
             for request_id in self._awaiting_idle:
                 self._reply(request_id, None)
             self._awaiting_idle.clear()
+
+    def _awaits_ancestor(self, entry: Entry) -> bool:
+        """Whether the first body that a block's branch lacks is being verified. Verifications end in any order."""
+        first = self._tree.first_unlinked(entry)
+        return first is not None and self._ledger.bodies.is_stored_or_verifying(first)
 
     def _is_chain_idle(self) -> bool:
         """Whether the tip is the best candidate and all changes are on disk."""
