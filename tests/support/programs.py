@@ -45,6 +45,7 @@ PROGRAMS = {
     "promtool": ("Debian's prometheus", _READER),
     "ps": ("Debian's procps", "what replaces /proc on macOS"),
     "setpriv": ("Debian's util-linux", "clients of event streams"),
+    "strace": ("Debian's strace", "commands that are killed at each system call"),
     "unshare": ("Debian's util-linux", _NAMESPACES),
     "zbarimg": ("Debian's zbar-tools", "scanning the cards of links"),
 }
