@@ -269,7 +269,6 @@ def test_index_lists_every_page() -> None:
 
 
 TYPED = {
-    "CONTRIBUTING.md": (),
     "README.md": ("sent 25",),
     "docs/explorer.md": (),
     "docs/extending.md": ("\nidentical\n",),
