@@ -64,7 +64,7 @@ def test_open_form_sends_the_parameters_of_the_new_version(chromium: Browser, of
     office.publish(FIRST + unchanged + renamed.format("new"))
     mine(office.admin)
     chromium.until(lambda: chromium.find("[data-parameter=new]"))
-    assert chromium.texts(f"{outcome} .framed") == [""]
+    assert chromium.texts(f"{outcome} .framed") == []
     assert chromium.one("[data-parameter=text]").get_attribute("value") == "half typed"
     assert chromium.one("[data-parameter=kept]").get_attribute("value") == "typed"
     send_form(chromium, "shout", new="after")

@@ -274,7 +274,8 @@ def test_outsider_can_open_only_a_public_view(phone: Browser, node: ClosedNetwor
     phone.one("#pulse[data-state=locked]")
     phone.until(lambda: phone.texts(".given .text") == ["a?b&c"])
     phone.go("/app/ballot/other")
-    phone.wait_for_text("Your card is needed")
+    tap(phone, "Use an API password")
+    wait_for_route(phone, "/wallet")
 
 
 def test_link_over_plain_http_stores_nothing_and_leads_to_https(

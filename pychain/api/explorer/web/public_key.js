@@ -8,7 +8,8 @@
 import { concat, fromHex, littleEndian, subtle, toHex, utf8 } from "./bytes.js";
 
 const X25519_PKCS8_PREFIX = fromHex("302e020100300506032b656e04220420");
-const X25519_BASE_POINT = littleEndian(9, 32);
+/** As SPKI, because Firefox 130 cannot import a raw X25519 key. */
+const X25519_BASE_POINT = concat(fromHex("302a300506032b656e032100"), littleEndian(9, 32));
 const PRIME = 2n ** 255n - 19n;
 const SIGN_BIT = 2n ** 255n;
 /** No transfer and no login begins like this, and its signature never leaves this module. */
@@ -30,7 +31,7 @@ async function deriveWithX25519(key, seed) {
   // Both curves take their secret scalar from these bytes, and clamp it alike (RFC 8032, 5.1.5; RFC 7748, 5).
   const scalar = new Uint8Array(await subtle().digest("SHA-512", seed)).slice(0, 32);
   const secret = await subtle().importKey("pkcs8", concat(X25519_PKCS8_PREFIX, scalar), "X25519", false, ["deriveBits"]);
-  const base = await subtle().importKey("raw", X25519_BASE_POINT, "X25519", true, []);
+  const base = await subtle().importKey("spki", X25519_BASE_POINT, "X25519", true, []);
   const point = new Uint8Array(await subtle().deriveBits({ name: "X25519", public: base }, secret, 256));
   const u = BigInt(`0x${toHex(point.reverse())}`);
   // y = (u - 1) / (u + 1) (RFC 7748, 4.1). The sign of x is lost, so there are two candidates.

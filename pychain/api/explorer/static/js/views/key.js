@@ -66,7 +66,7 @@ export async function findObstacle() {
   const url = identity.secureUrl;
   if (!isSecureContext) {
     const remedy = url ? h("a", { class: "button primary", href: url }, "Continue on the secure address") : "Ask the node's operator for its https address.";
-    return card("This page needs a secure connection", null, empty("A browser can sign only on a secure page. Nothing was stored.", remedy));
+    return card("This page needs a secure connection", null, empty("A browser can use a card or a key only on a secure page. Nothing was stored.", remedy));
   }
   try {
     await identity.client.devKey(0);

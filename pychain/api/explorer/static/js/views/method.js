@@ -90,7 +90,7 @@ export function method(page) {
     } catch (error) {
       const obstacle = error.status === 401 && identity.isOn && (await askForKey());
       if (!obstacle) throw error;
-      show(null, obstacle);
+      show(null, obstacle, !isSecureContext && h("a", { href: `#/wallet?${new URLSearchParams({ next: location.hash.slice(2) })}` }, "Use an API password"));
     }
   });
   const reread = () => {
