@@ -336,7 +336,8 @@ class LmdbStore:
         The file being appended to stays, and so does every file from the first with a block at height `below` or above.
         """
         with self._write_lock:
-            if self._failure is not None:
+            # During a rebuild the old index still refers to every file, whatever `prune_mb` says.
+            if self._failure is not None or self._stored is not None:
                 return 0
             with _as_store_error("cannot remove old blocks"):
                 return self._pruning.prune(self._end.file, below, keep_bytes)
