@@ -395,7 +395,7 @@ class Parts:
             self.relays,
             self.app_digests,
             self.roster,
-            keys=self.tables.keys,
+            tables=self.tables,
             proxied=config.proxied,
         )
         self.queries = Queries(

@@ -14,7 +14,6 @@ from pychain.ledger.mining import Mining
 from pychain.ledger.outcomes import Outcomes, Submission
 from pychain.node.block_requests import BlockRequests
 from pychain.node.effects import Reply
-from pychain.node.idempotency import IdempotencyKeys
 from pychain.node.libp2p.relays import Relays
 from pychain.node.requests import (
     AddPeer,
@@ -48,6 +47,7 @@ from pychain.node.requests import (
     TestTransfer,
     TryPeer,
 )
+from pychain.node.tables import Tables
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.misbehaviour import Misbehaviour, parse_network
@@ -77,7 +77,7 @@ class RequestHandlers:
         app_digests: AppDigestManager | None,
         roster: Roster | None,
         *,
-        keys: IdempotencyKeys,
+        tables: Tables,
         proxied: bool,
     ) -> None:
         """`proxied`: peers are dialled through a proxy."""
@@ -88,7 +88,8 @@ class RequestHandlers:
         self._blocks = blocks
         self._transfers = ledger.transfers
         self._store = ledger.store
-        self._keys = keys
+        self._tables = tables
+        self._keys = tables.keys
         self._outbox = ledger.outbox
         self._mining = mining
         self._slots = slots
@@ -305,8 +306,10 @@ class RequestHandlers:
         try:
             network = parse_network(request.host)
             if request.duration_s == 0:
-                known = self._misbehaviour.unban(network)
-                self._reply(request_id, None if known else Refused("not-found", f"{network} was not banned"))
+                if self._misbehaviour.unban(network):
+                    self._confirm_bans(request_id)
+                else:
+                    self._reply(request_id, Refused("not-found", f"{network} was not banned"))
                 return
             self._misbehaviour.ban(network, now.wall_s + request.duration_s, now)
         except AddressError as error:
@@ -315,10 +318,15 @@ class RequestHandlers:
         for peer in list(self._peers.all()):
             if self._misbehaviour.is_banned(peer.address, now):
                 self._peers.hang_up(peer.peer_id, GoodbyeCode.BANNED, "this host is banned here")
-        self._reply(request_id, None)
+        self._confirm_bans(request_id)
 
     def _clear_bans(self, request_id: int, request: ClearBans, now: Now) -> None:
         self._misbehaviour.clear_bans()
+        self._confirm_bans(request_id)
+
+    def _confirm_bans(self, request_id: int) -> None:
+        """Answer a change of the bans, and save it without waiting for the timer, so that a backup has it."""
+        self._tables.save_peer_tables()
         self._reply(request_id, None)
 
     def _announce_apps(self, request_id: int, request: AnnounceApps, now: Now) -> None:

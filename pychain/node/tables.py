@@ -20,7 +20,7 @@ from pychain.node.local_table import LocalTable
 from pychain.p2p import saved
 
 SAVE_INTERVAL_NS = 60 * NS
-"""A crash loses at most this period's bans and transfers from peers. A clean stop loses nothing."""
+"""A crash loses at most this period's automatic bans and transfers from peers. A clean stop loses nothing."""
 ADDRESSES_INTERVAL_NS = 15 * 60 * NS
 """Addresses are saved less often (as in Core), because there are many and slightly older ones serve as well."""
 MAX_POOL_BYTES_PER_TURN = 4 * 1024 * 1024
@@ -169,6 +169,10 @@ class Tables:
         self._save(self._pool)
         self.local.record_running_time(now)
         self._save_local()
+
+    def save_peer_tables(self) -> None:
+        """Put the bans and the other small tables of peers into the next commit, if they have changed."""
+        self._save(self._frequently_saved)
 
     def on_committed(self) -> None:
         """Discard the old log segments of local transfers, if their checkpoint is durable now."""

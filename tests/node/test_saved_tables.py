@@ -11,7 +11,7 @@ from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch
 from pychain.node.events import Notice
 from pychain.node.inputs import Stop
-from pychain.node.requests import Ban, SubmitTransfer
+from pychain.node.requests import Ban, ClearBans, SubmitTransfer
 from pychain.p2p import saved
 from pychain.testing.chainspec.keys import Signer, signer
 from pychain.testing.chainspec.network import Network
@@ -95,6 +95,18 @@ def test_crash_before_the_first_save_keeps_newer_tables() -> None:
         before = {name: store.table(name) for name in TABLES}
     PeerHarness(NETWORK, store=store)
     assert {name: store.table(name) for name in TABLES} == before
+
+
+def test_bans_of_the_operator_are_stored_without_a_stop() -> None:
+    harness = PeerHarness(NETWORK, store=MemoryStore())
+    for request, expected in (
+        (Ban("192.0.2.1", 3600), {"192.0.2.1/32"}),
+        (Ban("192.0.2.2", 3600), {"192.0.2.1/32", "192.0.2.2/32"}),
+        (Ban("192.0.2.1", 0), {"192.0.2.2/32"}),
+        (ClearBans(), set()),
+    ):
+        harness.request(request)
+        assert restored_state(PeerHarness(NETWORK, store=harness.store))[1] == expected
 
 
 def test_damaged_tables_are_reported_as_unreadable() -> None:
