@@ -129,6 +129,13 @@ def test_memory_does_not_grow_with_the_files(shell: Shell) -> None:
     assert peak_allocated_bytes(lambda: shell.ok("restore", "b.tar", "--datadir", "new")) < 8 << 20
 
 
+def test_reader_forgets_the_members_that_it_has_read() -> None:
+    archive = io.BytesIO()
+    write_archive(archive, DESCRIPTION, [small_file(str(number), b"", 0) for number in range(1000)])
+    content = archive.getvalue()
+    assert peak_allocated_bytes(lambda: is_accepted(content)) < 100_000
+
+
 # --- where it is written
 
 
@@ -177,6 +184,16 @@ def test_damaged_chain_goes_to_another_file_and_keeps_the_last_backup(shell: She
     assert Path("b.tar").read_bytes() == good
     assert "pychain chain reindex" in shell.ok("restore", "b.tar.damaged", "--datadir", "new").out
     assert read_tree(Path("new")) == without_log(read_tree(Path("node")))
+
+
+def test_chain_on_a_missing_disk_does_not_replace_the_last_backup(shell: Shell) -> None:
+    write_files("node", "node.key")
+    shell.ok("backup", "b.tar", *DEV)
+    good = Path("b.tar").read_bytes()
+    for name in ("state", "blocks"):
+        Path("node", name).symlink_to(Path("unmounted", name).absolute())
+    assert "mount its disk" in shell.fails(EXIT_FAILURE, "backup", "b.tar", *DEV)
+    assert Path("b.tar").read_bytes() == good
 
 
 # --- a running node

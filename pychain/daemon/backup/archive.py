@@ -126,7 +126,6 @@ class ArchiveReader:
         self._source = _Source(source, report)
         self._sums = sha256()
         """The digest of what the last member must contain."""
-        self._tar: tarfile.TarFile | None = None
         try:
             first = self._next_header()
         except ArchiveError:
@@ -163,8 +162,8 @@ class ArchiveReader:
         self._source.begin_header()
         try:
             # `tarfile` parses only the headers. It would take a damaged one for the end of the archive.
-            self._tar = self._tar or tarfile.TarFile(fileobj=cast("IO[bytes]", self._source))
-            info = self._tar.next()
+            # A `TarFile` keeps every header that it has read, so each member gets a new one.
+            info = tarfile.TarFile(fileobj=cast("IO[bytes]", self._source)).next()
         except (tarfile.TarError, ValueError, IndexError, OverflowError):
             info = None
         # `tarfile` accepts several spellings of a checksum, so it misses some changes to that field.

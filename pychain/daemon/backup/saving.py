@@ -100,6 +100,9 @@ def _check(settings: Settings, progress: Progress) -> StoreReport:
     except StoreRefusedError as error:  # an unknown format may be a damaged row, so the keys must still be saved
         checked = StoreReport(damage=[str(error)])
     require_own_chain(settings, checked.genesis)
+    # Without its disk the node looks as if it had never run, and its empty backup would replace a good one.
+    missing = [path for path in (datadir / "state", datadir / "blocks") if path.is_symlink() and not path.exists()]
+    checked.damage[:0] = [f"{path} is a link to a missing directory, so mount its disk" for path in missing]
     return checked
 
 
