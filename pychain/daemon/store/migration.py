@@ -44,6 +44,7 @@ from pychain.daemon.store.schema import (
 )
 from pychain.native import sort_records
 from pychain.system.files import make_directory, sync_directory
+from pychain.system.owners import create_for_owner, give_to_owner
 
 _log = logging.getLogger(__name__)
 
@@ -75,7 +76,9 @@ def migrate(old: Environment, tables: Tables, version: int, files: BlockFiles) -
         old.close()
         # Another process may still read the old file, and the lock file has the state of that file.
         (state / LOCK_FILE).unlink(missing_ok=True)
+        give_to_owner(work / DATA_FILE, state)
         (work / DATA_FILE).replace(state / DATA_FILE)
+        create_for_owner(state / LOCK_FILE, state)
         sync_directory(state)
     finally:
         shutil.rmtree(work, ignore_errors=True)

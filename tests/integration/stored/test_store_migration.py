@@ -1,6 +1,7 @@
 """The migration of the stores that releases wrote, also when it is interrupted at any of its writes."""
 
 import itertools
+import os
 import shutil
 import struct
 from contextlib import closing
@@ -167,6 +168,16 @@ def test_store_of_a_closed_network_stays_closed(tmp_path):
         with pytest.raises(StoreRefusedError, match="belongs to a closed network"):
             LmdbStore(tmp_path / "closed" / "anna", genesis)
         LmdbStore(tmp_path / "closed" / "anna", genesis, closed=True).close()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+def test_store_that_root_migrates_keeps_its_owner(tmp_path):
+    ReleaseData(RELEASES[0], tmp_path)
+    state = tmp_path / "node" / "state"
+    for path in (state, *state.iterdir()):
+        os.chown(path, 4321, 4322)
+    LmdbStore(state.parent, parse_spec((tmp_path / "office.toml").read_text()).genesis_hash).close()
+    assert {(path.stat().st_uid, path.stat().st_gid) for path in state.iterdir()} == {(4321, 4322)}
 
 
 def test_reading_an_old_store_does_not_migrate_it(tmp_path):
