@@ -15,6 +15,7 @@ from random import Random
 
 import lmdb
 import pytest
+from msgspec import msgpack
 
 from pychain.chain.hashes import hash_hex
 from pychain.daemon.chain_file import write_chain
@@ -24,6 +25,7 @@ from pychain.daemon.reindex.ordering import OrderedBlocks
 from pychain.daemon.store import LmdbStore
 from pychain.daemon.store.block_files import RECORD, START, BlockFiles
 from pychain.daemon.store.inspection import check_store
+from pychain.ledger import upgrade_record
 from pychain.ledger.store import Batch
 from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import MINER, Forged, forge, genesis
@@ -204,6 +206,14 @@ def test_pruned_directory_is_always_refused(shell: Shell, datadir: Path, has_sta
     assert "pruned" in assert_refused(shell, datadir, "--allow-loss")
 
 
+def test_setting_that_prunes_deletes_no_block_file(shell: Shell, datadir: Path) -> None:
+    chain = forge_chain(NETWORK, GENESIS, 320)
+    first = write_blocks(datadir, chain, roll_bytes=3000)
+    os.truncate(max(first.parent.iterdir()), 2 << 20)
+    (datadir / "pychain.toml").write_text("prune_mb = 1\n")
+    assert_rebuilt(shell, datadir, chain)
+
+
 # --- damaged states
 
 
@@ -235,6 +245,15 @@ def test_all_that_is_not_in_the_blocks_is_carried_over(dev: Shell, datadir: Path
     with Daemon(datadir, network="dev").wait_ready() as node:
         assert answers(node) == expected
         assert "another node" in dev.fails(EXIT_FAILURE, *REINDEX)
+
+
+def test_block_that_an_early_release_has_invalidated_stays_invalid(dev: Shell, datadir: Path) -> None:
+    """Releases up to 0.3 set the mark, but did not record that the operator had set it."""
+    copy_stopped_node(datadir)
+    with closing(LmdbStore(datadir, SPEC.genesis_hash)) as store:
+        record = upgrade_record.decode_record(store.table(upgrade_record.TABLE))
+        store.commit(Batch(tables={upgrade_record.TABLE: msgpack.encode([record.version, record.lines])}))
+    assert dev.ok(*REINDEX, "--json").json["height"] == HEIGHT
 
 
 def test_keys_survive_the_loss_of_their_index(dev: Shell, datadir: Path) -> None:

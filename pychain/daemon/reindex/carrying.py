@@ -11,6 +11,7 @@ from pychain.chain.header import decode_header
 from pychain.consensus.rulebook import Rulebook
 from pychain.daemon.driver import Driver
 from pychain.daemon.store.inspection import Salvage
+from pychain.daemon.store.schema import SCHEMA
 from pychain.daemon.store.transfer_log import FileLog
 from pychain.ledger import upgrade_record
 from pychain.ledger.ledger import Ledger
@@ -52,17 +53,18 @@ def describe_lost_tables(old: Salvage, state: Path, rulebook: Rulebook) -> list[
 
 def needs_old_headers(old: Salvage, chain: Queries) -> bool:
     """Returns True if the old tip or an invalidated block may be known only from the old state's headers."""
-    hashes = [*([] if old.tip is None else [old.tip]), *_invalidated_by_operator(old)]
-    return _has_lost_marks(old) or any(chain.entry(block_hash) is None for block_hash in hashes)
+    if old.tip != chain.tip.hash or old.format != SCHEMA or not old.tables_complete:
+        return True
+    return any(chain.entry(block_hash) is None for block_hash in _invalidated_by_operator(old, chain))
 
 
-async def invalidate_again(driver: Driver, old: Salvage) -> list[str]:
+async def invalidate_again(driver: Driver, old: Salvage, chain: Queries) -> list[str]:
     """Invalidate the blocks that the operator had invalidated. Returns a sentence for each that is not known now.
 
     Other invalid marks are not carried over, because damage may have caused them.
     """
     headers, lost = {record.hash: record.raw for record in old.invalid}, []
-    for block_hash in _invalidated_by_operator(old):
+    for block_hash in _invalidated_by_operator(old, chain):
         if block_hash in headers:  # the block files have only the blocks whose body has arrived
             await driver.ask(SubmitHeader(decode_header(headers[block_hash])))
         if isinstance(await driver.ask(InvalidateBlock(block_hash)), Refused):
@@ -70,13 +72,18 @@ async def invalidate_again(driver: Driver, old: Salvage) -> list[str]:
     return lost
 
 
-def _has_lost_marks(old: Salvage) -> bool:
-    return not old.tables_complete and upgrade_record.TABLE not in old.tables
+def _invalidated_by_operator(old: Salvage, chain: Queries) -> list[bytes]:
+    """Returns the blocks that the record of upgrades names, and those whose marks show that the operator has set them.
 
-
-def _invalidated_by_operator(old: Salvage) -> list[bytes]:
-    if _has_lost_marks(old):
-        # A block that was once part of the chain has not broken a rule.
-        return [each.hash for each in old.invalid if each.status & Status.CONNECTED]
+    That record may be lost, and releases up to 0.3 did not write this part of it.
+    """
     record = upgrade_record.decode_record(old.tables.get(upgrade_record.TABLE))
-    return [*record.invalidated, *record.cut]
+    hashes = [*record.invalidated, *record.cut]
+    old_tip = None if old.tip is None else chain.entry(old.tip)
+    for marked in old.invalid:
+        entry = chain.entry(marked.hash)
+        # A block that was once part of the chain has not broken a rule. If it is still part of it, the mark is damage.
+        is_active = old_tip is not None and entry is not None and old_tip.descends_from(entry)
+        if marked.status & Status.CONNECTED and not is_active and marked.hash not in (*hashes, *record.refused):
+            hashes.append(marked.hash)
+    return hashes

@@ -150,7 +150,7 @@ async def _build(
                 await Feeder(engine, locations).feed(blocks, report)
                 if needs_old_headers(old, chain):
                     old = salvage_store(datadir / "state", locks=False)
-                lost = await invalidate_again(driver, old)
+                lost = await invalidate_again(driver, old, chain)
                 if old.tip is not None:
                     await driver.ask(PreciousBlock(old.tip))
         finally:
