@@ -202,3 +202,28 @@ def test_resolve_keeps_values_from_both_manifests_if_all_nodes_use_them() -> Non
     copies.sign(resolving_change(admin))
 
     assert (common_values(copies.hosts), manifest_of(admin).has_conflict) == (used, False)
+
+
+@pytest.mark.parametrize("revokes", [False, True])
+def test_resolve_counts_the_members_that_left_before_the_conflict(revokes: bool) -> None:
+    """One member misses the version that all others run, and later gets the outdated copy's version first."""
+    copies = TwoCopies()
+    admin, late, *others = copies.hosts
+    outdated = copies.admin.manifest
+    late.crash()
+    used = copies.sign(contested_values(b"\x01")).values
+    for host in (admin, *others):
+        host.stop()
+    copies.world.run_for(5)
+    late.start()
+    stray = sign_change(copies.admin.key, outdated, SPEC.genesis_time + 150, contested_values(b"\x02"))
+    late.api.call("submitmanifest", stray.message.body.hex(), stray.message.signature.hex())
+    admin.start()
+    copies.world.run_for(60)
+    assert (manifest_of(admin).has_conflict, manifest_of(late).values) == (True, stray.parts.values)
+    if revokes:
+        copies.sign(Change(revoked=["dora"]))
+
+    copies.sign(resolving_change(admin))
+
+    assert common_values([admin, late]) == used

@@ -28,7 +28,7 @@ from pychain.p2p.handshake import LocalHello
 from pychain.p2p.limits import MAX_CLOCK_OFFSET_S, MAX_MEMBER_REPORTS
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.membership.certificates import MemberName
-from pychain.p2p.membership.merging import digests_of_choices
+from pychain.p2p.membership.merging import choices_by_sole_manifest, digests_of_choices
 from pychain.p2p.membership.roster import Roster
 from pychain.p2p.messages import AppDigest, Fields, MemberReport, MemberReports
 from pychain.p2p.peer import Peer
@@ -96,6 +96,10 @@ class Attendance(Manager):
         self._sightings: dict[str, Sighting] = {}
         self._unsent: dict[str, None] = {}
         """The members whose sightings have changed since the last round."""
+        self._manifest_digest = b""
+        """The digest of our manifests when `_sole_choices` was computed."""
+        self._sole_choices: dict[bytes, tuple[bytes, ...]] = {}
+        """During a conflict, the choices of a member that has only one of the manifests, by its manifest digest."""
         self._sent_state: object = None
         """The state from which our own report was built in the last round."""
         self._is_urgent = False
@@ -164,13 +168,21 @@ class Attendance(Manager):
     def _remember(self, sighting: Sighting) -> None:
         name = sighting.report.name
         before = self._sightings.get(name)
-        self._sightings[name], self._unsent[name] = sighting, None
+        self._sightings[name], self._unsent[name] = self._with_choices(sighting), None
         if before is None or before.report.online != sighting.report.online:
             self._is_urgent = True
         if len(self._sightings) > MAX_MEMBERS:
             oldest = min(self._sightings, key=lambda each: self._sightings[each].seen_s)
             del self._sightings[oldest]
             self._unsent.pop(oldest, None)
+
+    def _with_choices(self, sighting: Sighting) -> Sighting:
+        """Add the values that a member uses if it has left before a conflict, so that `resolve` counts it too.
+
+        They are stored with the sighting, because a revocation may soon replace the manifest that shows them.
+        """
+        choices = self._sole_choices.get(sighting.report.manifest_digest or b"")
+        return sighting if choices is None else replace(sighting, report=replace(sighting.report, choices=choices))
 
     # --- peers
 
@@ -223,6 +235,10 @@ class Attendance(Manager):
 
     def check_own_state(self, now: Now) -> None:
         """Schedule an early round if there is news. The node calls this in every turn."""
+        manifest = self._roster.manifest
+        if manifest.digest != self._manifest_digest:
+            self._manifest_digest, self._sole_choices = manifest.digest, choices_by_sole_manifest(manifest)
+            self._sightings = {name: self._with_choices(each) for name, each in self._sightings.items()}
         can_schedule = self._relay_ns is not None and self._early_round_ns is None
         if can_schedule and (self._is_urgent or self._own_state() != self._sent_state):
             self._early_round_ns = self._paused_until_ns

@@ -49,9 +49,22 @@ class Decision(NamedTuple):
 
 
 def digests_of_choices(manifests: ManifestSet) -> tuple[bytes, ...]:
-    """Returns a digest of each contested value that a node uses. Accounts come last, because there may be too many."""
-    parts = sorted(manifests.choices, key=lambda part: (part.startswith(ACCOUNT), part))[:MAX_REPORTED_CHOICES]
-    return tuple([_digest_of_value(manifests.source(part), part) for part in parts])
+    """Returns a digest of each contested value that a node uses."""
+    return tuple([_digest_of_value(manifests.source(part), part) for part in _reported_parts(manifests)])
+
+
+def choices_by_sole_manifest(manifests: ManifestSet) -> dict[bytes, tuple[bytes, ...]]:
+    """Returns the choices of a node that has only one of these manifests, by the manifest digest in its report."""
+    parts = _reported_parts(manifests)
+    return {
+        ManifestSet((each,)).digest: tuple([_digest_of_value(each, part) for part in parts])
+        for each in (manifests.all if parts else ())
+    }
+
+
+def _reported_parts(manifests: ManifestSet) -> list[str]:
+    """Returns the contested parts that fit into a report. Accounts come last, because there may be too many."""
+    return sorted(manifests.choices, key=lambda part: (part.startswith(ACCOUNT), part))[:MAX_REPORTED_CHOICES]
 
 
 def decide(manifests: ManifestSet, voters: Sequence[Voter], stranded: Mapping[str, int], chain_height: int) -> Decision:
