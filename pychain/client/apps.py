@@ -24,6 +24,7 @@ from pychain.client.answers import Call
 from pychain.client.confirmations import locate, wait_for_confirmations
 from pychain.client.errors import (
     INVALID_PARAMETER,
+    METHOD_NOT_FOUND,
     NOT_FOUND,
     NOT_READY,
     CallError,
@@ -172,7 +173,7 @@ class AsyncAppClient:
                 if known and self.name not in known:
                     advice = "If other nodes run it, open it with `dry_run=False`"
                     raise RefusedError(error.code, f"{error.message}. {advice}") from None
-            elif error.code != NOT_READY:
+            elif error.code not in (NOT_READY, METHOD_NOT_FOUND):  # version 0.3 has no applications
                 raise
             return {}
         return actions
