@@ -208,12 +208,7 @@ class Client:
 
         `offset` is at most 10,000, and `limit` at most 500. Raises RefusedError for other values.
         """
-        path = f"/api/v1/mempool?offset={offset}&limit={limit}"
-        response = await self._request(lambda connection: connection.get(path), CALL_TIMEOUT_S)
-        if response.status != HTTPStatus.OK:
-            raise rest_error(path, response)
-        page: MempoolPage = decode_result(response.body, MempoolPage)
-        return page
+        return await self._get(f"/api/v1/mempool?offset={offset}&limit={limit}", MempoolPage, CALL_TIMEOUT_S)
 
     async def account(self, address: str) -> Account:
         """Returns an account's balance and the sequence (nonce) for its next transfer (`getaccount`)."""
@@ -373,7 +368,13 @@ class Client:
         events = follow_events(lambda last_id: self._subscribe(kinds, last_id), deadline)
         # A caller may also join kinds by commas, as the route does.
         has_tips = "tip" in (",".join(kinds) or "tip").replace(" ", "").split(",")
-        return complete_resets(events, Deadline(self, self._scheduler, reconnect_s), has_tips=has_tips)
+        return complete_resets(
+            events, self._get_header, Deadline(self, self._scheduler, reconnect_s), has_tips=has_tips
+        )
+
+    async def _get_header(self, block: str, timeout_s: float) -> Header:
+        """Read a header by REST, because a subscriber may lack the password that JSON-RPC needs."""
+        return await self._get(f"/api/v1/header/{block}", Header, timeout_s)
 
     async def _subscribe(self, kinds: Sequence[str], last_id: str | None) -> Subscription:
         """Subscribe to events on a new connection. After a failed login, the cookie is read again."""
@@ -396,6 +397,14 @@ class Client:
         body = encode_calls(calls)
         response = await self._request(lambda connection: connection.post(RPC_PATH, body), timeout_s)
         return decode_answers(response, len(calls))
+
+    async def _get(self, path: str, result: type[T], timeout_s: float) -> T:
+        """Read a REST resource. Raises RefusedError if the node returns an error."""
+        response = await self._request(lambda connection: connection.get(path), timeout_s)
+        if response.status != HTTPStatus.OK:
+            raise rest_error(path, response)
+        resource: T = decode_result(response.body, result)
+        return resource
 
     async def _request(self, ask: Callable[[Connection], Awaitable[Response]], timeout_s: float | None) -> Response:
         """Run one HTTP request and return its response. Raises ClientError if it times out.

@@ -9,16 +9,19 @@ gets a `reset` in place of that error. So a `reset` is completed for it:
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, suppress
 from typing import Any, NoReturn
 
-from pychain.client.errors import ClientError, RefusedError, UnreachableError
+from pychain.client.errors import ClientError, RefusedError, UnreachableError, is_transient
 from pychain.client.events import Event
 from pychain.client.results import Header
-from pychain.client.waiting import Caller, Deadline
+from pychain.client.waiting import Deadline
 
 _NO_BLOCK = "0" * 64
+
+GetHeader = Callable[[str, float], Awaitable[Header]]
+"""Reads the header of a block hash or of `tip`, with a timeout in seconds. It must not need more rights than events."""
 
 
 class MissedEventsError(UnreachableError, KeyError):
@@ -34,11 +37,11 @@ class _ResetData(dict[str, Any]):
 
 
 async def complete_resets(
-    events: AsyncGenerator[Event, None], deadline: Deadline, *, has_tips: bool
+    events: AsyncGenerator[Event, None], get_header: GetHeader, deadline: Deadline, *, has_tips: bool
 ) -> AsyncIterator[Event]:
     """Yields the events, and completes each `reset`.
 
-    deadline: reads the node's tip, and limits the time for that.
+    deadline: limits the time for reading the node's tip.
     has_tips: whether the subscription includes the kind `tip`.
     """
     tip: Any = None
@@ -48,7 +51,7 @@ async def complete_resets(
     async with aclosing(events):
         async for event in events:
             if event.kind == "reset":
-                missed = await _read_tip(deadline, tip) if has_tips else None
+                missed = await _read_tip(get_header, deadline, tip) if has_tips else None
                 # The blocks count once, in the `tip` event, also for a loop that takes every event for a tip.
                 fields = {} if missed is None else missed | {"connected": 0, "disconnected": 0}
                 yield Event("reset", _ResetData(fields | event.data))
@@ -66,19 +69,18 @@ async def complete_resets(
                 yield event
 
 
-async def _read_tip(deadline: Deadline, last: dict[str, Any] | None) -> dict[str, Any] | None:
+async def _read_tip(get_header: GetHeader, deadline: Deadline, last: dict[str, Any] | None) -> dict[str, Any] | None:
     """Returns the data of a `tip` event that leads from `last` to the node's tip, or None if the node does not answer.
 
     The numbers of connected and disconnected blocks are 0 if `last` is None or unknown to the node.
     """
     deadline.restart()
     try:
-        best = await deadline.call("getbestblockhash", result=str)
-        header = await deadline.call("getblockheader", best, result=Header)
+        header = await _read_header(get_header, deadline, "tip")
         connected = disconnected = 0
         if last is not None:
             with suppress(RefusedError):
-                fork_height = min(header.height, await _find_fork_height(deadline, last["hash"]))
+                fork_height = min(header.height, await _find_fork_height(get_header, deadline, last["hash"]))
                 connected, disconnected = header.height - fork_height, last["height"] - fork_height
     except ClientError:  # The `reset` must arrive in any case. If the node has gone again, the stream shows that next.
         return None
@@ -91,12 +93,23 @@ async def _read_tip(deadline: Deadline, last: dict[str, Any] | None) -> dict[str
         "difficulty": header.difficulty,
         "connected": connected,
         "disconnected": disconnected,
+        "empty": False,
     }
 
 
-async def _find_fork_height(node: Caller, block_hash: str) -> int:
+async def _find_fork_height(get_header: GetHeader, deadline: Deadline, block_hash: str) -> int:
     """Returns the height of a block's last ancestor in the active chain, which may be the block itself."""
-    header = await node.call("getblockheader", block_hash, result=Header)
+    header = await _read_header(get_header, deadline, block_hash)
     while header.confirmations < 0:
-        header = await node.call("getblockheader", header.previousblockhash, result=Header)
+        header = await _read_header(get_header, deadline, header.previousblockhash or _NO_BLOCK)
     return header.height
+
+
+async def _read_header(get_header: GetHeader, deadline: Deadline, block: str) -> Header:
+    """Read a header, and try again until the time is over, because the node may have only just restarted."""
+    while True:
+        try:
+            return await get_header(block, deadline.attempt_s)
+        except ClientError as error:
+            if not is_transient(error) or not await deadline.pause():
+                raise

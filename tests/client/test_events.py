@@ -15,6 +15,7 @@ from pychain.api.events.views import TipEvent
 from pychain.client import BlockingClient, Client, ClientError, Endpoint, Event, UnauthorizedError, UnreachableError
 from pychain.client import client as client_module
 from pychain.client.legacy_events import complete_resets
+from pychain.client.results import Header
 from pychain.client.transport import run_without_loop
 from pychain.client.waiting import BlockingScheduler, Deadline, PlainCaller
 from pychain.testing import Node, network
@@ -97,13 +98,36 @@ def test_events_survive_a_restart_that_changes_the_cookie(tmp_path: Path) -> Non
             client.close()
 
 
+def test_subscriber_without_a_password_gets_the_tip_that_it_has_missed(tmp_path: Path) -> None:
+    """Reads are open by default, but JSON-RPC needs a password."""
+    with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
+        with BlockingClient.connect(datadir=node.datadir) as operator:
+            [mined] = operator.call("generatetoaddress", 1, operator.address(dev_key(0)))
+
+        async def run() -> list[Event]:
+            async with Client.connect(url=operator.endpoint.url) as client:
+                subscribe = client._subscribe
+                # The node answers an id of its last run with a `reset`.
+                client._subscribe = lambda kinds, last_id: subscribe(kinds, "00000000-1")
+                async with aclosing(client.events("tip")) as events:
+                    reset = await anext(events)
+                    assert reset.data["height"] == 1
+                    return [reset, await anext(events)]
+
+        assert [(kind, data["hash"]) for kind, data in asyncio.run(run())] == [("reset", mined), ("tip", mined)]
+
+
 class Restarts:
     """A simulated node's chain, and a stream whose events a test chooses."""
 
     def __init__(self, node: Node) -> None:
         self.node, self.stream = node, list[Event]()
         deadline = Deadline(PlainCaller(node.call), BlockingScheduler(), 0)
-        self._events = complete_resets(self._read(), deadline, has_tips=True)
+        self._events = complete_resets(self._read(), self._get_header, deadline, has_tips=True)
+
+    async def _get_header(self, block: str, timeout_s: float) -> Header:
+        block_hash = self.node.call("getbestblockhash") if block == "tip" else block
+        return await PlainCaller(self.node.call).call("getblockheader", block_hash, result=Header)
 
     async def _read(self) -> AsyncGenerator[Event, None]:
         while True:
@@ -141,7 +165,7 @@ def test_reset_has_the_current_tip_and_is_followed_by_the_missed_tip(restarts: R
     reset, tip = restarts.deliver(RESET)
 
     assert summarise([reset, tip]) == [("reset", 4, 0, 0), ("tip", 4, 3, 0)]
-    assert (reset.data["reason"], set(tip.data)) == ("restarted", set(TipEvent.__struct_fields__))
+    assert (reset.data["reason"], set(tip.data)) == ("restarted", set(TipEvent.__struct_fields__) - {"manifest_serial"})
     assert summarise(restarts.deliver(RESET)) == [("reset", 4, 0, 0)]  # nothing was missed this time
 
 
