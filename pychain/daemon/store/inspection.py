@@ -25,13 +25,12 @@ from pychain.daemon.store.child import ReaderCrashedError, run_in_child
 from pychain.daemon.store.deferred import decode_deferred
 from pychain.daemon.store.environment import DATA_FILE, MAP_BYTES, Environment, Snapshot
 from pychain.daemon.store.legacy_block_rows import block_reader, header_decoder
-from pychain.daemon.store.legacy_tables import OLD_CLOSED_SCHEMA, RUNS_SCHEMA
+from pychain.daemon.store.legacy_tables import OLD_CLOSED_SCHEMA, OLD_SCHEMAS, RUNS_SCHEMA
 from pychain.daemon.store.records import decode_end, decode_number_key, number_key
 from pychain.daemon.store.schema import (
     CLOSED,
     END,
     GENESIS,
-    OLD_SCHEMAS,
     PRUNED,
     SCHEMA,
     TIP,

@@ -6,8 +6,10 @@ The model is a store in memory that got the same blocks. The other files of a no
 
 from __future__ import annotations
 
+import faulthandler
 import os
 import random
+import resource
 import shutil
 import signal
 from collections import Counter
@@ -178,6 +180,8 @@ def test_damage_to_the_structure_of_lmdb_is_repaired_by_a_reindex(
         if not (pid := os.fork()):
             code = 3
             try:
+                faulthandler.disable()
+                resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
                 signal.signal(signal.SIGALRM, signal.SIG_DFL)
                 signal.alarm(120)
                 wrong, errors = use_store(node)
