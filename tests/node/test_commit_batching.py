@@ -7,7 +7,7 @@ from functools import cache
 import pytest
 
 from pychain.base.time import NS
-from pychain.node.commit_pace import FAR_BEHIND_BLOCKS, INTERVAL_NS
+from pychain.node.commit_pace import FAR_BEHIND_BLOCKS, INTERVAL_NS, MAX_INTERVAL_NS
 from pychain.node.inputs import Stop
 from pychain.node.requests import SubmitBlock
 from pychain.testing.chainspec.forge import Forged, genesis
@@ -33,6 +33,15 @@ def peer() -> ChainPuppet:
 def test_held_blocks_are_committed_after_the_interval_despite_a_stall(peer: ChainPuppet) -> None:
     peer.harness.wait(INTERVAL_NS / NS)
     assert height(peer.harness) == 16
+
+
+def test_blocks_that_trickle_in_are_held_longer_but_not_for_ever(peer: ChainPuppet) -> None:
+    steps = MAX_INTERVAL_NS // (INTERVAL_NS // 2)
+    for _ in range(steps):
+        assert height(peer.harness) == 0
+        peer.serve(blocks_in_flight(peer)[0])
+        peer.harness.wait(INTERVAL_NS / 2 / NS)
+    assert height(peer.harness) == 16 + steps
 
 
 def test_stop_commits_the_held_blocks(peer: ChainPuppet) -> None:
