@@ -180,6 +180,10 @@ class NodeWithChain(PeerHarness):
         answer = self.request(DropTransfer(txid(transfer)))
         assert answer is ACCEPTED, answer
 
+    def wait_for_announcements(self) -> None:
+        """Wait until the random delays are over after which the node announces a new transfer to its peers."""
+        self.wait(20)
+
     def defer(self, transfer: bytes, *, funded_by: bytes) -> None:
         """Submit and mine a transfer and its funding, and then disconnect both blocks.
 
