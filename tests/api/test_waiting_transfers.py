@@ -12,8 +12,10 @@ from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 
 
-@pytest.mark.parametrize("is_dev", [False, True])
-def test_warning_lasts_from_ten_block_times_after_a_transfer_until_the_next_block(is_dev: bool) -> None:
+@pytest.mark.parametrize(("is_dev", "clock_step_s"), [(False, 0), (False, 3_600), (False, -3_600), (True, 0)])
+def test_warning_lasts_from_ten_block_times_after_a_transfer_until_the_next_block(
+    is_dev: bool, clock_step_s: int
+) -> None:
     text = packaged_text("dev")
     spec = parse_spec(text if is_dev else text.replace("dev = true", "").replace('name = "dev"', 'name = "office"'))
     assert spec.dev == is_dev
@@ -28,6 +30,7 @@ def test_warning_lasts_from_ten_block_times_after_a_transfer_until_the_next_bloc
     assert warnings_after(20) == []
     payment = Payment(dev_key(2).public_key, 1, fee=10_000)
     host.api.call("sendrawtransaction", sign_transfer(dev_key(1), spec.genesis_hash, 0, payment).raw.hex())
+    host.clock_offset_s = clock_step_s
     assert warnings_after(9) == []
     assert [line.startswith("transfers are waiting") for line in warnings_after(2)] == ([] if is_dev else [True])
 

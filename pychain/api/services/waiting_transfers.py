@@ -31,8 +31,9 @@ class WaitingTransfers:
         limit_s = BLOCK_TIMES * spec.spacing_s
         if spec.dev or now.mono_ns - self._tip_ns < seconds(limit_s):
             return []
-        oldest = next(iter(self._queries.mempool.entries()), None)
-        if oldest is None or now.wall_s - oldest.since < limit_s:
+        mempool = self._queries.mempool
+        oldest = next(iter(mempool.entries()), None)
+        if oldest is None or mempool.running.read(now) - oldest.running_s < limit_s:
             return []
         if self._queries.mining_to is None:
             advice = "Perhaps nobody mines: start this node or one of its peers with --mine"

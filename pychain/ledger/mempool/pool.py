@@ -107,6 +107,11 @@ class MempoolReader(Protocol):
     def limits(self) -> MempoolLimits: ...
 
     @property
+    def running(self) -> RunningTime:
+        """The clock of `Pending.running_s`."""
+        ...
+
+    @property
     def bytes(self) -> int:
         """Serialised size of all transfers."""
         ...
