@@ -233,6 +233,24 @@ def test_revoked_account_keeps_its_name_in_tables_and_imports(shell: Shell, node
     assert shell.ok(*table, "--json", "--names").json[0]["key"] == [1, "back"]
 
 
+def test_change_warns_about_other_members_only_once_somebody_is_invited(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+    datadir = tmp_path / "admin"
+    shell = Shell(capsys, "--datadir", str(datadir))
+    (tmp_path / "office.toml").write_text(SPEC_TEXT)
+    (tmp_path / "echo.py").write_text(APP)
+    shell.ok("network", "close", "--network", str(tmp_path / "office.toml"))
+    with Daemon(datadir).wait_ready():
+        for number, name in enumerate(("anna", "ben")):
+            shell.ok("network", "name", name, address(number))
+        for command in (("app", "publish", str(tmp_path / "echo.py"), "--no-check"), ("network", "revoke", "anna")):
+            result = shell(*command)
+            assert (result.code, "member" in result.out + result.err) == (0, False)
+        assert shell("network", "invite", "carl", "--host", "192.0.2.1").code == 0
+        assert "0 members" in shell("network", "revoke", "ben").err
+
+
 @pytest.mark.wide
 def test_command_that_needs_the_room_of_revoked_accounts_prints_them(
     capsys: pytest.CaptureFixture[str], tmp_path: Path

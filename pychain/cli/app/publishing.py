@@ -199,7 +199,7 @@ class Publisher:
     def _submit(self, name: str, new: VersionList) -> None:
         is_alone = not self._admin.connected_members()
         reach = self._admin.submit(Change(apps={name: tuple(new.contents.items())}))
-        if is_alone:
+        if is_alone and not reach.is_only_node:
             warn(f"the node has no peer, so the other members may be past block {max(new.files)} already")
         if reach.members:
             note(reach.sentence)

@@ -15,9 +15,10 @@ from msgspec import Struct
 from pychain.base.errors import DecodeError, PychainError
 from pychain.chain.address import encode_address
 from pychain.cli.context import Context
+from pychain.cli.network.member_chains import seen_members
 from pychain.cli.output import note, warn
 from pychain.daemon.closed import NETWORK_KEY_FILE, holds_network_key, is_closed
-from pychain.daemon.closed.files import read_invited, read_membership, read_own_network_key
+from pychain.daemon.closed.files import has_original_key, read_invited, read_membership, read_own_network_key
 from pychain.p2p.membership.certificates import ADMIN, NetworkKey, is_member_name
 from pychain.p2p.membership.manifest import VerifiedManifest
 from pychain.p2p.membership.manifest_set import ManifestSet
@@ -37,12 +38,15 @@ class ConnectedMember(Struct):
 
 
 class Reach(NamedTuple):
-    """How many members have confirmed a manifest."""
+    """How many members have confirmed a manifest. `is_only_node` says that there is nobody who could."""
 
     members: int
+    is_only_node: bool
 
     @property
     def sentence(self) -> str:
+        if self.is_only_node:
+            return "This is the network's only node."
         reached = f"{self.members} member{'' if self.members == 1 else 's'}"
         return f"The change has reached {reached}. Any other node gets it when it meets a member that has it."
 
@@ -70,7 +74,7 @@ class Administration:
     def send(self, signed: VerifiedManifest, *, warns: bool = True) -> Reach:
         """Submit a manifest to the running node, which stores it before it answers.
 
-        warns: whether to warn if it reaches no member. A network whose people use browsers may have none.
+        warns: whether to warn if the network has other members, and the manifest reaches none.
         """
         body, signature = signed.message.body.hex(), signed.message.signature.hex()
         self.context.query_node(lambda node: node.call("submitmanifest", body, signature))
@@ -82,13 +86,21 @@ class Administration:
             if len(reached) == len({peer.member for peer in peers}) or time.monotonic() > deadline:
                 break
             time.sleep(_POLL_S)
-        if warns and not reached:
+        is_only_node = not peers and not self._may_have_members()
+        if warns and not reached and not is_only_node:
             text = (
                 "the change has reached 0 members, so it applies only to this node for now. Leave the node running, or "
                 "connect it to a member with `pychain peers add HOST`, and then check `pychain status`"
             )
             warn(self.context.add_options_to_hints(text))
-        return Reach(len(reached))
+        return Reach(len(reached), is_only_node)
+
+    def _may_have_members(self) -> bool:
+        """Returns False if nobody was ever invited. A restored directory cannot know, and a copy may have invited."""
+        datadir = self.context.datadir
+        if read_invited(datadir) or not has_original_key(datadir):
+            return True
+        return any(member.known != "self" for member in seen_members(self.context))
 
     def connected_members(self) -> list[ConnectedMember]:
         peers = self.context.query_node(lambda node: node.call("getpeerinfo", result=list[ConnectedMember]))
