@@ -91,7 +91,8 @@ def lookup_call(key: str, sender: str, recipient: str, amount: int | None, memo:
     The node refuses the call if the key is automatic and may have been forgotten.
     """
     automatic = _AUTOMATIC_KEY.fullmatch(key)
-    age_s = None if automatic is None else max(0, int(time.time()) - int(automatic[1]))
+    # A key from the future shows that the clock was wrong, so it counts as old and not as new.
+    age_s = None if automatic is None else abs(int(time.time()) - int(automatic[1]))
     return Call("getkeyedtransfer", [key, sender, recipient, amount, memo.hex(), age_s])
 
 

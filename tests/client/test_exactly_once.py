@@ -253,10 +253,11 @@ def test_error_of_a_payment_list_names_every_transfer_that_the_node_may_have(nod
     assert len(caught.value.uncertain_txids) == 6
 
 
-def test_automatic_key_that_may_be_forgotten_is_refused(node: Node) -> None:
-    """An automatic key contains the time of its creation, and this one is from 1970."""
+@pytest.mark.parametrize("created_s", [1000, 2**32], ids=["past", "future"])
+def test_automatic_key_that_may_be_forgotten_is_refused(node: Node, created_s: int) -> None:
+    """An automatic key contains the time of its creation. If the clock was ahead then, the key may have any age."""
     with pytest.raises(RefusedError, match="idempotency-key-forgotten"):
-        PayingClient(node).pay(key=f"pychain-1000-{'0' * 32}")
+        PayingClient(node).pay(key=f"pychain-{created_s}-{'0' * 32}")
 
 
 def test_node_without_keys_never_gets_a_second_transfer(node: Node) -> None:
