@@ -223,6 +223,7 @@ DAMAGES: dict[str, Callable[[Path], object]] = {
     "noise": lambda state: (state / "data.mdb").write_bytes(Random(0).randbytes(50_000)),
     "version of LMDB": lambda state: flip_bit(state / "data.mdb", 22),
     "count of pages": lambda state: [flip_bit(state / "data.mdb", page + 141) for page in (0, mmap.PAGESIZE)],
+    "pages beyond any map": lambda state: [flip_bit(state / "data.mdb", page + 143) for page in (0, mmap.PAGESIZE)],
     "missing": shutil.rmtree,
 }
 

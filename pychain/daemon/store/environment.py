@@ -224,7 +224,7 @@ class Environment:
         try:
             try:
                 self._lmdb = self._open(map_bytes)
-            except (lmdb.MemoryError, OverflowError):  # OverflowError on 32-bit systems
+            except (lmdb.MemoryError, lmdb.MapResizedError, OverflowError):  # OverflowError on 32-bit systems
                 self._lmdb = self._open_small(map_bytes)
             with ExitStack() as stack:
                 stack.callback(self._lmdb.close)  # on failure, or this process could not open it again
@@ -253,7 +253,7 @@ class Environment:
         """Open with the smallest map. LMDB raises its size to that of the pages which the file's header counts."""
         try:
             return self._open(min(map_bytes, SMALL_MAP_BYTES))
-        except lmdb.MemoryError:
+        except (lmdb.MemoryError, lmdb.MapResizedError):  # the latter if that size overflows
             path = self.directory / DATA_FILE
             if path.exists() and _can_map(path.stat().st_size + _MAX_UNUSED_BYTES + _SPARE_BYTES):
                 raise self.damaged("its header counts far more pages than it has") from None
