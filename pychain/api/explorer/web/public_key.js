@@ -8,7 +8,8 @@
 import { concat, fromHex, littleEndian, subtle, toHex, utf8 } from "./bytes.js";
 
 const X25519_PKCS8_PREFIX = fromHex("302e020100300506032b656e04220420");
-/** As SPKI, because Firefox 130 cannot import a raw X25519 key. */
+/** Public keys are imported as SPKI, because Firefox 130 cannot import raw ones. */
+const ED25519_SPKI_PREFIX = fromHex("302a300506032b6570032100");
 const X25519_BASE_POINT = concat(fromHex("302a300506032b656e032100"), littleEndian(9, 32));
 const PRIME = 2n ** 255n - 19n;
 const SIGN_BIT = 2n ** 255n;
@@ -38,7 +39,7 @@ async function deriveWithX25519(key, seed) {
   const y = ((u + PRIME - 1n) * inverse(u + 1n)) % PRIME;
   const signature = await subtle().sign("Ed25519", key, PROBE);
   for (const candidate of [littleEndian(y, 32), littleEndian(y + SIGN_BIT, 32)]) {
-    const verifier = await subtle().importKey("raw", candidate, "Ed25519", true, ["verify"]);
+    const verifier = await subtle().importKey("spki", concat(ED25519_SPKI_PREFIX, candidate), "Ed25519", true, ["verify"]);
     if (await subtle().verify("Ed25519", verifier, signature, PROBE)) return candidate;
   }
   return null;
