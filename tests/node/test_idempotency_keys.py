@@ -1,4 +1,12 @@
-"""The node keeps an idempotency key as long as promised, whatever its clock shows, and as long as its transfer."""
+"""The node keeps an idempotency key as long as promised, whatever its clock shows, and as long as its transfer.
+
+A key belongs to one of three pools. A CALLER key is chosen by a user and kept for 72 hours. AUTOMATIC and WEB keys are
+chosen by a client library or a browser, and are kept for an hour if there is room.
+
+A new key is appended to the store's transfer log, in one entry with its transfer. An entry survives a crash of the
+process, but it survives a power cut only after the log was synced to the disk. Once a minute and at a stop, a
+checkpoint moves the keys from the log into pages, which are numbered rows of the store.
+"""
 
 from __future__ import annotations
 
@@ -11,267 +19,347 @@ from pychain.ledger.idempotency_key import IdempotencyKey, KeyPool
 from pychain.ledger.store import StoreError
 from pychain.node import idempotency, key_table
 from pychain.node.effects import Commit, VerifyTransfers
-from pychain.node.idempotency import CALLER_KEY_S, IdempotencyKeys, new_record
-from pychain.node.inputs import Stop
+from pychain.node.idempotency import IdempotencyKeys, KeyedTransfer, new_record
 from pychain.node.requests import ForgetUnusedKeys, SubmitTransfer, SubmitTransfers
 from pychain.p2p import saved
-from tests.support.vocabulary import ALICE, BOB, SHOP, NodeWithChain, txid
+from tests.support.vocabulary import ALICE, BOB, HOUR_S, SHOP, Account, NodeWithChain, txid
 
-TRANSFER, OTHER_TRANSFER = decode_transfer(ALICE.pay(SHOP, sequence=0)), decode_transfer(BOB.pay(SHOP, sequence=0))
-DAY_S = 86_400
-
-
-def key(name: object, pool: KeyPool = KeyPool.CALLER, sender: bytes = ALICE.key) -> IdempotencyKey:
-    return IdempotencyKey.of(str(name), pool, sender)
+DAY_S = 24 * HOUR_S
 
 
-def after(seconds: int) -> Now:
-    return Now(seconds * NS, 0)
+def key(name: object, *, pool: KeyPool = KeyPool.CALLER, sender: Account = ALICE) -> IdempotencyKey:
+    return IdempotencyKey.of(str(name), pool, sender.key)
 
 
-def has_room(node: NodeWithChain, limit: int) -> bool:
-    return node.queries.idempotency_keys.has_room(1, limit, Now(node.mono_ns, node.wall_s))
+class NodeWithKeys(NodeWithChain):
+    """A node to which Alice submits payments with keys. Each key is named after the sequence of its payment."""
+
+    def submit_with_keys(self, *, sequences: range | list[int], pool: KeyPool = KeyPool.CALLER) -> None:
+        """Submit `ALICE.pay(SHOP, sequence=n)` with the key `n`, for each sequence. The node must accept them."""
+        for sequence in sequences:
+            payment = ALICE.pay(SHOP, sequence=sequence)
+            assert self.request(SubmitTransfer(payment, is_new=True, key=key(sequence, pool=pool))) == txid(payment)
+
+    def find(self, wanted: IdempotencyKey) -> KeyedTransfer | None:
+        return self.queries.idempotency_keys.find(wanted)
+
+    def sequences_with_keys(self) -> list[int]:
+        """Returns the sequences of the payments whose keys the node finds, among the keys 0 to 19."""
+        found = [self.find(key(name)) for name in range(20)]
+        return [record.sequence for record in found if record is not None]
+
+    def key_count(self, pool: KeyPool) -> int:
+        return len(self.queries.idempotency_keys.queues[pool].records)
+
+    def has_room_for_a_callers_key(self, *, limit: int) -> bool:
+        return self.queries.idempotency_keys.has_room(count=1, limit=limit, now=self.now)
+
+    def restart_after_power_cut(self) -> None:
+        """Like a restart after a crash, but the transfer log also loses what was not synced."""
+        self.store.transfer_log.cut_power()
+        self.restart(after="crash")
 
 
-def cut_power(node: NodeWithChain) -> None:
-    node.store.transfer_log.cut_power()
-    node.restart(after="crash")
+# --- the log and the pages
 
 
-def submit_with_keys(node: NodeWithChain, sequences: range, pool: KeyPool = KeyPool.CALLER) -> None:
-    for sequence in sequences:
-        raw = ALICE.pay(SHOP, sequence=sequence)
-        assert node.request(SubmitTransfer(raw, True, key(sequence, pool))) == txid(raw)
-
-
-def sequences_with_keys(node: NodeWithChain, count: int) -> list[int]:
-    """Returns the sequences of the transfers whose keys the node has."""
-    found = [node.queries.idempotency_keys.find(key(sequence)) for sequence in range(count)]
-    return [each.sequence for each in found if each is not None]
-
-
-@pytest.fixture
-def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("shutdown", "unfinished_jobs"),
+    [("crash", ()), ("stop", ()), pytest.param("crash", (Commit,), id="crash during the checkpoint")],
+)
+def test_keys_in_pages_and_in_the_log_survive_a_restart(shutdown, unfinished_jobs, monkeypatch) -> None:
     monkeypatch.setattr(key_table, "PAGE_RECORDS", 3)
+    node = NodeWithKeys()
 
-
-@pytest.mark.usefixtures("small_pages")
-@pytest.mark.parametrize(("shutdown", "is_checkpoint_unfinished"), [("crash", False), ("stop", False), ("crash", True)])
-def test_keys_in_pages_and_in_the_log_survive_a_restart(shutdown: str, is_checkpoint_unfinished: bool) -> None:
-    node = NodeWithChain()
+    # Each of three runs adds four keys and begins a checkpoint, which has to continue a partly filled page.
     for first in (0, 4, 8):
-        submit_with_keys(node, range(first, first + 4))
-        if is_checkpoint_unfinished:
-            node.held_back = (Commit,)
-        # The node writes a checkpoint once a minute.
-        node.wait(61)
+        node.submit_with_keys(sequences=range(first, first + 4))
+        node.hold(*unfinished_jobs)
+        node.wait_until_saved()
         node.restart(after=shutdown)
-    submit_with_keys(node, range(12, 14))
+
+    # The last run ends before its first periodic checkpoint.
+    node.submit_with_keys(sequences=[12, 13])
     node.restart(after=shutdown)
-    assert sequences_with_keys(node, 14) == list(range(14))
-    assert len(node.queries.idempotency_keys.queues[KeyPool.CALLER].records) == 14
+    assert node.sequences_with_keys() == list(range(14))
+    assert node.key_count(KeyPool.CALLER) == 14
 
 
 def test_torn_log_entry_loses_the_key_together_with_its_transfer() -> None:
-    node = NodeWithChain()
-    submit_with_keys(node, range(2))
+    node = NodeWithKeys()
+    node.submit_with_keys(sequences=[0, 1])
+
+    # The log is one file, called a segment. Rewrite it without its last byte, which belongs to the entry of payment 1.
     log = node.store.transfer_log
-    [(number, segment)] = log.segments().items()
+    [(number, content)] = log.segments().items()
     log.discard(number + 1)
-    log.append(number, segment[:-1])
+    log.append(number, content[:-1])
+
     node.restart(after="crash")
-    assert (sequences_with_keys(node, 2), node.mempool()) == ([0], [ALICE.pay(SHOP, sequence=0)])
+    assert node.sequences_with_keys() == [0]
+    assert node.mempool() == [ALICE.pay(SHOP, sequence=0)]
 
 
 def test_key_is_unknown_if_its_transfer_cannot_be_written(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(segment: int, data: bytes) -> None:
         raise StoreError("the disk is full")
 
-    node = NodeWithChain()
+    node = NodeWithKeys()
     monkeypatch.setattr(node.store.transfer_log, "append", fail)
-    assert node.request(SubmitTransfer(ALICE.pay(SHOP, sequence=0), True, key(0))).code == "stopping"
-    assert sequences_with_keys(node, 1) == []
+
+    refusal = node.request(SubmitTransfer(ALICE.pay(SHOP), is_new=True, key=key("order")))
+    assert refusal.code == "stopping"
+    assert node.find(key("order")) is None
 
 
 def test_key_of_a_transfer_that_was_pending_already_is_stored() -> None:
-    node = NodeWithChain()
-    node.submit(ALICE.pay(SHOP, sequence=0))
-    node.request(SubmitTransfer(ALICE.pay(SHOP, sequence=0), False, key(0)))
+    node, payment = NodeWithKeys(), ALICE.pay(SHOP)
+    node.submit(payment)
+
+    # The log already has the payment, but without a key.
+    node.request(SubmitTransfer(payment, is_new=False, key=key("order")))
     node.restart(after="crash")
-    assert (sequences_with_keys(node, 1), node.mempool()) == ([0], [ALICE.pay(SHOP, sequence=0)])
+    assert node.find(key("order")).txid == txid(payment)
+    assert node.mempool() == [payment]
 
 
-@pytest.mark.usefixtures("small_pages")
 def test_pages_of_forgotten_keys_are_deleted_from_the_store(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only the last four keys are kept. A page holds three keys, so pages 0 and 1 are deleted."""
+    monkeypatch.setattr(key_table, "PAGE_RECORDS", 3)
     monkeypatch.setattr(idempotency, "MAX_AUTOMATIC_KEYS", 4)
-    node = NodeWithChain()
-    for first in (0, 5):
-        submit_with_keys(node, range(first, first + 5), KeyPool.AUTOMATIC)
+    node = NodeWithKeys()
+    for sequences in (range(5), range(5, 10)):
+        node.submit_with_keys(sequences=sequences, pool=KeyPool.AUTOMATIC)
         node.restart(after="stop")
-    assert sequences_with_keys(node, 10) == [6, 7, 8, 9]
-    assert [bool(node.store.table(f"keys v1 automatic {page}")) for page in range(4)] == [0, 0, 1, 1]
+
+    # Only the last four keys are kept. Page 0 had the keys 0 to 2, and page 1 the keys 3 to 5.
+    assert node.sequences_with_keys() == [6, 7, 8, 9]
+    assert [page for page in range(4) if node.store.table(f"keys v1 automatic {page}")] == [2, 3]
 
 
 def test_keys_of_reverted_transfers_do_not_return_after_a_crash() -> None:
-    node = NodeWithChain()
-    submit_with_keys(node, range(3))
-    # Transfer 0 is mined, a conflicting transfer replaces transfer 1, and transfer 2 stays pending.
-    node.mine(ALICE.pay(SHOP, sequence=0), ALICE.pay(SHOP, sequence=1, fee=2_000))
+    node = NodeWithKeys()
+    node.submit_with_keys(sequences=[0, 1, 2])
+
+    # Payment 0 is mined and payment 2 stays pending. Payment 1 loses to another transfer, so its key is unused.
+    conflicting = ALICE.pay(BOB, sequence=1)
+    node.mine(ALICE.pay(SHOP, sequence=0), conflicting)
     node.request(ForgetUnusedKeys())
+
     node.restart(after="crash")
-    assert sequences_with_keys(node, 3) == [0, 2]
+    assert node.sequences_with_keys() == [0, 2]
 
 
-@pytest.mark.usefixtures("small_pages")
-@pytest.mark.parametrize("body", ["text", (3, [b"short"]), (3, [b"\xff" * 105]), (9, [])])
-def test_damaged_page_loses_only_its_own_keys(body: object) -> None:
-    """A page holds three keys, so page 1 has the keys 3 to 5."""
-    node = NodeWithChain()
-    submit_with_keys(node, range(7))
+@pytest.mark.parametrize(
+    "damaged_page",
+    # An intact page is a pair of the number of its first key, and the list of its records.
+    ["text", (3, [b"short"]), (3, [b"\xff" * 105]), (9, [])],
+    ids=["not a pair", "short record", "unknown pool", "wrong first number"],
+)
+def test_damaged_page_loses_only_its_own_keys(damaged_page: object, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(key_table, "PAGE_RECORDS", 3)
+    node = NodeWithKeys()
+    node.submit_with_keys(sequences=range(7))
     node.restart(after="stop")
-    node.node._ledger.overlay.put_table("keys v1 caller 1", saved.dump(b"pychain key page 1\n", body))
-    for _ in range(2):
-        node.restart(after="stop")
-        assert sequences_with_keys(node, 7) == [0, 1, 2, 6]
+
+    # Overwrite page 1, which has the keys 3 to 5.
+    node.node._ledger.overlay.put_table("keys v1 caller 1", saved.dump(b"pychain key page 1\n", damaged_page))
+    node.restart(after="stop")
+    assert node.sequences_with_keys() == [0, 1, 2, 6]
+
+    # The remaining keys are also saved correctly.
+    node.restart(after="stop")
+    assert node.sequences_with_keys() == [0, 1, 2, 6]
+
+
+# --- the pools
 
 
 def test_callers_key_is_kept_for_72_hours_and_then_makes_room() -> None:
-    running = RunningTime()
+    running, payment = RunningTime(), decode_transfer(ALICE.pay(SHOP))
     keys = IdempotencyKeys(running)
-    keys.add(new_record(key("old"), TRANSFER, running.read(after(0)), 0))
-    keys.add(new_record(key("new"), TRANSFER, running.read(after(CALLER_KEY_S)), 0))
+    start, after_72_hours = Now(mono_ns=0, wall_s=0), Now(mono_ns=72 * HOUR_S * NS, wall_s=0)
+    a_second_later = Now(mono_ns=after_72_hours.mono_ns + NS, wall_s=0)
+
+    keys.add(new_record(key("old"), payment, running_s=running.read(start), wall_s=0))
+    keys.add(new_record(key("new"), payment, running_s=running.read(after_72_hours), wall_s=0))
     assert keys.find(key("old")) is not None
-    # The arguments are the number of new keys, the limit, and the time.
-    assert [keys.has_room(1, 2, after(CALLER_KEY_S + extra_s)) for extra_s in (0, 1)] == [False, True]
-    assert not keys.has_room(2, 2, after(CALLER_KEY_S + 1))
-    keys.add(new_record(key("newest"), TRANSFER, running.seconds, 0))
-    assert (keys.find(key("old")), keys.find(key("new")) is not None) == (None, True)
+    assert not keys.has_room(count=1, limit=2, now=after_72_hours)
+
+    # Now the old key has expired, which makes room for exactly one key.
+    assert keys.has_room(count=1, limit=2, now=a_second_later)
+    assert not keys.has_room(count=2, limit=2, now=a_second_later)
+
+    keys.add(new_record(key("newest"), payment, running_s=running.read(a_second_later), wall_s=0))
+    assert keys.find(key("old")) is None
+    assert keys.find(key("new")) is not None
 
 
 def test_web_keys_are_counted_by_sender_and_apart_from_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(idempotency, "MAX_WEB_KEYS_PER_SENDER", 2)
     monkeypatch.setattr(idempotency, "MAX_AUTOMATIC_KEYS", 3)
     keys = IdempotencyKeys(RunningTime())
-    keys.add(new_record(key(0, KeyPool.WEB, BOB.key), OTHER_TRANSFER, 1, 0))
-    for number in range(5):
-        keys.add(new_record(key(number, KeyPool.WEB), TRANSFER, 1, 0))
-    assert keys.find(key(0, KeyPool.WEB, BOB.key)).txid == OTHER_TRANSFER.txid
-    assert [keys.find(key(number, KeyPool.WEB)) is not None for number in range(3)] == [True, True, False]
+    from_alice, from_bob = decode_transfer(ALICE.pay(SHOP)), decode_transfer(BOB.pay(SHOP))
+    bobs_key = key(0, pool=KeyPool.WEB, sender=BOB)
+    alices_keys = [key(name, pool=KeyPool.WEB, sender=ALICE) for name in range(5)]
+
+    # The pool has room for three keys. Alice keeps only her first two, so she cannot displace Bob's key.
+    keys.add(new_record(bobs_key, from_bob, running_s=1, wall_s=0))
+    for each in alices_keys:
+        keys.add(new_record(each, from_alice, running_s=1, wall_s=0))
+    assert keys.find(bobs_key).txid == from_bob.txid
+    assert [each for each in alices_keys if keys.find(each)] == alices_keys[:2]
     assert keys.is_short_of_room(KeyPool.WEB, ALICE.key)
-    assert (keys.find(key(0)), keys.has_room(1, 1, after(0))) == (None, True)
+
+    # The callers' pool is still empty.
+    assert keys.find(key(0, pool=KeyPool.CALLER)) is None
+    assert keys.has_room(count=1, limit=1, now=Now(mono_ns=0, wall_s=0))
 
 
 # --- a transfer never outlives its key
 
 
 @pytest.mark.parametrize("pool", KeyPool)
-@pytest.mark.parametrize("shutdown", ["stop", "crash after a save"])
-def test_submission_is_not_saved_during_its_signature_check(pool: KeyPool, shutdown: str) -> None:
-    node = NodeWithChain()
-    node.held_back = (VerifyTransfers,)
-    node.start_request(SubmitTransfer(ALICE.pay(SHOP, sequence=0), True, key(0, pool)))
-    node.feed(Stop()) if shutdown == "stop" else node.wait(61)
+@pytest.mark.parametrize("save", [NodeWithKeys.stop, NodeWithKeys.wait_until_saved])
+def test_submission_is_not_saved_during_its_signature_check(pool: KeyPool, save) -> None:
+    node = NodeWithKeys()
+    node.hold(VerifyTransfers)
+    node.start_request(SubmitTransfer(ALICE.pay(SHOP), is_new=True, key=key("order", pool=pool)))
+
+    # The key is stored only when the payment is accepted, so the payment must not be saved before that either.
+    save(node)
     node.restart(after="crash")
-    assert (sequences_with_keys(node, 1), node.mempool()) == ([], [])
+    assert node.find(key("order", pool=pool)) is None
+    assert node.mempool() == []
 
 
-@pytest.mark.parametrize(("pool", "kept"), [(KeyPool.CALLER, [0]), (KeyPool.AUTOMATIC, []), (KeyPool.WEB, [])])
-def test_only_a_callers_key_is_synced_in_the_turn_that_accepts_its_transfer(pool: KeyPool, kept: list[int]) -> None:
-    node = NodeWithChain()
-    submit_with_keys(node, range(1), pool)
-    cut_power(node)
-    assert (len(node.queries.idempotency_keys.queues[pool].records), len(node.mempool())) == (len(kept), len(kept))
+@pytest.mark.parametrize(("pool", "survivors"), [(KeyPool.CALLER, 1), (KeyPool.AUTOMATIC, 0), (KeyPool.WEB, 0)])
+def test_only_a_callers_key_is_synced_in_the_turn_that_accepts_its_transfer(pool: KeyPool, survivors: int) -> None:
+    node = NodeWithKeys()
+    node.submit_with_keys(sequences=[0], pool=pool)
+
+    # The key and its payment either both survive, or are both lost.
+    node.restart_after_power_cut()
+    assert node.key_count(pool) == survivors
+    assert len(node.mempool()) == survivors
 
 
 @pytest.mark.parametrize("pool", KeyPool)
 def test_key_of_a_mined_transfer_survives_a_power_cut(pool: KeyPool) -> None:
-    node = NodeWithChain()
-    submit_with_keys(node, range(1), pool)
-    node.mine(ALICE.pay(SHOP, sequence=0))
-    cut_power(node)
-    assert node.queries.idempotency_keys.find(key(0, pool)).txid == TRANSFER.txid
+    node, payment = NodeWithKeys(), ALICE.pay(SHOP)
+    node.request(SubmitTransfer(payment, is_new=True, key=key("order", pool=pool)))
+
+    # The commit of a block also syncs the log.
+    node.mine(payment)
+    node.restart_after_power_cut()
+    assert node.find(key("order", pool=pool)).txid == txid(payment)
 
 
 def test_key_that_a_killed_process_has_not_synced_is_synced_at_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    node = NodeWithChain()
+    # The first process appends the key to the log, but is killed before the sync.
+    node = NodeWithKeys()
     with monkeypatch.context() as patch:
         patch.setattr(node.store.transfer_log, "sync", lambda: None)
-        submit_with_keys(node, range(1))
+        node.submit_with_keys(sequences=[0])
     node.store.crash()
+
+    # The second process reads the key, and may confirm it to a caller. So it must sync the log, even without a commit.
     monkeypatch.setattr(node.store, "start", lambda batch: pytest.fail("a commit would sync the log too"))
     node.restart(after="crash")
-    cut_power(node)
-    assert sequences_with_keys(node, 1) == [0]
+
+    node.restart_after_power_cut()
+    assert node.sequences_with_keys() == [0]
 
 
 def test_transfers_of_one_request_share_a_sync(monkeypatch: pytest.MonkeyPatch) -> None:
-    node, syncs = NodeWithChain(), []
-    monkeypatch.setattr(node.store.transfer_log, "sync", lambda: syncs.append(None))
-    node.request(
-        SubmitTransfers(tuple(SubmitTransfer(ALICE.pay(SHOP, sequence=n), True, key(n)) for n in range(50)), True)
-    )
-    assert (len(node.mempool()), len(syncs)) == (50, 1)
+    node, syncs = NodeWithKeys(), []
+    monkeypatch.setattr(node.store.transfer_log, "sync", lambda: syncs.append("sync"))
+    submissions = tuple(SubmitTransfer(ALICE.pay(SHOP, sequence=n), is_new=True, key=key(n)) for n in range(50))
+
+    node.request(SubmitTransfers(submissions, stops_at_refusal=True))
+    assert len(node.mempool()) == 50
+    assert syncs == ["sync"]
 
 
 def test_transfer_is_neither_confirmed_nor_announced_if_its_sync_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail() -> None:
         raise StoreError("the disk is broken")
 
-    node = NodeWithChain()
+    node = NodeWithKeys()
     peer = node.connect_peer()
-    node.wait(30)
+    node.wait_for_announcements()
     monkeypatch.setattr(node.store.transfer_log, "sync", fail)
-    assert node.request(SubmitTransfer(ALICE.pay(SHOP, sequence=0), True, key(0))).code == "stopping"
-    assert (sequences_with_keys(node, 1), peer.all("inv"), peer.all("txs")) == ([], [], [])
+
+    # A peer could mine the payment, although its key is not on the disk. A repeated call would then pay twice.
+    refusal = node.request(SubmitTransfer(ALICE.pay(SHOP), is_new=True, key=key("order")))
+    assert refusal.code == "stopping"
+    assert node.find(key("order")) is None
+    assert peer.all("inv") == peer.all("txs") == []
 
 
-# --- wrong clocks
+# --- wrong clocks: setting `wall_s` changes only the date that the node sees, and no time passes
 
 
 @pytest.mark.parametrize("pool", [KeyPool.CALLER, KeyPool.AUTOMATIC])
-@pytest.mark.parametrize("restart", [None, "crash", "stop"])
-@pytest.mark.parametrize("offsets_s", [(0, 365 * DAY_S, 0), (-30 * DAY_S, 0, 0), (0, -30 * DAY_S, 30 * DAY_S)])
-def test_wrong_clock_forgets_no_key(pool: KeyPool, restart: str | None, offsets_s: tuple[int, ...]) -> None:
-    node = NodeWithChain()
-    true_s = node.wall_s
-    for sequence, offset_s in enumerate(offsets_s):
-        node.wall_s = true_s + offset_s
-        if restart:
-            node.restart(after=restart)
-        submit_with_keys(node, range(sequence, sequence + 1), pool)
-        node.wait(61)
-        assert not has_room(node, limit=1) or pool is not KeyPool.CALLER
-    assert sequences_with_keys(node, 3) == [0, 1, 2]
-    assert node.queries.idempotency_keys.find(key(1)).time in range(true_s + offsets_s[1], true_s + offsets_s[1] + 2)
+@pytest.mark.parametrize("shutdown", [None, "crash", "stop"])
+@pytest.mark.parametrize("clock_errors_days", [(0, 365, 0), (-30, 0, 0), (0, -30, 30)])
+def test_wrong_clock_forgets_no_key(pool: KeyPool, shutdown: str | None, clock_errors_days: tuple[int, ...]) -> None:
+    node = NodeWithKeys()
+    dates_s = [node.wall_s + days * DAY_S for days in clock_errors_days]
+
+    # Each of three payments sees another date, but only three minutes pass. So no key may count as expired.
+    for sequence, date_s in enumerate(dates_s):
+        node.wall_s = date_s
+        if shutdown:
+            node.restart(after=shutdown)
+        node.submit_with_keys(sequences=[sequence], pool=pool)
+        node.wait_until_saved()
+        if pool is KeyPool.CALLER:
+            assert not node.has_room_for_a_callers_key(limit=1)
+    assert node.sequences_with_keys() == [0, 1, 2]
+
+    # A key still reports the date that the node saw when it accepted the payment.
+    assert node.find(key(1)).time in (dates_s[1], dates_s[1] + 1)
 
 
-@pytest.mark.parametrize("restart", [None, "crash", "stop"])
-def test_key_from_the_future_expires_after_72_hours_of_running(restart: str | None) -> None:
-    node = NodeWithChain()
+@pytest.mark.parametrize("shutdown", [None, "crash", "stop"])
+def test_key_from_the_future_expires_after_72_hours_of_running(shutdown: str | None) -> None:
+    node = NodeWithKeys()
     node.wall_s += 365 * DAY_S
-    submit_with_keys(node, range(1))
+    node.submit_with_keys(sequences=[0])
     node.wall_s -= 365 * DAY_S
     node.mine(ALICE.pay(SHOP, sequence=0))
-    for hours, is_expired in ((36, False), (35, False), (2, True)):
-        node.move_clock(node.wall_s + hours * 3600)
-        if restart:
-            node.restart(after=restart)
-        assert has_room(node, limit=1) == is_expired
-    submit_with_keys(node, range(1, 2))
-    assert sequences_with_keys(node, 2) == [1]
+
+    # The node runs for 36, 71 and then 73 hours in all. `move_clock` lets that time pass in one step.
+    for further_hours, is_expired in ((36, False), (35, False), (2, True)):
+        node.move_clock(node.wall_s + further_hours * HOUR_S)
+        if shutdown:
+            node.restart(after=shutdown)
+        assert node.has_room_for_a_callers_key(limit=1) == is_expired
+
+    # An expired key is forgotten when the next key is added.
+    node.submit_with_keys(sequences=[1])
+    assert node.sequences_with_keys() == [1]
 
 
 def test_keys_of_version_05_are_kept_for_72_hours_after_the_upgrade_and_take_no_room() -> None:
-    running = RunningTime()
+    running, payment = RunningTime(), decode_transfer(ALICE.pay(SHOP))
     keys = IdempotencyKeys(running)
-    running.read(after(0))
-    for name, wall_s in (("future", 2**32 - 1), ("past", 1)):
-        keys.add(new_record(key(name), TRANSFER, 1, 0)[:-8] + wall_s.to_bytes(8, "big"))
-    assert keys.has_room(1, 1, after(0))
-    keys.add(new_record(key("new"), TRANSFER, running.read(after(CALLER_KEY_S - 1)), 0))
-    assert (keys.find(key("future")).time, keys.find(key("past")).time) == (2**32 - 1, 1)
-    assert not keys.has_room(1, 1, after(CALLER_KEY_S - 1))
-    keys.add(new_record(key("newer"), TRANSFER, running.read(after(CALLER_KEY_S)), 0))
-    assert (keys.find(key("future")), keys.find(key("past"))) == (None, None)
-    assert not keys.has_room(1, 2, after(CALLER_KEY_S))
+    upgrade, after_72_hours = Now(mono_ns=0, wall_s=0), Now(mono_ns=72 * HOUR_S * NS, wall_s=0)
+    a_second_earlier = Now(mono_ns=after_72_hours.mono_ns - NS, wall_s=0)
+    running.read(upgrade)
+
+    # A record of version 0.5 ends with a date in eight bytes, where today's has the running time and the date.
+    for name, date_s in (("future", 2**32 - 1), ("past", 1)):
+        keys.add(new_record(key(name), payment, running_s=1, wall_s=0)[:-8] + date_s.to_bytes(8, "big"))
+    assert keys.has_room(count=1, limit=1, now=upgrade)
+
+    # Whatever their dates are, both keys stay until 72 hours are over. Only the new key counts towards the limit.
+    keys.add(new_record(key("new"), payment, running_s=running.read(a_second_earlier), wall_s=0))
+    assert keys.find(key("future")).time == 2**32 - 1
+    assert keys.find(key("past")).time == 1
+    assert not keys.has_room(count=1, limit=1, now=a_second_earlier)
+
+    keys.add(new_record(key("newer"), payment, running_s=running.read(after_72_hours), wall_s=0))
+    assert keys.find(key("future")) is None
+    assert keys.find(key("past")) is None
+    assert not keys.has_room(count=1, limit=2, now=after_72_hours)

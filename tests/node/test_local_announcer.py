@@ -1,131 +1,147 @@
-"""Transfers that are submitted to a node are announced to one peer first, so that their origin stays hidden."""
+"""Transfers that are submitted to a node are announced to one peer first, so that their origin stays hidden.
+
+That "first peer" is an outbound peer. Its head start lasts two seconds on average, and until then the transfer is held
+back from all other peers.
+"""
 
 from __future__ import annotations
 
 import pytest
 
-from pychain.node.requests import SubmitTransfer
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
-from tests.support.puppet import TRANSACTION, PeerHarness, Puppet
-
-ALICE = signer("alice")
-NETWORK = Network(allocations=((ALICE.key, 10_000_000),))
+from pychain.base.time import NS
+from pychain.p2p.transfers import local_announcer
+from tests.support.puppet import TRANSACTION
+from tests.support.vocabulary import ALICE, HOUR_S, SHOP, NodeWithChain, txid
 
 
-def pay(sequence: int) -> bytes:
-    return ALICE.transfer(NETWORK.genesis_hash, sequence, ALICE.key, amount=1, fee=1000)
+def test_local_transfers_are_announced_to_one_outbound_peer_first() -> None:
+    node = NodeWithChain()
+    inbound = [node.connect_peer() for _ in range(4)]
+    outbound = [node.connect_peer(inbound=False) for _ in range(4)]
+    payments = [ALICE.pay(SHOP, sequence=sequence) for sequence in range(10)]
+    txids = [txid(payment) for payment in payments]
+
+    # No time passes here, so only the first peer knows of the payments.
+    node.submit(*payments)
+    informed = [peer for peer in (*inbound, *outbound) if peer.received_inventory(TRANSACTION)]
+    assert len(informed) == 1
+    assert informed[0] in outbound
+    assert informed[0].received_inventory(TRANSACTION) == txids
+
+    node.wait_for_announcements()
+    assert all(peer.received_inventory(TRANSACTION) == txids for peer in (*inbound, *outbound))
 
 
-def announced_to(peer: Puppet) -> list[bytes]:
-    return [txid for fields in peer.all("inv") if fields[0] == TRANSACTION for txid in fields[1]]
+def test_steady_stream_reaches_the_first_peer_in_ordered_batches() -> None:
+    node = NodeWithChain()
+    first_peer = node.connect_peer(inbound=False)
+    payments = [ALICE.pay(SHOP, sequence=sequence) for sequence in range(60)]
+
+    for payment in payments:
+        node.submit(payment)
+        node.wait(0.01)
+
+    # After ten single announcements, the node sends one batch every 0.2 s.
+    node.wait(0.2)
+    assert first_peer.received_inventory(TRANSACTION) == [txid(payment) for payment in payments]
+    assert len(first_peer.all("inv")) < 20
 
 
-def submit(harness: PeerHarness, sequence: int) -> bytes:
-    raw = pay(sequence)
-    harness.request(SubmitTransfer(raw))
-    return wire.sha256d(raw)
+def test_first_peer_stays_the_same_for_minutes() -> None:
+    node = NodeWithChain()
+    outbound = [node.connect_peer(inbound=False) for _ in range(8)]
 
-
-@pytest.fixture
-def harness() -> PeerHarness:
-    return PeerHarness(NETWORK)
-
-
-def test_local_transfers_are_announced_to_one_outbound_peer_first(harness: PeerHarness) -> None:
-    inbound = [harness.connect_peer() for _ in range(4)]
-    outbound = [harness.connect_peer(inbound=False) for _ in range(4)]
-    txids = [submit(harness, sequence) for sequence in range(10)]
-    first = [peer for peer in (*inbound, *outbound) if announced_to(peer)]
-    assert len(first) == 1
-    assert first[0] in outbound
-    assert announced_to(first[0]) == txids
-    harness.wait(60)
-    assert all(announced_to(peer) == txids for peer in (*inbound, *outbound))
-
-
-def test_steady_stream_reaches_the_first_peer_in_ordered_batches(harness: PeerHarness) -> None:
-    peer = harness.connect_peer(inbound=False)
-    txids = []
-    for sequence in range(60):
-        txids.append(submit(harness, sequence))
-        harness.wait(0.01)
-    harness.wait(0.2)
-    assert announced_to(peer) == txids
-    assert len(peer.all("inv")) < 20
-
-
-def test_first_peer_stays_the_same_for_minutes(harness: PeerHarness) -> None:
-    outbound = [harness.connect_peer(inbound=False) for _ in range(8)]
-    first = []
+    # The 20 payments take 200 s, and a first peer is kept for 600 s on average.
+    first_peers = []
     for sequence in range(20):
-        txid = submit(harness, sequence)
-        first += [peer for peer in outbound if txid in announced_to(peer)]
-        harness.wait(10)
-    assert len(first) == 20
-    assert len(set(first)) == 1
+        payment = ALICE.pay(SHOP, sequence=sequence)
+        node.submit(payment)
+        first_peers += [peer for peer in outbound if txid(payment) in peer.received_inventory(TRANSACTION)]
+        node.wait(10)
+
+    assert len(first_peers) == 20
+    assert len(set(first_peers)) == 1
 
 
-def test_announcement_by_another_peer_ends_the_head_start(harness: PeerHarness) -> None:
-    """Other peers get our transfer only after a second peer has announced it, which shows that it has spread."""
-    peers = [harness.connect_peer(inbound=False) for _ in range(3)]
-    txid = submit(harness, 0)
-    (first,) = [peer for peer in peers if announced_to(peer)]
+def test_announcement_by_another_peer_ends_the_head_start() -> None:
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    peers = [node.connect_peer(inbound=False) for _ in range(3)]
+    node.submit(payment)
+    (first,) = [peer for peer in peers if peer.received_inventory(TRANSACTION)]
     second, third = [peer for peer in peers if peer is not first]
-    first.say("inv", TRANSACTION, [txid])
-    held = harness.node._parts.local_announcer.held
-    assert txid in held
-    second.say("inv", TRANSACTION, [txid])
-    assert txid not in harness.node._parts.local_announcer.held
-    harness.wait(5)
-    assert announced_to(third) == [txid]
+
+    # The first peer has the payment from us. Only an announcement by another peer shows that it has spread.
+    first.say("inv", TRANSACTION, [txid(payment)])
+    assert txid(payment) in node.node._parts.local_announcer.held
+    second.say("inv", TRANSACTION, [txid(payment)])
+    assert txid(payment) not in node.node._parts.local_announcer.held
+
+    # The ordinary delay of an announcement remains, which is 0.2 s on average.
+    node.wait(5)
+    assert third.received_inventory(TRANSACTION) == [txid(payment)]
 
 
-def test_node_without_outbound_peers_announces_to_all_peers(harness: PeerHarness) -> None:
-    peers = [harness.connect_peer() for _ in range(3)]
-    txid = submit(harness, 0)
-    harness.wait(5)
-    assert all(announced_to(peer) == [txid] for peer in peers)
+def test_node_without_outbound_peers_announces_to_all_peers() -> None:
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    peers = [node.connect_peer(inbound=True) for _ in range(3)]
+
+    # There is no first peer. Only the ordinary delay of an announcement applies, which is 0.5 s on average.
+    node.submit(payment)
+    node.wait(5)
+    assert all(peer.received_inventory(TRANSACTION) == [txid(payment)] for peer in peers)
 
 
-def test_mempool_request_does_not_reveal_a_held_transfer(harness: PeerHarness, monkeypatch) -> None:
-    monkeypatch.setattr("pychain.p2p.transfers.local_announcer.HEAD_START_NS", 10**15)
-    harness.connect_peer(inbound=False)
-    submit(harness, 0)
-    monitor = harness.connect_peer()
-    monitor.say("get_mempool")
-    harness.wait(30)
-    assert announced_to(monitor) == []
+def test_mempool_request_does_not_reveal_a_held_transfer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(local_announcer, "HEAD_START_NS", 300 * HOUR_S * NS)
+    node = NodeWithChain()
+    node.connect_peer(inbound=False)
+    node.submit(ALICE.pay(SHOP))
+
+    # The outbound peer's head start outlasts this test, so the answer to the spy must leave the payment out.
+    spy = node.connect_peer(inbound=True)
+    spy.say("get_mempool")
+    node.wait_for_announcements()
+    assert spy.received_inventory(TRANSACTION) == []
 
 
-def test_held_transfers_keep_their_order_when_the_first_peer_leaves(harness: PeerHarness, monkeypatch) -> None:
-    monkeypatch.setattr("pychain.p2p.transfers.local_announcer.HEAD_START_NS", 10**15)
-    listener, first = harness.connect_peer(), harness.connect_peer(inbound=False)
-    txids = [submit(harness, 0)]
-    first.leave()
-    txids.append(submit(harness, 1))
-    harness.wait(60)
-    assert announced_to(listener) == txids
+def test_held_transfers_keep_their_order_when_the_first_peer_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(local_announcer, "HEAD_START_NS", 300 * HOUR_S * NS)
+    node = NodeWithChain()
+    listener, first_peer = node.connect_peer(inbound=True), node.connect_peer(inbound=False)
+    held, later = ALICE.pay(SHOP, sequence=0), ALICE.pay(SHOP, sequence=1)
+    node.submit(held)
+
+    # Without an outbound peer, the later payment gets no head start. It must not overtake the one that is still held.
+    first_peer.leave()
+    node.submit(later)
+    node.wait_for_announcements()
+    assert listener.received_inventory(TRANSACTION) == [txid(held), txid(later)]
 
 
 @pytest.mark.parametrize("inbound", [False, True])
-def test_resubmitted_transfer_is_announced_again(harness: PeerHarness, inbound: bool) -> None:
-    peers = [harness.connect_peer(inbound=inbound), harness.connect_peer()]
-    for _ in range(2):
-        txid = submit(harness, 0)
-        harness.wait(60)
-    assert [announced_to(peer) for peer in peers] == [[txid, txid]] * 2
+def test_resubmitted_transfer_is_announced_again(inbound: bool) -> None:
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    peers = [node.connect_peer(inbound=inbound), node.connect_peer(inbound=True)]
+    node.submit(payment)
+    node.wait_for_announcements()
+
+    node.submit(payment)
+    node.wait_for_announcements()
+    for peer in peers:
+        assert peer.received_inventory(TRANSACTION) == [txid(payment), txid(payment)]
 
 
-def test_burst_of_single_submissions_is_batched(harness: PeerHarness) -> None:
-    """One message for each submission would make the first peer disconnect this node for flooding."""
-    first = harness.connect_peer(inbound=False)
-    txids = []
-    for sequence in range(64):
+def test_burst_of_single_submissions_is_batched() -> None:
+    node = NodeWithChain()
+    first_peer = node.connect_peer(inbound=False)
+    payments = [ALICE.pay(SHOP, sequence=sequence) for sequence in range(64)]
+
+    # One message for each of these 640 submissions would make the first peer disconnect this node for flooding.
+    for payment in payments:
         for _ in range(10):
-            txid = submit(harness, sequence)
-        txids.append(txid)
-    harness.wait(1)
-    assert list(dict.fromkeys(announced_to(first))) == txids
-    assert len(first.all("inv")) < 100
+            node.submit(payment)
+    node.wait(1)  # the last batch follows within 0.2 s
+
+    announced_without_repeats = list(dict.fromkeys(first_peer.received_inventory(TRANSACTION)))
+    assert announced_without_repeats == [txid(payment) for payment in payments]
+    assert len(first_peer.all("inv")) < 100

@@ -9,179 +9,217 @@ import pytest
 
 from pychain import native
 from pychain.ledger.mempool import MempoolLimits, signature_checks
-from pychain.node.config import NodeConfig
+from pychain.ledger.template import BlockTemplate
 from pychain.node.effects import Commit, StartMining, VerifyTransfers
-from pychain.node.events import Notice
-from pychain.node.inputs import BlockMined, Stop, TransfersVerified
+from pychain.node.inputs import BlockMined, TransfersVerified
 from pychain.node.requests import InvalidateBlock, SubmitBlock, SubmitTransfer
 from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.cases_shared import spend
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
-from pychain.testing.chainspec.wire import sha256d as txid
-from tests.support.puppet import PeerHarness, forge_chain
+from tests.support.puppet import Puppet
+from tests.support.vocabulary import ALICE, BOB, NETWORK, SHOP, Blocks, NodeWithChain, txid, with_bad_signature
 
-ALICE, BOB = signer("alice"), signer("bob")
-PLAIN = Network(allocations=((ALICE.key, 10_000_000),))
-FIRST_HEIGHT = 4
-"""The height of the first block that may have the multisig transfer."""
+# --- transfers that are valid only from some height on
 
+HEIGHT_LOCK = 1
+"""The kind of timelock that counts blocks."""
 
-def pay(network, sequence, recipient=BOB.key, amount=1):
-    return ALICE.transfer(network.genesis_hash, sequence, recipient, amount=amount, fee=1000)
-
-
-def mempool(harness):
-    return [pending.transfer.raw for pending in harness.node.queries.mempool.entries()]
+valid_from_block_4 = pytest.mark.parametrize(
+    ("rules", "refusal_code"),
+    [
+        ({"activation_height": 4, "lock": (0, 0)}, "needs-newer-version"),
+        ({"activation_height": 1, "lock": (HEIGHT_LOCK, 4)}, "non-final"),
+    ],
+    ids=["upgrade", "timelock"],
+)
 
 
-class MultisigScenario:
-    """A node, a chain that funds a 2-of-2 account, and a transfer from that account in `raw`.
+class NodeWithMultisig(NodeWithChain):
+    """A node at height 1, whose first block has funded a 2-of-2 account of Alice and Bob.
 
-    The transfer is valid from `FIRST_HEIGHT` on, because of an upgrade or a timelock. `blocks` ends just below that
-    height. Until then, the node refuses the transfer with `refusal_code`.
+    activation_height: the first block that may spend from any multisig account.
+    lock: the kind and the value of this account's timelock, or zeros if it has none.
     """
 
-    def __init__(self, refusal_code):
-        activation, lock = (FIRST_HEIGHT, (0, 0)) if refusal_code == "needs-newer-version" else (1, (1, FIRST_HEIGHT))
-        self.refusal_code = refusal_code
-        self.network = network = replace(PLAIN, upgrades=({"height": activation, "shared_accounts": True},))
-        self.condition = wire.condition(wire.Way(2, (ALICE.key, BOB.key), *lock, b""))
-        funding = pay(network, sequence=0, recipient=wire.shared_account(self.condition), amount=100_000)
-        first = forge(network, "funding", genesis(network), [funding])
-        self.blocks = [first, *forge_chain(network, first, FIRST_HEIGHT - 2)]
-        self.raw = self.spend(0)
-        self.harness = PeerHarness(
-            network, config=lambda rulebook: NodeConfig(rulebook, mempool=MempoolLimits(relay_fee=0))
-        )
+    def __init__(self, *, activation_height: int, lock: tuple[int, int]) -> None:
+        network = replace(NETWORK, upgrades=({"height": activation_height, "shared_accounts": True},))
+        super().__init__(network, mempool=MempoolLimits(relay_fee=0))
+        self._condition = wire.condition(wire.Way(2, (ALICE.key, BOB.key), *lock, b""))
+        account = wire.shared_account(self._condition)
+        self.mine(ALICE.transfer(network.genesis_hash, sequence=0, recipient=account, amount=100_000, fee=1_000))
+        assert self.height == 1
 
-    def spend(self, sequence):
-        return spend(SimpleNamespace(network=self.network), self.condition, 0, {0: ALICE, 1: BOB}, sequence)
+    def multisig_payment(self, *, sequence: int) -> bytes:
+        """Returns a payment from the account, with both signatures."""
+        story = SimpleNamespace(network=self.network)
+        return spend(story, self._condition, way=0, signers={0: ALICE, 1: BOB}, sequence=sequence)
 
-    def peer(self):
-        """Returns a peer with the same upgrades as the node."""
-        peer = self.harness.connect_peer(ready=False)
-        peer.greet(named=peer.all("hello")[0][9])
+    def mine_up_to(self, *, height: int) -> None:
+        for _ in range(height - self.height):
+            self.mine()
+        assert self.height == height
+
+    def invalidate(self, *, height: int) -> None:
+        """Invalidate the block at this height, which rewinds the tip to its parent."""
+        self.request(InvalidateBlock(self.chain[height - 1].hash))
+        del self.chain[height - 1 :]
+
+    def connect_upgraded_peer(self) -> Puppet:
+        """Connect a peer that repeats the named values of the node's `hello`, and so has the same upgrades."""
+        peer = self.connect_peer(ready=False)
+        [(*_, named_values)] = peer.all("hello")
+        peer.greet(named=named_values)
         return peer
 
-    def connect(self, blocks):
-        for block in blocks:
-            assert self.harness.request(SubmitBlock(block.raw)) is None
+
+@valid_from_block_4
+def test_premature_transfer_is_refused_by_the_api_but_held_from_peers(rules, refusal_code):
+    node = NodeWithMultisig(**rules)
+    node.mine_up_to(height=2)
+    assert node.refusal_of(node.multisig_payment(sequence=1)).code == refusal_code
+
+    # The peer may be one block ahead, so it has done nothing wrong.
+    peer, payment = node.connect_upgraded_peer(), node.multisig_payment(sequence=0)
+    peer.send_transfers(payment)
+    assert node.mempool() == []
+    assert peer.closed is None
+
+    node.mine_up_to(height=3)
+    assert node.mempool() == [payment]
 
 
-@pytest.fixture(params=["needs-newer-version", "non-final"])
-def multisig(request):
-    return MultisigScenario(request.param)
-
-
-def test_premature_transfer_is_refused_by_the_api_but_held_from_peers(multisig):
-    harness = multisig.harness
-    multisig.connect(multisig.blocks[:-1])
-    assert harness.request(SubmitTransfer(multisig.spend(1))).code == multisig.refusal_code
-    peer = multisig.peer()
-    peer.say("txs", [multisig.raw])
-    assert (mempool(harness), peer.closed) == ([], None)
-    multisig.connect(multisig.blocks[-1:])
-    assert mempool(harness) == [multisig.raw]
-
-
+@valid_from_block_4
 @pytest.mark.parametrize("was_mined", [False, True])
-def test_transfer_leaves_the_mempool_on_a_rewind_and_returns_later(multisig, was_mined):
-    """The transfer is valid only above the last of `multisig.blocks`, because of a timelock or an upgrade."""
-    harness, network = multisig.harness, multisig.network
-    multisig.connect(multisig.blocks)
-    assert harness.request(SubmitTransfer(multisig.raw)) == txid(multisig.raw)
+def test_transfer_leaves_the_mempool_on_a_rewind_and_returns_later(rules, refusal_code, was_mined):
+    node = NodeWithMultisig(**rules)
+    node.mine_up_to(height=3)
+    payment = node.multisig_payment(sequence=0)
+    node.submit(payment)
     if was_mined:
-        multisig.connect([forge(network, "mined", multisig.blocks[-1], [multisig.raw])])
-    harness.request(InvalidateBlock(multisig.blocks[-1].hash))
-    assert (mempool(harness), harness.node._parts.ledger.mempool.shared) == ([], {})
-    assert txid(multisig.raw) in harness.node.queries.pending
-    multisig.connect([forge(network, "other", multisig.blocks[-2])])
-    assert mempool(harness) == [multisig.raw]
+        node.mine(payment)
+        assert node.height == 4
+
+    # The next block is now block 3, which may not have the payment. It stays pending outside the mempool.
+    node.invalidate(height=3)
+    assert node.mempool() == []
+    assert node.queries.mempool.shared == {}, "the index of multisig transfers must be empty too"
+    assert txid(payment) in node.queries.pending
+
+    node.mine_up_to(height=3)
+    assert node.mempool() == [payment]
 
 
-def test_transfer_is_refused_after_a_rewind_during_its_signature_check(multisig):
-    harness = multisig.harness
-    multisig.connect(multisig.blocks)
-    harness.held_back = (VerifyTransfers,)
-    request = harness.start_request(SubmitTransfer(multisig.raw))
-    harness.request(InvalidateBlock(multisig.blocks[-1].hash))
-    harness.release()
-    assert (harness.answers[request].code, mempool(harness)) == (multisig.refusal_code, [])
+@valid_from_block_4
+def test_transfer_is_refused_after_a_rewind_during_its_signature_check(rules, refusal_code):
+    node = NodeWithMultisig(**rules)
+    node.mine_up_to(height=3)
+    node.hold(VerifyTransfers)
+    submission = node.start_request(SubmitTransfer(node.multisig_payment(sequence=0)))
+
+    # The payment was valid for the next block when it arrived, but no longer is when its signatures are checked.
+    node.invalidate(height=3)
+    node.release()
+    assert node.answers[submission].code == refusal_code
+    assert node.mempool() == []
 
 
-def test_every_multisig_signature_counts_towards_the_job_size(multisig, monkeypatch):
-    """A job has room for ten signatures, and each transfer has two."""
+@valid_from_block_4
+def test_every_multisig_signature_counts_towards_the_job_size(rules, refusal_code, monkeypatch):
     monkeypatch.setattr(signature_checks, "BATCH", 10)
-    multisig.connect(multisig.blocks)
-    multisig.harness.held_back = (VerifyTransfers,)
-    multisig.peer().say("txs", [multisig.spend(sequence) for sequence in range(20)])
-    assert [len(job.transfers) for job in multisig.harness.held] == [5]
+    node = NodeWithMultisig(**rules)
+    node.mine_up_to(height=3)
+    node.hold(VerifyTransfers)
+
+    # A job has room for ten signatures, and each payment has two.
+    node.connect_upgraded_peer().send_transfers(*[node.multisig_payment(sequence=n) for n in range(20)])
+    assert [len(job.transfers) for job in node.held] == [5]
 
 
 def test_disconnected_transfers_in_transit_are_saved_at_a_stop():
-    harness, raw = PeerHarness(PLAIN), pay(PLAIN, 0)
-    block = forge(PLAIN, "block", genesis(PLAIN), [raw])
-    harness.request(SubmitBlock(block.raw))
-    harness.held_back = (Commit,)
-    harness.start_request(InvalidateBlock(block.hash))
-    assert mempool(harness) == []
-    harness.feed(Stop())
-    harness.release()
-    assert mempool(PeerHarness(PLAIN, store=harness.store)) == [raw]
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    block = node.mine(payment)
+
+    # Until the rewind is committed, the payment waits outside the mempool.
+    node.hold(Commit)
+    node.start_request(InvalidateBlock(block.hash))
+    assert node.mempool() == []
+
+    node.stop()
+    node.release()
+    node.restart()
+    assert node.mempool() == [payment]
 
 
 # --- mining
 
 
-def mining_node():
-    return PeerHarness(PLAIN, config=lambda rulebook: NodeConfig(rulebook, mine_to=BOB.key))
+class MiningNode(NodeWithChain):
+    """A node that mines. The test takes the part of its worker, which searches for the nonce."""
 
+    def __init__(self) -> None:
+        super().__init__(mine_to=BOB.key)
 
-def latest_template(harness):
-    return [effect for effect in harness.effects if isinstance(effect, StartMining)][-1].template
+    @property
+    def template(self) -> BlockTemplate:
+        """The last template that the node has given to its worker."""
+        return [effect for effect in self.effects if isinstance(effect, StartMining)][-1].template
 
+    def wait_for_new_template(self) -> None:
+        """Wait until new transfers are in the template, which the node does not replace for each of them."""
+        self.wait(3)
 
-def mine(harness):
-    latest = latest_template(harness)
-    coinbase = latest.coinbase(BOB.key, bytes(32))
-    nonce, _ = native.search(latest.header_prefix(coinbase, latest.time), latest.target, 0, 2**32)
-    harness.feed(BlockMined(latest.block(coinbase, latest.time, nonce).raw))
+    def solve_template(self) -> None:
+        """Find a nonce for the template, and give the block to the node."""
+        template = self.template
+        coinbase = template.coinbase(BOB.key, bytes(32))
+        nonce, _ = native.search(template.header_prefix(coinbase, template.time), template.target, 0, 2**32)
+        self.deliver(BlockMined(template.block(coinbase, template.time, nonce).raw))
 
 
 def test_relayed_transfer_reaches_the_template_and_the_disk():
-    harness, raw = mining_node(), pay(PLAIN, 0)
-    harness.wait(200)  # nothing is left to save, so the timer for that has stopped
-    harness.connect_peer().say("txs", [raw])
-    harness.wait(61)
-    assert [transfer.raw for transfer in latest_template(harness).transfers] == [raw]
-    assert mempool(PeerHarness(PLAIN, store=harness.store)) == [raw]
+    # After some idle minutes nothing is left to save, so the timer for saving has stopped.
+    node, payment = MiningNode(), ALICE.pay(SHOP)
+    node.wait(200)
+
+    node.connect_peer().send_transfers(payment)
+    node.wait_until_saved()
+    assert [transfer.raw for transfer in node.template.transfers] == [payment]
+
+    node.restart(after="crash")
+    assert node.mempool() == [payment]
 
 
 def test_transfer_that_invalidates_a_mined_block_is_dropped():
-    harness, good, forged = mining_node(), pay(PLAIN, 0), pay(PLAIN, 1)[:-64] + bytes(64)
-    harness.request(SubmitTransfer(good))
-    harness.held_back = (VerifyTransfers,)
-    harness.start_request(SubmitTransfer(forged))
-    harness.feed(TransfersVerified(harness.held.pop().job, (True,)))  # a faulty worker accepts the signature
-    harness.wait(3)
-    assert len(latest_template(harness).transfers) == 2
-    mine(harness)
-    assert (harness.node.queries.tip.height, mempool(harness)) == (0, [good])
-    assert harness.node.queries.dropped(txid(forged)).reason == "invalid-in-block"
-    warnings = [event.text for event in harness.events if isinstance(event, Notice) and event.level == "warning"]
-    assert [wire.display_hash(txid(forged)) in text for text in warnings] == [True]
-    mine(harness)
-    assert (harness.node.queries.tip.height, mempool(harness)) == (1, [])
+    node = MiningNode()
+    good, forged = ALICE.pay(SHOP, sequence=0), with_bad_signature(ALICE.pay(SHOP, sequence=1))
+    node.submit(good)
+
+    # A faulty worker reports that the forged signature is valid, so both transfers enter the template.
+    node.hold(VerifyTransfers)
+    node.start_request(SubmitTransfer(forged))
+    signature_check = node.held.pop()
+    node.deliver(TransfersVerified(signature_check.job, (True,)))
+    node.wait_for_new_template()
+    assert len(node.template.transfers) == 2
+
+    # The node refuses its own block. It must drop the cause, or all its later blocks would be invalid too.
+    node.solve_template()
+    assert node.height == 0
+    assert node.mempool() == [good]
+    assert node.drop_reason(forged) == "invalid-in-block"
+    [warning] = node.logged_warnings()
+    assert wire.display_hash(txid(forged)) in warning
+
+    node.solve_template()
+    assert node.height == 1
+    assert node.mempool() == []
 
 
 def test_invalid_submitted_block_drops_no_transfer():
-    harness, raw = mining_node(), pay(PLAIN, 0)
-    harness.request(SubmitTransfer(raw))
-    harness.wait(3)
-    assert (
-        harness.request(SubmitBlock(forge(PLAIN, "twice", genesis(PLAIN), [raw, pay(PLAIN, 5)]).raw))
-        == "bad-tx-sequence"
-    )
-    assert mempool(harness) == [raw]
+    node, payment = MiningNode(), ALICE.pay(SHOP, sequence=0)
+    node.submit(payment)
+    node.wait_for_new_template()
+
+    # This block is not from the node's template, so its fault says nothing about the mempool.
+    with_gap = Blocks().add("with_gap", on="genesis", transfers=[payment, ALICE.pay(SHOP, sequence=5)])
+    assert node.request(SubmitBlock(with_gap.raw)) == "bad-tx-sequence"
+    assert node.mempool() == [payment]

@@ -1,161 +1,182 @@
-"""An outage lasts from the moment at which a node has no peers until it has caught up with new ones."""
+"""An outage lasts from the moment at which a node has no peers until it has caught up with new ones.
+
+To catch up, the node downloads its peers' blocks, and then one peer's mempool. It sends `get_mempool` with a nonce, and
+the peer marks the end of its announcements by `mempool_end` with that nonce. Without a mark, the node waits for 5 s.
+`peer_outage()` returns a name that differs for each outage, or None if there is no outage.
+"""
 
 from __future__ import annotations
 
 import pytest
 
-from pychain.node.config import NodeConfig
+from pychain.base.time import NS
 from pychain.node.effects import Commit, VerifyTransfers
-from pychain.node.requests import SubmitTransfer
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
-from pychain.testing.chainspec.forge import genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
-from pychain.testing.chainspec.wire import sha256d as txid
-from tests.p2p.recording import digest
-from tests.support.puppet import TRANSACTION, PeerHarness, forge_chain
+from pychain.p2p.transfers import local_announcer
+from tests.support.puppet import TRANSACTION, ChainPuppet
+from tests.support.vocabulary import ALICE, BOB, HOUR_S, SHOP, Blocks, NodeWithChain, txid
 
-ALICE = signer("alice")
-NETWORK = Network(allocations=((ALICE.key, 10_000_000),))
-PAYMENT = ALICE.transfer(NETWORK.genesis_hash, 0, ALICE.key, amount=1, fee=1000)
-BLOCKS = forge_chain(NETWORK, genesis(NETWORK), 3)
-
-
-def outage_name(harness):
-    return harness.node.queries.peer_outage()
-
-
-def node_with_a_manual_peer():
-    peer = Endpoint(NetAddress("203.0.113.1", 30700))
-    return PeerHarness(NETWORK, config=lambda rulebook: NodeConfig(rulebook, connect=(peer,)))
-
-
-def silent_peer(harness, *ignored):
-    """Connect a peer that claims three blocks, and does not answer the message types in `ignored`."""
-    peer = harness.connect_chain_peer(BLOCKS, ready=False)
-    peer.silent = set(ignored)
-    peer.greet()
-    return peer
+A_PEER_TO_DIAL = (Endpoint(NetAddress("203.0.113.1", 30700)),)
+"""A node with this as its `connect` setting expects peers, so it starts in an outage. The harness dials nothing."""
+WAIT_FOR_END_MARK_S = 5
 
 
 def test_node_that_runs_alone_has_no_outage():
-    harness = PeerHarness(NETWORK)
-    assert outage_name(harness) is None
-    harness.connect_peer().leave()  # it claims no chain, like `pychain network join`
-    assert outage_name(harness) is None
+    node = NodeWithChain()
+    assert node.queries.peer_outage() is None
+
+    # A visitor that claims no chain, like `pychain network join`, does not count as a peer.
+    node.connect_peer().leave()
+    assert node.queries.peer_outage() is None
 
 
 def test_outage_after_a_start_lasts_until_the_blocks_of_all_peers_are_durable():
-    harness = node_with_a_manual_peer()
-    first = outage_name(harness)
-    assert first is not None
-    slow = silent_peer(harness, "want")
-    harness.connect_chain_peer()
-    assert outage_name(harness) == first
-    harness.held_back = (Commit,)
-    for block in BLOCKS:
+    node, chain = NodeWithChain(connect=A_PEER_TO_DIAL), Blocks("genesis - a1..a3").up_to("a3")
+    outage = node.queries.peer_outage()
+    assert outage is not None
+
+    # The node has caught up with a peer that has no blocks, but not with the slow peer.
+    slow = node.connect_chain_peer(chain, ignores={"want"})
+    node.connect_chain_peer([])
+    assert node.queries.peer_outage() == outage
+
+    # The blocks arrive, but are not on the disk yet.
+    node.hold(Commit)
+    for block in chain:
         slow.serve(block.hash)
-    assert outage_name(harness) == first
-    harness.release()
-    harness.wait(5)  # these peers do not mark the end of their mempool
-    assert outage_name(harness) is None
+    assert node.queries.peer_outage() == outage
+
+    node.release()
+    node.wait(WAIT_FOR_END_MARK_S)
+    assert node.queries.peer_outage() is None
 
 
 def test_each_loss_of_the_last_peer_begins_an_outage_with_a_new_name():
-    harness, names = PeerHarness(NETWORK), []
+    node, chain = NodeWithChain(), Blocks("genesis - a1..a3").up_to("a3")
+
+    outages = []
     for _ in range(2):
-        peers = [harness.connect_chain_peer(BLOCKS) for _ in range(2)]
-        harness.wait(5)
-        for peer in peers:
-            assert outage_name(harness) is None
-            peer.leave()
-        names.append(outage_name(harness))
-    assert None not in names
-    assert names[0] != names[1]
+        peer, last_peer = node.connect_chain_peer(chain), node.connect_chain_peer(chain)
+        node.wait(WAIT_FOR_END_MARK_S)
+        assert node.queries.peer_outage() is None
+        peer.leave()
+        assert node.queries.peer_outage() is None
+        last_peer.leave()
+        outages.append(node.queries.peer_outage())
+
+    assert None not in outages
+    assert outages[0] != outages[1]
 
 
 def test_false_claim_cannot_begin_an_outage():
-    harness = node_with_a_manual_peer()
-    harness.connect_chain_peer()
-    harness.wait(5)
-    silent_peer(harness, "get_headers")
-    assert outage_name(harness) is None
+    node = NodeWithChain(connect=A_PEER_TO_DIAL)
+    node.connect_chain_peer([])
+    node.wait(WAIT_FOR_END_MARK_S)
+
+    # The node has caught up. Then a peer claims three blocks, and never sends their headers.
+    node.connect_chain_peer(Blocks("genesis - a1..a3").up_to("a3"), ignores={"get_headers"})
+    assert node.queries.peer_outage() is None
 
 
 def test_outage_ends_although_a_peer_withholds_its_headers_or_blocks():
-    for ignored in ("get_headers", "want"):
-        harness = node_with_a_manual_peer()
-        silent_peer(harness, ignored)
-        harness.connect_chain_peer()
-        assert outage_name(harness) is not None
-        harness.wait(180)
-        assert outage_name(harness) is None
+    for ignored_request in ("get_headers", "want"):
+        node = NodeWithChain(connect=A_PEER_TO_DIAL)
+        node.connect_chain_peer(Blocks("genesis - a1..a3").up_to("a3"), ignores={ignored_request})
+        node.connect_chain_peer([])
+        assert node.queries.peer_outage() is not None
+
+        # Within three minutes, the requests time out so often that the node no longer waits for that peer.
+        node.wait(180)
+        assert node.queries.peer_outage() is None
 
 
 # --- the peer's pending transfers
 
 
-def node_that_asks_for_a_mempool():
-    """Returns a node whose chain is current, its peer, and the nonce of its `get_mempool`."""
-    harness = node_with_a_manual_peer()
-    peer = harness.connect_chain_peer(ready=False)
+def connect_peer_that_knows_get_mempool(node: NodeWithChain) -> ChainPuppet:
+    """Connect a peer without blocks, so that only its mempool is left to download. The test answers for it."""
+    peer = node.connect_chain_peer([], ready=False)
     peer.greet(named={"transfer_recovery": True})
-    ((nonce,),) = peer.all("get_mempool")
-    return harness, peer, nonce
+    return peer
 
 
 def test_outage_lasts_until_the_transfers_before_the_end_mark_are_checked():
-    harness, peer, nonce = node_that_asks_for_a_mempool()
+    node = NodeWithChain(connect=A_PEER_TO_DIAL)
+    peer = connect_peer_that_knows_get_mempool(node)
+    [(nonce,)] = peer.all("get_mempool")
+    before_mark, after_mark = ALICE.pay(SHOP), BOB.pay(SHOP)
+
+    # A mark with another nonce is ignored. Each wait lets the node check its progress, which it does every 0.02 s.
     peer.say("mempool_end", nonce + 1)
-    harness.wait(0.1)
-    peer.say("inv", TRANSACTION, [txid(PAYMENT)])
+    node.wait(0.1)
+
+    peer.say("inv", TRANSACTION, [txid(before_mark)])
     peer.say("mempool_end", nonce)
-    peer.say("inv", TRANSACTION, [digest(1)])  # it comes after the mark, so nothing waits for it
-    harness.wait(0.1)
-    assert outage_name(harness) is not None
-    harness.held_back = (VerifyTransfers,)
-    peer.say("txs", [PAYMENT])
-    harness.wait(0.1)
-    assert outage_name(harness) is not None
-    harness.release()
-    harness.wait(0.1)
-    assert (outage_name(harness), len(harness.node.queries.mempool)) == (None, 1)
+    peer.say("inv", TRANSACTION, [txid(after_mark)])
+    node.wait(0.1)
+    assert node.queries.peer_outage() is not None
+
+    node.hold(VerifyTransfers)
+    peer.send_transfers(before_mark)
+    node.wait(0.1)
+    assert node.queries.peer_outage() is not None
+
+    # The signature check ends the outage, although the transfer after the mark never arrives.
+    node.release()
+    node.wait(0.1)
+    assert node.queries.peer_outage() is None
+    assert node.mempool() == [before_mark]
 
 
 def test_peer_is_asked_again_if_an_announced_transfer_was_lost():
-    harness, peer, nonce = node_that_asks_for_a_mempool()
-    peer.say("inv", TRANSACTION, [txid(PAYMENT)])
+    node = NodeWithChain(connect=A_PEER_TO_DIAL)
+    peer = connect_peer_that_knows_get_mempool(node)
+    [(nonce,)] = peer.take("get_mempool")
+
+    # The peer never delivers what it announces, and the node's request for it times out after 2 s.
+    peer.say("inv", TRANSACTION, [txid(ALICE.pay(SHOP))])
     peer.say("mempool_end", nonce)
-    harness.wait(2.5)
-    assert outage_name(harness) is not None
-    peer.say("mempool_end", *peer.all("get_mempool")[1])
-    harness.wait(0.1)
-    assert outage_name(harness) is None
+    node.wait(2.5)
+    assert node.queries.peer_outage() is not None
+
+    # The second answer is an empty mempool. The node checks its progress every 0.02 s.
+    [(second_nonce,)] = peer.take("get_mempool")
+    peer.say("mempool_end", second_nonce)
+    node.wait(0.1)
+    assert node.queries.peer_outage() is None
 
 
-@pytest.mark.parametrize(("announced_per_second", "wait_s"), [(0, 5), (1000, 30)])
-def test_wait_for_a_peer_without_an_end_mark_is_bounded(announced_per_second, wait_s):
-    harness, peer, _ = node_that_asks_for_a_mempool()
-    harness.request(SubmitTransfer(PAYMENT))
-    for _ in range(wait_s):
-        assert outage_name(harness) is not None
-        peer.say("inv", TRANSACTION, [txid(PAYMENT)] * announced_per_second)
-        harness.wait(1)
-    assert outage_name(harness) is None
+@pytest.mark.parametrize(("announced_per_second", "outage_s"), [(0, 5), (1000, 30)])
+def test_wait_for_a_peer_without_an_end_mark_is_bounded(announced_per_second, outage_s):
+    node, payment = NodeWithChain(connect=A_PEER_TO_DIAL), ALICE.pay(SHOP)
+    peer = connect_peer_that_knows_get_mempool(node)
+    assert len(peer.all("get_mempool")) == 1
+    node.submit(payment)
+
+    # Announcements extend the wait, because a large mempool takes time. But a hostile peer could send them for ever.
+    for _ in range(outage_s):
+        assert node.queries.peer_outage() is not None
+        peer.say("inv", TRANSACTION, [txid(payment)] * announced_per_second)
+        node.wait(1)
+    assert node.queries.peer_outage() is None
 
 
 def test_end_mark_covers_a_held_transfer_and_its_time_does_not_reveal_one(monkeypatch):
-    monkeypatch.setattr("pychain.p2p.transfers.local_announcer.exponential", lambda random, mean_ns: 10**15)
-    for raws in ([], [PAYMENT]):
-        harness = PeerHarness(NETWORK)
-        harness.connect_peer(inbound=False)
-        for raw in raws:
-            harness.request(SubmitTransfer(raw))
-        peer = harness.connect_peer()
-        peer.say("get_mempool", 7)
-        harness.wait(1.99)
-        assert peer.all("inv") == peer.all("mempool_end") == []
-        harness.wait(10)
-        assert peer.all("mempool_end") == [[7]]
-        assert peer.all("inv") == [[TRANSACTION, [txid(raw)]] for raw in raws]
+    """A submitted transfer is held: only one outbound peer gets it at first, so that its origin stays hidden."""
+    monkeypatch.setattr(local_announcer, "exponential", lambda random, mean_ns: 300 * HOUR_S * NS)
+    for held_transfers in ([], [ALICE.pay(SHOP)]):
+        node = NodeWithChain()
+        node.connect_peer(inbound=False)
+        node.submit(*held_transfers)
+
+        # The node answers no sooner than after 2 s, whether or not it holds a transfer.
+        asking_peer, nonce = node.connect_peer(inbound=True), 7
+        asking_peer.say("get_mempool", nonce)
+        node.wait(1.99)
+        assert asking_peer.all("inv") == asking_peer.all("mempool_end") == []
+
+        # The random delay would hold the transfer for 300 hours, but the answer has to be complete.
+        node.wait(10)
+        assert asking_peer.all("mempool_end") == [[nonce]]
+        assert asking_peer.all("inv") == [[TRANSACTION, [txid(transfer)]] for transfer in held_transfers]

@@ -1,4 +1,8 @@
-"""The node's saved tables across versions. Tables of a newer version are kept, and that version reads them again."""
+"""The node's saved tables across versions. Tables of a newer version are kept, and that version reads them again.
+
+A table is one named row of the store, in which the node saves state other than the chain: the addresses that it knows,
+its bans, the outbound peers to dial again ("anchors"), the transfers submitted to it ("own"), and its mempool.
+"""
 
 from __future__ import annotations
 
@@ -9,16 +13,10 @@ import pytest
 
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch
-from pychain.node.events import Notice
-from pychain.node.inputs import Stop
-from pychain.node.requests import Ban, ClearBans, SubmitTransfer
+from pychain.node.requests import Ban, ClearBans
 from pychain.p2p import saved
-from pychain.testing.chainspec.keys import Signer, signer
-from pychain.testing.chainspec.network import Network
-from tests.support.puppet import PeerHarness
+from tests.support.vocabulary import ALICE, CAROL, HOUR_S, SHOP, NodeWithChain
 
-ALICE, BOB, CAROL = signer("alice"), signer("bob"), signer("carol")
-NETWORK = Network(allocations=((ALICE.key, 10_000_000), (BOB.key, 10_000_000), (CAROL.key, 10_000_000)))
 TABLES = {"addresses": 2, "bans": 1, "anchors": 1, "own": 2, "mempool": 1}
 """The current format version of each table."""
 
@@ -41,78 +39,94 @@ def newer_version() -> Iterator[None]:
         yield
 
 
-def run_and_stop(store: MemoryStore, sender: Signer, banned: str) -> PeerHarness:
-    """Run a node that pays, bans a host and connects to an outbound peer, and then stop it."""
-    harness = PeerHarness(NETWORK, store=store)
-    harness.request(SubmitTransfer(sender.transfer(NETWORK.genesis_hash, 0, BOB.key, amount=1, fee=1000)))
-    harness.request(Ban(banned, 3600))
-    harness.connect_peer(f"{banned[:2]}.1.1.1", inbound=False)
-    harness.feed(Stop())
-    return harness
+def fill_all_tables(store: MemoryStore, *, payment: bytes, banned: str, peer: str) -> None:
+    """Run a node on the store that submits a payment, bans a host, connects to an outbound peer, and stops."""
+    node = NodeWithChain(store=store)
+    node.submit(payment)
+    node.request(Ban(banned, HOUR_S))
+    node.connect_peer(peer, inbound=False)
+    node.stop()
 
 
-def restored_state(harness: PeerHarness) -> tuple[set[bytes], set[str], set[str]]:
-    """Returns the senders in the mempool, the banned subnets and the known hosts."""
-    queries = harness.node.queries
-    senders = {pending.transfer.sender for pending in queries.mempool.entries()}
-    return (
-        senders,
-        {str(ban.network) for ban in queries.bans(harness.now)},
-        {known.address.host for known in queries.addresses()},
-    )
+def banned_subnets(node: NodeWithChain) -> set[str]:
+    return {str(ban.network) for ban in node.queries.bans(node.now)}
 
 
-def logged_warnings(harness: PeerHarness) -> list[str]:
-    return [event.text for event in harness.events if isinstance(event, Notice) and event.level == "warning"]
+def restored_state(node: NodeWithChain) -> dict[str, set]:
+    hosts = {known.address.host for known in node.queries.addresses()}
+    return {"mempool": set(node.mempool()), "bans": banned_subnets(node), "hosts": hosts}
 
 
 def test_tables_of_a_newer_version_survive_a_downgrade() -> None:
+    store, from_alice, from_carol = MemoryStore(), ALICE.pay(SHOP), CAROL.pay(SHOP)
     with newer_version():
-        store = run_and_stop(MemoryStore(), ALICE, "60.0.0.1").store
-        written = {name: store.table(name) for name in TABLES}
-    harness = PeerHarness(NETWORK, store=store)
-    assert restored_state(harness) == (set(), set(), set())
-    assert logged_warnings(harness) == [
+        fill_all_tables(store, payment=from_alice, banned="60.0.0.1", peer="60.1.1.1")
+    newer_tables = {name: store.table(name) for name in TABLES}
+
+    # This version cannot read the tables.
+    node = NodeWithChain(store=store)
+    assert restored_state(node) == {"mempool": set(), "bans": set(), "hosts": set()}
+    assert node.logged_warnings() == [
         f"the table '{name}' is kept and starts empty here: a table written by a newer pychain (format {version + 1})"
         for name, version in TABLES.items()
     ]
-    downgraded = run_and_stop(store, CAROL, "70.0.0.1")
-    assert restored_state(PeerHarness(NETWORK, store=store)) == ({CAROL.key}, {"70.0.0.1/32"}, {"70.1.1.1"})
+
+    # It saves its own tables, and moves the newer ones to rows that have their format in the name.
+    fill_all_tables(store, payment=from_carol, banned="70.0.0.1", peer="70.1.1.1")
+    node = NodeWithChain(store=store)
+    assert restored_state(node) == {"mempool": {from_carol}, "bans": {"70.0.0.1/32"}, "hosts": {"70.1.1.1"}}
     for name, version in TABLES.items():
-        assert store.table(f"{name} {version + 1}") == written[name]
+        assert store.table(f"{name} {version + 1}") == newer_tables[name]
+
+    # After an upgrade, the newer version merges both sets of tables. When it saves them, it empties the extra rows.
+    merged = {
+        "mempool": {from_alice, from_carol},
+        "bans": {"60.0.0.1/32", "70.0.0.1/32"},
+        "hosts": {"60.1.1.1", "70.1.1.1"},
+    }
     with newer_version():
-        harness = PeerHarness(NETWORK, store=downgraded.store)
-        both = ({ALICE.key, CAROL.key}, {"60.0.0.1/32", "70.0.0.1/32"}, {"60.1.1.1", "70.1.1.1"})
-        assert (restored_state(harness), logged_warnings(harness)) == (both, [])
-        harness.feed(Stop())
+        node = NodeWithChain(store=store)
+        assert restored_state(node) == merged
+        assert node.logged_warnings() == []
+        node.stop()
         assert not any(store.table(f"{name} {version + 1}") for name, version in TABLES.items())
-        assert restored_state(PeerHarness(NETWORK, store=store)) == both
+        assert restored_state(NodeWithChain(store=store)) == merged
 
 
 def test_crash_before_the_first_save_keeps_newer_tables() -> None:
+    store = MemoryStore()
     with newer_version():
-        store = run_and_stop(MemoryStore(), ALICE, "60.0.0.1").store
-        before = {name: store.table(name) for name in TABLES}
-    PeerHarness(NETWORK, store=store)
-    assert {name: store.table(name) for name in TABLES} == before
+        fill_all_tables(store, payment=ALICE.pay(SHOP), banned="60.0.0.1", peer="60.1.1.1")
+    newer_tables = {name: store.table(name) for name in TABLES}
+
+    # This version starts, and gets no further. Starting alone must not change the tables.
+    NodeWithChain(store=store)
+    assert {name: store.table(name) for name in TABLES} == newer_tables
 
 
 def test_bans_of_the_operator_are_stored_without_a_stop() -> None:
-    harness = PeerHarness(NETWORK, store=MemoryStore())
-    for request, expected in (
-        (Ban("192.0.2.1", 3600), {"192.0.2.1/32"}),
-        (Ban("192.0.2.2", 3600), {"192.0.2.1/32", "192.0.2.2/32"}),
-        (Ban("192.0.2.1", 0), {"192.0.2.2/32"}),
+    node = NodeWithChain()
+    for request, stored_bans in (
+        (Ban("192.0.2.1", HOUR_S), {"192.0.2.1/32"}),
+        (Ban("192.0.2.2", HOUR_S), {"192.0.2.1/32", "192.0.2.2/32"}),
+        (Ban("192.0.2.1", 0), {"192.0.2.2/32"}),  # a duration of 0 lifts the ban
         (ClearBans(), set()),
     ):
-        harness.request(request)
-        assert restored_state(PeerHarness(NETWORK, store=harness.store))[1] == expected
+        node.request(request)
+
+        # A second node on the same store sees only what the first has stored.
+        assert banned_subnets(NodeWithChain(store=node.store)) == stored_bans
 
 
 def test_damaged_tables_are_reported_as_unreadable() -> None:
-    store = run_and_stop(MemoryStore(), ALICE, "60.0.0.1").store
+    store = MemoryStore()
+    fill_all_tables(store, payment=ALICE.pay(SHOP), banned="60.0.0.1", peer="60.1.1.1")
+
+    # Cut each table off after its first word. `advance` makes the commit visible to readers.
     store.commit(Batch(tables=dict.fromkeys(TABLES, b"pychain")))
     store.advance()
-    assert [text.partition(":")[0] for text in logged_warnings(PeerHarness(NETWORK, store=store))] == [
+
+    warnings = NodeWithChain(store=store).logged_warnings()
+    assert [text.partition(":")[0] for text in warnings] == [
         f"the table '{name}' is unreadable and starts empty" for name in TABLES
     ]
