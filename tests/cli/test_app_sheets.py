@@ -168,6 +168,8 @@ def test_text_survives_an_export_and_an_import() -> None:
         ("tuple[str, str], str", (["", "a"], ""), (["", ""], "")),
         ("int, Pair | None", (1, {"a": "", "b": 0}), (2, {"a": "", "b": None})),
         ("str, str", ("a", ""), ("", "")),
+        ("str, str", (" ", "\t"), (" ", "\n")),
+        ("str, str | None", ("a", " "), (" ", None)),
     ],
 )
 def test_export_counts_the_rows_whose_empty_text_an_import_would_lose(

@@ -77,13 +77,13 @@ def count_ambiguous_rows(table: Fields, rows: Iterable[tuple[Any, Any]]) -> int:
     value_type = table.types["value"]
     record, count = _fields_of(value_type), 0
     for key, value in rows:
-        is_key_empty = all(part == "" for part in (key if isinstance(key, list | tuple) else [key]))
+        parts = key if isinstance(key, list | tuple) else [key]
         values = [(value and value[field], declared) for field, declared in record.items()] or [(value, value_type)]
         is_value_empty = all(each in ("", None) for each, _ in values)
         count += (
             any(each == "" and isinstance(declared, OptionalType) for each, declared in values)
             or (is_value_empty and value is not None and isinstance(value_type, OptionalType))
-            or (is_value_empty and is_key_empty)
+            or not any(_write_cell(each).strip() for each in (*parts, *[each for each, _ in values]))
         )
     return count
 
