@@ -145,8 +145,9 @@ def _advise_on_option(ctx: click.Context, option: str, arguments: Sequence[str])
         return f"no such option '{option}'; did you mean --{name}?"
     advice = next((text for names, text in _ADVICE_FOR_OPTIONS.items() if name in names.split()), None)
     # Such a command may have a similar option with another meaning, which click then suggests.
-    is_for_a_node = ctx.parent is None or ctx.info_name in ("node", "rpc") or "--network" in str(advice)
-    return f"no such option '{option}'; {advice}" if advice and is_for_a_node else None
+    is_for_a_node = ctx.parent is None or ctx.info_name in ("node", "rpc")
+    is_for_any_command = "--network" in str(advice) or name in ("rpcuser", "rpcpassword", "rpcwallet")
+    return f"no such option '{option}'; {advice}" if advice and (is_for_a_node or is_for_any_command) else None
 
 
 def _options_of(ctx: click.Context) -> list[str]:

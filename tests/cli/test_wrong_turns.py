@@ -14,6 +14,8 @@ ADVICE = {
     "-regtest getblockcount": "no such option '-regtest'; use --network dev",
     "mine 101 --regtest": "use --network dev",
     "-datadir=/srv/secret status": "no such option '-datadir'; did you mean --datadir?",
+    "status -rpcpassword=secret": "no such option '-rpcpassword'; commands log in with the node's cookie",
+    "wallet balance -rpcwallet=secret": "no such option '-rpcwallet'; use --wallet",
     "-help": "did you mean --help?",
     "node -daemon": "runs in the foreground",
     "node --rpcport 8332": "use --api-port",
