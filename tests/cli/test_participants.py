@@ -78,6 +78,23 @@ def test_name_in_two_cells_is_not_guessed(content: str) -> None:
         read(content)
 
 
+@pytest.mark.parametrize(
+    ("content", "doubt"),
+    [
+        ("name\nde Vries\n", None),
+        ("de Vries, Anna Maria\n", "taken for 2 people"),
+        ("name,surname\nAnna,Lee\n", "'surname' is not used"),
+        ("name,surname,account\nAnna,Lee,s1\n", None),
+        ("id,name\n1,Anna\n#N/A,Ben\n", "line 3 begins with #"),
+        ("# class 7b, autumn\nname\n# left in May\nAnna\n", None),
+    ],
+)
+def test_guess_that_can_split_shorten_or_omit_a_person_is_reported(content: str, doubt: str | None) -> None:
+    notes: list[str] = []
+    read_participants(content.encode(), (), notes.append)
+    assert [doubt is not None and doubt in line for line in notes] == [True] * (doubt is not None)
+
+
 def test_roster_keeps_each_cell_and_defuses_formulas() -> None:
     class_list = read("First name;Last name;Phone\nGerard;'t Hooft;+31 1²\n", "first name", "last name")
     roster = class_list.encode_roster()

@@ -66,7 +66,8 @@ def read_class_list(content: bytes, column: str | None, note: Callable[[str], No
     column: the heading or the number of the column with the names, or None to find it.
     note: is called with a sentence about each part of the file that is not used.
     """
-    rows = [SheetRow(line, [*map(clean_cell, cells)]) for line, cells in split_list(content, note)]
+    used = [row for row in split_list(content, note) if not is_comment(row)]
+    rows = [SheetRow(line, [*map(clean_cell, cells)]) for line, cells in used]
     header, index = find_header(rows, column)
     rows = rows_below(rows, header, note)
     if index is None and len(rows) == 1 and not any("@" in cell for cell in rows[0].cells[1:]):
@@ -95,7 +96,7 @@ def rows_below(rows: list[SheetRow], header: int | None, note: Callable[[str], N
 
 
 def split_list(content: bytes, note: Callable[[str], None]) -> list[SheetRow]:
-    """Returns the rows that are neither empty nor comments. Raises ConfigError if the file is no list."""
+    """Returns the rows that are not empty, including comments. Raises ConfigError if the file is no list."""
     try:
         text = decode_any_text(content)
     except DecodeError as error:
@@ -117,14 +118,14 @@ def split_list(content: bytes, note: Callable[[str], None]) -> list[SheetRow]:
         more = ", ..." if len(joined) > HEADER_ROWS else ""
         place = f"line {', '.join(joined[:HEADER_ROWS])}{more}"
         note(f"{place}: a cell in quotes goes on in the next line. Check that it does not hide other people")
-    return [
-        SheetRow(line, [cell.strip().strip("\x1a") for cell in cells]) for line, cells in written if _is_used(cells)
-    ]
+    filled = [row for row in written if any(map(clean_cell, row.cells))]
+    return [SheetRow(line, [cell.strip().strip("\x1a") for cell in cells]) for line, cells in filled]
 
 
-def _is_used(cells: Sequence[str]) -> bool:
-    cleaned = [*map(clean_cell, cells)]
-    return any(cleaned) and (not cleaned[0].startswith("#") or cleaned[0] == "#")
+def is_comment(row: SheetRow) -> bool:
+    """Returns True if a row begins with #, unless that is the heading of a column of numbers."""
+    first = clean_cell(row.cell(0))
+    return first.startswith("#") and first != "#"
 
 
 def clean_cell(cell: str) -> str:

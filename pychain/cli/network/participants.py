@@ -21,6 +21,7 @@ from pychain.cli.network.class_list import (
     derive_name,
     find_header,
     guess_column,
+    is_comment,
     list_cells,
     normalise_heading,
     quote,
@@ -73,12 +74,15 @@ def read_participants(content: bytes, columns: Sequence[str], note: Callable[[st
     columns: the headings or numbers of the columns that make up a real name. Without any, the column is searched for.
     note: is called with a sentence about each guess, and about each part of the file that is not used.
     """
-    rows = [SheetRow(line, [*map(unescape_formula, cells)]) for line, cells in split_list(content, note)]
-    header, rows, indexes = _find_names(rows, columns, note)
+    header, rows, indexes = _find_names(list(_read_rows(content, note)), columns, note)
     check_count(len(rows))
     headings = [] if header is None else header.cells
     account_index = _find_account_column(headings)
     shown_indexes = indexes or _find_parts_of_names(headings, note)
+    if indexes and not columns and account_index is None:
+        for index, heading in enumerate(headings):
+            if index not in indexes and PART_OF_NAME.fullmatch(normalise_heading(heading)):
+                note(f"the column {quote(heading)} is not used. To join two columns, repeat --column")
     width = max(len(headings), max(indexes, default=0) + 1)
     is_legacy = _has_legacy_encoding(content)
     if is_legacy:
@@ -100,6 +104,15 @@ def read_participants(content: bytes, columns: Sequence[str], note: Callable[[st
     problems |= _find_collisions([each for each in participants if each.row.line not in problems])
     sentences = [f"line {line}: {problem}" for line, problem in sorted(problems.items())]
     return ClassList(_roster_headings(headings, rows, indexes), participants, sentences)
+
+
+def _read_rows(content: bytes, note: Callable[[str], None]) -> Iterator[SheetRow]:
+    """Yields the rows that are no comments. Reports a comment that may be a person, as after the number `#17`."""
+    for row in split_list(content, note):
+        if not is_comment(row):
+            yield SheetRow(row.line, [*map(unescape_formula, row.cells)])
+        elif not row.cell(0).startswith("# ") and any(row.cells[1:]):
+            note(f"line {row.line} begins with #, so it is a comment and gets no card")
 
 
 # --- finding the columns
@@ -125,7 +138,10 @@ def _find_names(
     is_titled = bool(rows) and normalise_heading("".join(rows[0].cells)) in _HEADINGS
     rows = rows_below(rows, 0 if is_titled else None, note)
     if not columns and len(rows) == 1 and _is_line_of_people(rows[0]):
-        return None, [SheetRow(rows[0].line, [cell]) for cell in rows[0].cells if cell], [0]
+        people = [SheetRow(rows[0].line, [cell]) for cell in rows[0].cells if cell]
+        if len(people) > 1:
+            note(f"line {rows[0].line} is taken for {len(people)} people. Put a name with a comma in double quotes")
+        return None, people, [0]
     indexes = indexes or [guess_column(rows, note)]
     if not is_titled:
         note(f"no header was found, so line {rows[0].line} ({list_cells(rows[0])}) is taken for a person")
