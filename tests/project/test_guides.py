@@ -63,7 +63,7 @@ RUN_HERE = {
 BY_HAND = {
     "README.md": {
         "installs and starts what is under test: test_operations.py does the same with a wheel": [
-            "python3 -m venv .venv && .venv/bin/pip install -q . && .venv/bin/pychain devnet up -n 3",
+            "python3 -m venv .venv && .venv/bin/pip install -e . && .venv/bin/pychain devnet up -n 3",
         ],
         "this suite itself": [
             "python3 -m venv .venv && .venv/bin/pip install -q -e '.[test]' && .venv/bin/python -m pytest -n 2",
