@@ -78,7 +78,7 @@ def test_search_page_opens_the_block_once_it_is_mined(node: ApiNode, browser: Br
 
 
 def test_enter_repeats_an_identical_search(node: ApiNode, browser: Browser) -> None:
-    browser.visit("/")
+    browser.open()  # A page whose stream is still opening would search once more.
     count_requests_js = (
         "return performance.getEntriesByType('resource').filter(each => each.name.endsWith('/search?q=zz')).length"
     )

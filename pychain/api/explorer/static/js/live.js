@@ -16,7 +16,7 @@ import { HIDDEN_MS } from "./requests.js";
 
 const RETRY_MS = 3_000;
 /** The kinds that every page gets. The others are so frequent that only a page that shows them asks for them. */
-const BASIC_KINDS = ["tip", "reorg"];
+const BASIC_KINDS = ["tip", "reorg"], FREQUENT_KINDS = ["tx", "peer"];
 
 export class Live extends EventTarget {
   /** `connecting`, `live`, `away`, or `locked` if this browser has no login that allows reading. */
@@ -47,9 +47,9 @@ export class Live extends EventTarget {
     this.#connect();
   }
 
-  /** Makes the stream carry those of these kinds that it would otherwise leave out, and no others. */
+  /** Makes the stream carry the frequent kinds only if `kinds` has one of them. */
   select(kinds) {
-    const types = [...BASIC_KINDS, ...["tx", "peer"].filter((kind) => kinds.has(kind))].join();
+    const types = [...BASIC_KINDS, ...(FREQUENT_KINDS.some((kind) => kinds.has(kind)) ? FREQUENT_KINDS : [])].join();
     if (types === this.#types) return;
     this.#types = types;
     if (this.#connection !== null) this.#connect();
