@@ -31,10 +31,14 @@ def condition(locked_until: int = 0) -> bytes:
     return wire.condition(wire.Way(1, (PAYER.key,), 1 if locked_until else 0, locked_until, b""))
 
 
+def shared_funding(locked_until: int = 0) -> bytes:
+    """Returns an ordinary transfer to the multisig account."""
+    return PAYER.transfer(PLAIN.genesis_hash, 0, wire.shared_account(condition(locked_until)), 10**6)
+
+
 def funding_block(locked_until: int = 0) -> Forged:
     """Returns a block 1 that pays to the multisig account."""
-    account = wire.shared_account(condition(locked_until))
-    return forge(PLAIN, "funding", ROOT, [PAYER.transfer(PLAIN.genesis_hash, 0, account, 10**6)])
+    return forge(PLAIN, "funding", ROOT, [shared_funding(locked_until)])
 
 
 def shared_payment(locked_until: int = 0) -> bytes:

@@ -101,6 +101,10 @@ class Blocks(dict[str, Forged]):
         super().__init__(genesis=genesis(network))
         self.network = network
         self._parents: dict[str, str] = {}
+        self.extend(diagram)
+
+    def extend(self, diagram: str) -> None:
+        """Add the blocks of another diagram, for example after a block from `add`."""
         for line in diagram.strip().splitlines():
             parent, *names = [name for word in line.split("-") for name in _expand_range(word.strip())]
             for name in names:
@@ -203,6 +207,12 @@ class NodeWithChain(PeerHarness):
         self.connect_chain_peer(chain).leave()
         self.chain = list(chain)
         assert self.tip == chain[-1].hash
+
+    def submit_blocks(self, blocks: Sequence[Forged]) -> None:
+        """Submit blocks as a miner does, without a peer. The node must accept them, if only on a side branch."""
+        for block in blocks:
+            answer = self.request(SubmitBlock(block.raw))
+            assert answer in (ACCEPTED, "inconclusive"), (block.name, answer)
 
     def mine(self, *transfers: bytes) -> Forged:
         """Submit and return a block on `chain` that has exactly these transfers. The node must not reject it."""
