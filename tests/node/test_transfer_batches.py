@@ -1,206 +1,221 @@
-"""Transfers in bulk: signatures are gathered into few jobs, the intake is bounded, and no peer is starved."""
+"""Transfers in bulk: signatures are gathered into few jobs, the intake is bounded, and no peer is starved.
+
+A job (`VerifyTransfers`) checks a batch of signatures in a worker. The tests hold these jobs, so `node.held` lists
+those that are running. A turn is the node's handling of one input.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
+from functools import cache
 from itertools import pairwise
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain.ledger.mempool.arrivals import AT_A_TIME, MAX_ARRIVED, Arrivals
 from pychain.node.effects import VerifyTransfers
-from pychain.node.inputs import Asked, AskedTogether, BytesReceived, Stop
-from pychain.node.requests import GetTemplate, Refused, SubmitTransfer
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import genesis
-from pychain.testing.chainspec.keys import Signer, signer
-from pychain.testing.chainspec.network import Network
-from tests.support.puppet import PeerHarness, Puppet, message
+from pychain.node.inputs import Asked, AskedTogether
+from pychain.node.requests import GetTemplate, SubmitTransfer
+from tests.support.vocabulary import CAROL, NETWORK, SHOP, Account, NodeWithChain, txid, with_bad_signature
 
-PAYERS = [signer(f"payer {number}") for number in range(60)]
-CAROL = signer("carol")
-NETWORK = Network(allocations=tuple((payer.key, 10**9) for payer in (*PAYERS, CAROL)))
-ROOT = genesis(NETWORK)
-BATCH = 256
-"""The most signatures in one verification job."""
-MAX_UNCHECKED = 4 * BATCH
-"""The number of waiting signatures at which the node stops handling further transfers."""
-PER_TURN = 256
-"""The most transfers that the node handles in one turn."""
+PAYERS = [Account(f"payer {number}") for number in range(60)]
+MANY_PAYERS = replace(NETWORK, allocations=tuple((account.key, 10**9) for account in (*PAYERS, CAROL)))
 
 
-def pay(sender: Signer, sequence: int, fee: int = 1000) -> bytes:
-    return sender.transfer(NETWORK.genesis_hash, sequence, CAROL.key, amount=1, fee=fee)
+@cache
+def _signed_payments() -> list[bytes]:
+    return [payer.pay(SHOP, sequence=sequence, network=MANY_PAYERS) for sequence in range(50) for payer in PAYERS]
 
 
-@pytest.fixture(scope="module")
-def raws() -> list[bytes]:
-    """Thousands of transfers of sixty accounts, each account's in sequence."""
-    return [pay(payer, sequence) for sequence in range(50) for payer in PAYERS]
-
-
-@pytest.fixture
-def harness() -> PeerHarness:
-    return PeerHarness(NETWORK, held_back=(VerifyTransfers,))
-
-
-def job_sizes(harness: PeerHarness) -> list[int]:
-    """Returns the sizes of the pending jobs."""
-    return [len(effect.transfers) for effect in harness.held if isinstance(effect, VerifyTransfers)]
-
-
-def mempool_size(harness: PeerHarness) -> int:
-    return len(harness.node.queries.mempool)
-
-
-def deliver_together(harness: PeerHarness, sent: list[tuple[Puppet, bytes]]) -> None:
-    """Queue messages from several peers before the node processes any of them."""
-    harness._inbox.extend(BytesReceived(puppet.peer, data) for puppet, data in sent)
-    harness.run()
+def valid_payments(*, count: int) -> list[bytes]:
+    """Returns up to 3,000 payments on `MANY_PAYERS`: the first of each of the 60 payers, then the second, and so on."""
+    return _signed_payments()[:count]
 
 
 # --- jobs
 
 
-def test_transfers_are_batched_only_while_a_job_is_running(harness: PeerHarness) -> None:
-    request_ids = [harness.start_request(SubmitTransfer(pay(payer, 0))) for payer in PAYERS[:9]]
-    assert job_sizes(harness) == [1]
-    harness.execute_oldest_held()
-    assert job_sizes(harness) == [8]
-    harness.release()
-    assert [request in harness.answers for request in request_ids] == [True] * 9
-    assert mempool_size(harness) == 9
+def test_transfers_are_batched_only_while_a_job_is_running() -> None:
+    node = NodeWithChain(MANY_PAYERS)
+    node.hold(VerifyTransfers)
+
+    # The first payment starts a job at once. The other eight wait for it to finish, and then share the next job.
+    submissions = [node.start_request(SubmitTransfer(payment)) for payment in valid_payments(count=9)]
+    assert [len(job.transfers) for job in node.held] == [1]
+    node.execute_oldest_held()
+    assert [len(job.transfers) for job in node.held] == [8]
+
+    node.release()
+    assert sorted(node.answers) == submissions
+    assert len(node.mempool()) == 9
 
 
-def test_large_batch_gets_its_own_job_and_results_stay_ordered(harness: PeerHarness, raws: list[bytes]) -> None:
-    """Each account has transfers in both jobs, and the second job finishes first."""
-    first, second = (
-        AskedTogether(tuple([Asked(number, SubmitTransfer(raws[number])) for number in numbers]))
-        for numbers in (range(100), range(100, 200))
-    )
-    harness.deliver(first)
-    harness.deliver(second)
-    assert job_sizes(harness) == [100, 100]
-    harness.held.reverse()
-    harness.execute_oldest_held()
-    assert (mempool_size(harness), harness.answers) == (0, {})
-    harness.release()
-    assert harness.answers == {number: wire.sha256d(raw) for number, raw in enumerate(raws[:200])}
-    assert mempool_size(harness) == 200
+def test_large_batch_gets_its_own_job_and_results_stay_ordered() -> None:
+    node, payments = NodeWithChain(MANY_PAYERS), valid_payments(count=200)
+    node.hold(VerifyTransfers)
+    requests = [Asked(request_id, SubmitTransfer(payment)) for request_id, payment in enumerate(payments)]
+    node.deliver(AskedTogether(tuple(requests[:100])))
+    node.deliver(AskedTogether(tuple(requests[100:])))
+    assert [len(job.transfers) for job in node.held] == [100, 100]
+
+    # The second job finishes first. Its results must wait, because each payer has earlier payments in the first job.
+    node.held.reverse()
+    node.execute_oldest_held()
+    assert node.mempool() == []
+    assert node.answers == {}
+
+    node.release()
+    assert node.answers == {request_id: txid(payment) for request_id, payment in enumerate(payments)}
+    assert len(node.mempool()) == 200
 
 
-def test_simultaneous_requests_share_one_job_and_are_all_answered(harness: PeerHarness) -> None:
-    raws = [pay(payer, 0) for payer in PAYERS[:20]]
-    raws[7] = raws[7][:-64] + bytes(64)
-    harness.deliver(AskedTogether(tuple([Asked(number, SubmitTransfer(raw)) for number, raw in enumerate(raws)])))
-    assert job_sizes(harness) == [20]
-    harness.release()
-    refused = harness.answers.pop(7)
-    assert isinstance(refused, Refused)
-    assert refused.code == "bad-tx-signature"
-    assert harness.answers == {number: wire.sha256d(raw) for number, raw in enumerate(raws) if number != 7}
+def test_simultaneous_requests_share_one_job_and_are_all_answered() -> None:
+    node = NodeWithChain(MANY_PAYERS)
+    node.hold(VerifyTransfers)
+    by_request_id = dict(enumerate(valid_payments(count=20)))
+    by_request_id[7] = with_bad_signature(by_request_id[7])
+
+    node.deliver(AskedTogether(tuple(Asked(id_, SubmitTransfer(payment)) for id_, payment in by_request_id.items())))
+    assert [len(job.transfers) for job in node.held] == [20]
+
+    node.release()
+    assert node.answers.pop(7).code == "bad-tx-signature"
+    assert node.answers == {id_: txid(payment) for id_, payment in by_request_id.items() if id_ != 7}
 
 
-def test_simultaneous_requests_are_all_refused_by_a_stopped_node(harness: PeerHarness) -> None:
-    harness.deliver(Stop())
-    harness.deliver(AskedTogether((Asked(1, GetTemplate()), Asked(2, GetTemplate()))))
-    answers = [harness.answers.pop(number) for number in (1, 2)]
-    assert [answer.code for answer in answers if isinstance(answer, Refused)] == ["stopping", "stopping"]
+def test_simultaneous_requests_are_all_refused_by_a_stopped_node() -> None:
+    node = NodeWithChain()
+    node.stop()
+
+    node.deliver(AskedTogether((Asked(1, GetTemplate()), Asked(2, GetTemplate()))))
+    assert {request_id: answer.code for request_id, answer in node.answers.items()} == {1: "stopping", 2: "stopping"}
 
 
-def test_job_size_and_unchecked_transfers_are_bounded(harness: PeerHarness, raws: list[bytes]) -> None:
-    """Over a thousand signatures wait; other arrivals stay queued, and need no turns until there is room."""
-    peer = harness.connect_peer()
-    peer.send(message("txs", raws[:1000]))
-    other = harness.connect_peer()
-    other.send(message("txs", raws[1000:2000]))
-    assert len(job_sizes(harness)) == 2
-    intake = harness.node._parts.ledger.transfers
-    assert MAX_UNCHECKED <= len(intake.raws_in_transit()) < MAX_UNCHECKED + PER_TURN
-    assert intake._arrived.count(other.peer) > 0
-    deadline = harness.node.deadline()
-    assert deadline is None or deadline > harness.mono_ns
+def test_job_size_and_unchecked_transfers_are_bounded() -> None:
+    node, payments = NodeWithChain(MANY_PAYERS), valid_payments(count=2_000)
+    node.hold(VerifyTransfers)
+    node.connect_peer().send_transfers(*payments[:1_000])
+    second_peer = node.connect_peer()
+    second_peer.send_transfers(*payments[1_000:])
+
+    # The node handles 256 transfers in a turn, until 1,024 wait for their signature checks. The rest stays queued.
+    intake = node.node._parts.ledger.transfers
+    assert len(node.held) == 2
+    assert 1_024 <= len(intake.raws_in_transit()) < 1_024 + 256
+    assert intake._arrived.count(second_peer.peer) > 0
+
+    # The queue needs no turns until there is room, so no timer may be due now.
+    deadline = node.node.deadline()
+    assert deadline is None or deadline > node.mono_ns
+
     for _ in range(4):
-        harness.execute_oldest_held()
-        assert max(job_sizes(harness)) <= BATCH
-        assert len(job_sizes(harness)) <= 2
-    harness.release()
-    assert mempool_size(harness) == 2000
+        node.execute_oldest_held()
+        assert len(node.held) <= 2
+        assert max(len(job.transfers) for job in node.held) <= 256
+
+    node.release()
+    assert len(node.mempool()) == 2_000
 
 
-def test_forged_signature_in_a_batch_affects_only_its_transfer(harness: PeerHarness, raws: list[bytes]) -> None:
-    honest, liar = harness.connect_peer(), harness.connect_peer()
-    forged = pay(CAROL, 0)[:-64] + bytes(64)
-    deliver_together(harness, [(honest, message("txs", raws[:400])), (liar, message("txs", [forged]))])
-    harness.release()
-    assert mempool_size(harness) == 400
+def test_forged_signature_in_a_batch_affects_only_its_transfer() -> None:
+    node = NodeWithChain(MANY_PAYERS)
+    node.hold(VerifyTransfers)
+    honest, forger = node.connect_peer(), node.connect_peer()
+
+    # The forgery shares a job with transfers of the honest peer.
+    with node.simultaneous_inputs():
+        honest.send_transfers(*valid_payments(count=400))
+        forger.send_transfers(with_bad_signature(CAROL.pay(SHOP, network=MANY_PAYERS)))
+    node.release()
+
+    assert len(node.mempool()) == 400
     assert honest.closed is None
-    assert liar.closed is not None
+    assert forger.closed is not None
 
 
 # --- fairness
 
 
-def test_flood_does_not_starve_another_peer(harness: PeerHarness, raws: list[bytes]) -> None:
-    """One peer floods, another sends a single transfer, which is in the mempool after a few jobs."""
-    flooder, honest = harness.connect_peer(), harness.connect_peer()
-    flood = iter([raws[index : index + 500] for index in range(0, len(raws), 500)])
-    deliver_together(harness, [(flooder, message("txs", next(flood))) for _ in range(4)])
-    honest_transfer = pay(CAROL, 0)
-    harness.deliver(BytesReceived(honest.peer, message("txs", [honest_transfer])))
-    steps = 0
-    while honest_transfer not in [pending.transfer.raw for pending in harness.node.queries.mempool.entries()]:
-        harness.execute_oldest_held()
-        deliver_together(harness, [(flooder, message("txs", each)) for each in [next(flood, [])] if each])
-        steps += 1
-    assert steps <= MAX_UNCHECKED // BATCH + 3
+def test_flood_does_not_starve_another_peer() -> None:
+    node, flood = NodeWithChain(MANY_PAYERS), valid_payments(count=3_000)
+    node.hold(VerifyTransfers)
+    flooder, honest = node.connect_peer(), node.connect_peer()
+    messages = [flood[start : start + 500] for start in range(0, 3_000, 500)]
+    with node.simultaneous_inputs():
+        for _ in range(4):
+            flooder.send_transfers(*messages.pop(0))
+
+    # The jobs finish one by one, and the flood goes on meanwhile.
+    payment = CAROL.pay(SHOP, network=MANY_PAYERS)
+    honest.send_transfers(payment)
+    finished_jobs = 0
+    while payment not in node.mempool():
+        node.execute_oldest_held()
+        finished_jobs += 1
+        if messages:
+            flooder.send_transfers(*messages.pop(0))
+
+    # About four jobs' worth of signatures were waiting already. After those, the peers take turns.
+    assert finished_jobs <= 4 + 3
 
 
-def test_flood_does_not_delay_answers_to_other_peers(harness: PeerHarness, raws: list[bytes]) -> None:
-    flooder, honest = harness.connect_peer(), harness.connect_peer()
-    deliver_together(
-        harness, [(flooder, message("txs", raws[:1000]))] * 3 + [(honest, message("ping", 7))] + [(flooder, b"")]
-    )
+def test_flood_does_not_delay_answers_to_other_peers() -> None:
+    node = NodeWithChain(MANY_PAYERS)
+    node.hold(VerifyTransfers)
+    flooder, honest = node.connect_peer(), node.connect_peer()
+
+    with node.simultaneous_inputs():
+        for _ in range(3):
+            flooder.send_transfers(*valid_payments(count=1_000))
+        honest.say("ping", 7)
+        flooder.send(b"")
+
+    # None of the flood's signature checks has finished yet.
     assert honest.all("pong") == [[7]]
 
 
-def test_turn_handles_a_bounded_number_of_transfers(harness: PeerHarness, raws: list[bytes]) -> None:
-    """However many transfers of however many peers are queued, each input does a bounded piece of work."""
-    waiting = [0]
-    harness.after_each_input(lambda: waiting.append(len(harness.node._parts.ledger.transfers.raws_in_transit())))
-    puppets = [harness.connect_peer() for _ in range(3)]
-    deliver_together(
-        harness,
-        [
-            (puppet, message("txs", raws[index : index + 700]))
-            for index, puppet in zip((0, 700, 1400), puppets, strict=True)
-        ],
-    )
-    handled_per_turn = [after - before for before, after in pairwise(waiting)]
-    assert max(handled_per_turn) == PER_TURN
-    assert waiting[-1] > 2 * PER_TURN
+def test_turn_handles_a_bounded_number_of_transfers() -> None:
+    node, payments = NodeWithChain(MANY_PAYERS), valid_payments(count=2_100)
+    node.hold(VerifyTransfers)
+    peers = [node.connect_peer() for _ in range(3)]
+
+    # No job finishes, so every transfer that the node has handled stays "in transit" to the mempool.
+    intake = node.node._parts.ledger.transfers
+    handled_so_far = [0]
+    node.after_each_input(lambda: handled_so_far.append(len(intake.raws_in_transit())))
+
+    with node.simultaneous_inputs():
+        for peer, start in zip(peers, (0, 700, 1_400), strict=True):
+            peer.send_transfers(*payments[start : start + 700])
+
+    handled_per_turn = [after - before for before, after in pairwise(handled_so_far)]
+    assert max(handled_per_turn) == 256
+    assert handled_so_far[-1] > 2 * 256
 
 
-# --- the queue of arrivals
+# --- the queue of arrivals, which has the bytes that each peer has sent until a turn handles them
 
 
-def drain(arrivals: Arrivals, budget: int) -> Iterator[tuple[int | None, int]]:
-    """Empty the queue. Yields the peer and the size of each batch."""
+def drain(arrivals: Arrivals, *, budget: int) -> Iterator[tuple[int | None, int]]:
+    """Empty the queue, with at most `budget` transfers in a turn. Yields the peer and the size of each batch."""
     while arrivals:
         yield from ((peer, len(raws)) for peer, raws in arrivals.pop_batches(budget))
 
 
 @given(st.lists(st.tuples(st.integers(1, 4), st.integers(0, 1500)), max_size=12), st.integers(1, 300))
-def test_arrivals_are_bounded_per_peer_and_popped_round_robin(puts: list[tuple[int, int]], budget: int) -> None:
+def test_arrivals_are_bounded_per_peer_and_popped_round_robin(messages: list[tuple[int, int]], budget: int) -> None:
+    # Each peer's queue keeps its first `MAX_ARRIVED` transfers.
     arrivals = Arrivals()
     expected: dict[int, list[bytes]] = {}
-    for number, (peer, size) in enumerate(puts):
+    for number, (peer, size) in enumerate(messages):
         raws = [b"%d %d" % (number, index) for index in range(size)]
         arrivals.put(raws, peer)
         expected[peer] = (expected.get(peer, []) + raws)[:MAX_ARRIVED]
         assert arrivals.count(peer) == len(expected[peer])
+
+    # Each turn keeps to its budget. A peer gets more than `AT_A_TIME` in a row only if no other peer is waiting.
     popped: dict[int, list[bytes]] = {}
     while arrivals:
         batches = list(arrivals.pop_batches(budget))
@@ -215,19 +230,25 @@ def test_arrivals_are_bounded_per_peer_and_popped_round_robin(puts: list[tuple[i
 
 def test_light_sender_waits_at_most_one_round() -> None:
     arrivals = Arrivals()
-    for peer in range(1, 9):
+    flooders, light_sender = range(1, 9), 99
+    for peer in flooders:
         arrivals.put([b"flood"] * 1000, peer)
-    arrivals.put([b"news"], 99)
-    order = [peer for peer, _ in drain(arrivals, PER_TURN)]
-    assert order.index(99) <= 8
+    arrivals.put([b"news"], light_sender)
+
+    served_peers = [peer for peer, _ in drain(arrivals, budget=256)]
+    assert served_peers.index(light_sender) <= len(flooders)
 
 
 def test_local_arrivals_are_unbounded_and_departed_peers_are_forgotten() -> None:
     arrivals = Arrivals()
-    arrivals.put([b"own"] * 5000, None)
-    arrivals.put([b"sent"] * 10, 7)
-    arrivals.forget(7)
-    arrivals.forget(8)
+    sending_peer, silent_peer = 7, 8
+    arrivals.put([b"own"] * 5000, peer=None)
+    arrivals.put([b"sent"] * 10, peer=sending_peer)
+
+    arrivals.forget(sending_peer)
+    arrivals.forget(silent_peer)
+
+    # A peer's queue would have kept only 1,000.
     assert list(arrivals.without_peer()) == [b"own"] * 5000
-    assert sum(size for _, size in drain(arrivals, 10**6)) == 5000
+    assert sum(size for _, size in drain(arrivals, budget=10**6)) == 5000
     assert not arrivals
