@@ -1,6 +1,7 @@
 """Block templates select the transfers that pay best, and give valid blocks.
 
-A chunk is a run of one account's transfers that is selected together, because later ones pay for earlier ones.
+A queue is one account's pending transfers, in sequence order. A chunk is a run of a queue that is selected together,
+because later transfers pay for earlier ones. `chunks_of` returns each as a tuple (start, end, fees, size).
 """
 
 from __future__ import annotations
@@ -17,29 +18,28 @@ from hypothesis import strategies as st
 
 from pychain import native
 from pychain.chain.block import decode_block
-from pychain.chain.transaction import Coinbase, Transfer, decode_transfer
+from pychain.chain.transaction import TRANSFER_BYTES, Transfer, decode_transfer
 from pychain.consensus.state import Account
 from pychain.ledger.mempool import Mempool, MempoolLimits
 from pychain.ledger.mempool.pending import Pending, Queue
 from pychain.ledger.template import MAX_MISSES, BlockTemplate, Selection, chunks_of, fold_branch
 from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.driver import ACCEPTED
-from pychain.testing.chainspec.keys import signer
 from pychain.testing.chainspec.network import EASY_BITS, GENESIS_TIME, Network
 from pychain.testing.chainspec.reference import ReferenceChain
 from tests.ledger.mempool.pool_model import key, transfer
 from tests.support.examples import examples
 from tests.support.operations import count_function_calls
+from tests.support.vocabulary import ALICE, BOB, CAROL
 
-TX_SIZE = 155
 BLOCK_OVERHEAD = 80 + 5 + 46 + 100
 """The maximum size of the header, the transaction count and the coinbase together."""
 UNLIMITED = 10**9
 
 
 @lru_cache(maxsize=4096)
-def pending(account: int, sequence: int, fee: int, memo: int = 0) -> Pending:
-    return Pending(transfer(key(account), sequence, fee, memo=memo), 0)
+def pending(*, account: int, sequence: int, fee: int, memo_bytes: int) -> Pending:
+    return Pending(transfer(key(account), sequence=sequence, fee=fee, memo_bytes=memo_bytes), since=0)
 
 
 def chunk_fee_rate(chunk: tuple[int, int, int, int]) -> Fraction:
@@ -50,12 +50,20 @@ def chunk_fee_rate(chunk: tuple[int, int, int, int]) -> Fraction:
 def queues_of(fee_lists: list[list[tuple[int, int]]]) -> list[Queue]:
     """Returns one queue for each inner list. Each pair in it is the fee and the memo length of one transfer."""
     return [
-        tuple(pending(account, sequence, fee, memo) for sequence, (fee, memo) in enumerate(fee_list))
+        tuple(
+            pending(account=account, sequence=sequence, fee=fee, memo_bytes=memo_bytes)
+            for sequence, (fee, memo_bytes) in enumerate(fee_list)
+        )
         for account, fee_list in enumerate(fee_lists)
     ]
 
 
-def select(queues: list[Queue], room: int, budget: int = UNLIMITED) -> Selection:
+def queues_with_fees(*fee_lists: list[int]) -> list[Queue]:
+    """Returns one queue for each list of fees. No transfer has a memo, so all have the same size."""
+    return queues_of([[(fee, 0) for fee in fee_list] for fee_list in fee_lists])
+
+
+def select(queues: list[Queue], *, room: int, budget: int = UNLIMITED) -> Selection:
     """Returns the selection for a block with `room` bytes for transfers, made in slices of `budget`."""
     selection = Selection(queues, BLOCK_OVERHEAD + room)
     assert not selection.is_complete
@@ -66,15 +74,15 @@ def select(queues: list[Queue], room: int, budget: int = UNLIMITED) -> Selection
     return selection
 
 
-def template_of(selection: Selection, **fields: int) -> BlockTemplate:
+def template_of(selection: Selection, *, height: int = 1, subsidy: int = 0) -> BlockTemplate:
     return BlockTemplate(
-        height=fields.get("height", 7),
+        height=height,
         prev_hash=bytes(32),
         bits=EASY_BITS,
         time=GENESIS_TIME + 60,
         min_time=GENESIS_TIME,
         max_time=GENESIS_TIME + 600,
-        coinbase_amount=50 + selection.fees,
+        coinbase_amount=subsidy + selection.fees,
         fees=selection.fees,
         transfers=tuple(selection.transfers),
     )
@@ -91,14 +99,16 @@ equal_size_queues = st.lists(st.lists(st.tuples(st.integers(0, 12), st.just(0)),
 @given(mixed_size_queues, st.integers(0, 5_000))
 def test_selection_consists_of_queue_prefixes_and_fits(fee_lists: list[list[tuple[int, int]]], room: int) -> None:
     queues = queues_of(fee_lists)
-    chosen = select(queues, room)
+    chosen = select(queues, room=room)
     assert chosen.fees == sum(each.fee for each in chosen.transfers)
     used = sum(len(each.raw) for each in chosen.transfers)
     assert used <= room
+
+    # Of each queue a prefix is selected, and the transfer after it does not fit any more.
     for queue in queues:
         selected = [each for each in chosen.transfers if queue and each.sender == queue[0].transfer.sender]
         assert selected == [each.transfer for each in queue[: len(selected)]]
-        if len(selected) < len(queue):  # the queue's next transfer must not fit
+        if len(selected) < len(queue):
             assert used + len(queue[len(selected)].transfer.raw) > room
 
 
@@ -107,7 +117,7 @@ def test_slice_budget_does_not_change_the_selection(
     fee_lists: list[list[tuple[int, int]]], room: int, budget: int
 ) -> None:
     queues = queues_of(fee_lists)
-    assert select(queues, room, budget).transfers == select(queues, room).transfers
+    assert select(queues, room=room, budget=budget).transfers == select(queues, room=room).transfers
 
 
 @given(st.lists(st.tuples(fees, st.sampled_from([0, 1, 512])), max_size=8), st.integers(0, 3))
@@ -123,10 +133,12 @@ def test_chunks_are_the_best_paying_runs(fee_list: list[tuple[int, int]], start:
         length = max(index for index, rate in enumerate(rates) if rate == max(rates)) + 1
         expected.append((first, first + length, *totals[length - 1]))
         first += length
+
+    # `chunks_of` returns the last chunk first.
     assert chunks_of(queue, start) == expected[::-1]
 
 
-def best_fees(queues: list[Queue], count: int) -> int:
+def best_fees(queues: list[Queue], *, count: int) -> int:
     """Returns the highest total fee of `count` transfers of equal size, if each queue contributes a prefix."""
     best = {0: 0}
     for queue in queues:
@@ -146,14 +158,16 @@ def test_equal_sized_selection_is_optimal_at_chunk_boundaries(fee_lists: list[li
     queues = queues_of(fee_lists)
     chunks = [chunk for queue in queues for chunk in chunks_of(queue)]
     chunks.sort(key=chunk_fee_rate, reverse=True)
-    ends = {0, *accumulate(end - start for start, end, _, _ in chunks)}
+    chunk_boundaries = {0, *accumulate(end - start for start, end, _, _ in chunks)}
+
+    # Try blocks with room for each number of transfers.
     total = sum(map(len, queues))
     for count in range(total + 2):
-        chosen = select(queues, count * TX_SIZE)
+        chosen = select(queues, room=count * TRANSFER_BYTES)
         assert len(chosen.transfers) == min(count, total)
-        best = best_fees(queues, count)
+        best = best_fees(queues, count=count)
         assert chosen.fees <= best
-        if count in ends:
+        if count in chunk_boundaries:
             assert chosen.fees == best
 
 
@@ -163,77 +177,103 @@ def test_equal_sized_selection_is_optimal_at_chunk_boundaries(fee_lists: list[li
 )
 def test_selection_is_optimal_for_falling_fees(fee_lists: list[list[tuple[int, int]]], count: int) -> None:
     queues = queues_of(fee_lists)
-    assert select(queues, count * TX_SIZE).fees == best_fees(queues, count)
+    assert select(queues, room=count * TRANSFER_BYTES).fees == best_fees(queues, count=count)
 
 
 def test_child_pays_for_its_parent() -> None:
-    queues = queues_of([[(10, 0), (990, 0)], [(400, 0)], [(450, 0)]])
-    chosen = select(queues, 3 * TX_SIZE).transfers
+    # The first queue pays 500 on average, which is more than either of the others.
+    queues = queues_with_fees([10, 990], [400], [450])
+    chosen = select(queues, room=3 * TRANSFER_BYTES).transfers
     assert [each.fee for each in chosen] == [10, 990, 450]
 
 
 def test_earlier_queue_wins_a_tie() -> None:
-    queues = queues_of([[(5, 0)], [(5, 0)], [(5, 0)]])
-    assert select(queues, 2 * TX_SIZE).transfers == [queues[0][0].transfer, queues[1][0].transfer]
+    first, second, third = queues_with_fees([5], [5], [5])
+    chosen = select([first, second, third], room=2 * TRANSFER_BYTES).transfers
+    assert chosen == [first[0].transfer, second[0].transfer]
 
 
 def test_rounding_does_not_affect_the_order() -> None:
     """The second queue pays one unit more in total, which rounded fee rates would hide."""
-    queues = queues_of([[(1_000, 0)] * 60, [(1_000, 0)] * 59 + [(1_001, 0)]])
-    assert select(queues, 60 * TX_SIZE).fees == 60_001
+    queues = queues_with_fees([1_000] * 60, [1_000] * 59 + [1_001])
+    assert select(queues, room=60 * TRANSFER_BYTES).fees == 60_001
 
 
 def test_partial_chunk_competes_by_its_own_rate() -> None:
-    """The first queue's chunk of three does not fit, and its first two transfers pay less than the other queues."""
-    queues = queues_of([[(0, 0), (30, 0), (900, 0)], [(20, 0)], [(10, 0)]])
-    assert [each.fee for each in select(queues, 2 * TX_SIZE).transfers] == [20, 10]
-    assert [each.fee for each in select(queues_of([[(0, 0), (30, 0), (900, 0)]]), 2 * TX_SIZE).transfers] == [0, 30]
+    chunk_of_three, *others = queues_with_fees([0, 30, 900], [20], [10])
+
+    # Only the chunk's first two transfers fit. The one with the fee of 900 cannot pay for them then.
+    chosen = select([chunk_of_three, *others], room=2 * TRANSFER_BYTES).transfers
+    assert [each.fee for each in chosen] == [20, 10]
+
+    # Without competition, that part is still selected.
+    chosen = select([chunk_of_three], room=2 * TRANSFER_BYTES).transfers
+    assert [each.fee for each in chosen] == [0, 30]
 
 
 def test_block_too_small_for_any_transfer_is_empty() -> None:
-    queues = queues_of([[(5, 0)]])
-    for room in (-BLOCK_OVERHEAD, -1, 0, TX_SIZE - 1):
-        assert select(queues, room).transfers == []
-    assert len(select(queues, TX_SIZE).transfers) == 1
+    queues = queues_with_fees([5])
+    for room in (-BLOCK_OVERHEAD, -1, 0, TRANSFER_BYTES - 1):
+        assert select(queues, room=room).transfers == []
+    assert len(select(queues, room=TRANSFER_BYTES).transfers) == 1
 
 
 def test_search_in_a_full_block_stops_after_bounded_misses() -> None:
     """A miss is a transfer that is too large for the remaining room. Beyond `MAX_MISSES`, the cost does not grow."""
 
-    def search_cost(oversized: int) -> int:
-        queues = queues_of([[(10**9, 0)], *[[(number, 200)] for number in range(oversized)]])
-        selection = Selection(queues, BLOCK_OVERHEAD + TX_SIZE + 200)
+    def calls_of_the_search(*, misses: int) -> int:
+        # The best transfer leaves 200 bytes of room. That is too little for the others, whose memos alone have 200.
+        best, too_large = [(10**9, 0)], [[(fee, 200)] for fee in range(misses)]
+        queues = queues_of([best, *too_large])
+        selection = Selection(queues, BLOCK_OVERHEAD + TRANSFER_BYTES + 200)
         assert not selection.advance(2 * len(queues))  # this call only ranks the queues
-        operations = count_function_calls(lambda: selection.advance(UNLIMITED))
+
+        calls = count_function_calls(lambda: selection.advance(UNLIMITED))
         assert selection.is_complete
         assert len(selection.transfers) == 1
-        return operations
+        return calls
 
-    assert search_cost(MAX_MISSES // 2) < search_cost(MAX_MISSES) == search_cost(3 * MAX_MISSES)
+    calls_at_the_limit = calls_of_the_search(misses=MAX_MISSES)
+    assert calls_of_the_search(misses=MAX_MISSES // 2) < calls_at_the_limit
+    assert calls_of_the_search(misses=3 * MAX_MISSES) == calls_at_the_limit
 
 
 def test_miss_limit_counts_only_consecutive_misses() -> None:
-    """Transfers with an odd rate fit, and the others are too large. Each transfer that fits resets the miss count."""
-    oversized = MAX_MISSES // 2 + 1
-    rates = [9, *[8] * oversized, 7, *[6] * oversized, 5]
+    def small(*, fee_per_byte: int) -> list[tuple[int, int]]:
+        return [(fee_per_byte * TRANSFER_BYTES, 0)]
+
+    def too_large(*, fee_per_byte: int) -> list[tuple[int, int]]:
+        return [(fee_per_byte * 4 * TRANSFER_BYTES, 3 * TRANSFER_BYTES)]
+
+    # The two runs of misses are over the limit together. But the small transfer between them resets the count.
+    run = MAX_MISSES // 2 + 1
     queues = queues_of(
-        [[(rate * (TX_SIZE + memo), memo)] for rate in rates for memo in [0 if rate % 2 else 3 * TX_SIZE]]
+        [
+            small(fee_per_byte=9),
+            *[too_large(fee_per_byte=8)] * run,
+            small(fee_per_byte=7),
+            *[too_large(fee_per_byte=6)] * run,
+            small(fee_per_byte=5),
+        ]
     )
-    assert [each.fee for each in select(queues, 3 * TX_SIZE).transfers] == [9 * TX_SIZE, 7 * TX_SIZE, 5 * TX_SIZE]
+
+    chosen = select(queues, room=3 * TRANSFER_BYTES).transfers
+    assert [each.fee / TRANSFER_BYTES for each in chosen] == [9, 7, 5]
 
 
-@pytest.mark.parametrize("shape", [(1_000, 1), (20, 64)])
-@pytest.mark.parametrize("falling", [True, False])
-def test_selection_slice_keeps_to_its_budget(shape: tuple[int, int], falling: bool) -> None:
-    """Each call of `advance` makes at most 20 function calls per unit of its budget, plus those for one queue."""
-    accounts, length = shape
-    fees = range(length, 0, -1) if falling else range(length)
-    queues = queues_of([[(fee, 0) for fee in fees] for _ in range(accounts)])
-    selection = Selection(queues, BLOCK_OVERHEAD + 600 * TX_SIZE)
-    slices = []
+@pytest.mark.parametrize(("accounts", "length"), [(1_000, 1), (20, 64)])
+@pytest.mark.parametrize(("first_fee", "fee_step"), [(64, -1), (0, 1)], ids=["falling fees", "rising fees"])
+def test_selection_slice_keeps_to_its_budget(accounts: int, length: int, first_fee: int, fee_step: int) -> None:
+    # With falling fees, each transfer is a chunk. With rising fees, each queue is one chunk.
+    fee_list = [first_fee + fee_step * sequence for sequence in range(length)]
+    selection = Selection(queues_with_fees(*[fee_list] * accounts), BLOCK_OVERHEAD + 600 * TRANSFER_BYTES)
+
+    calls_per_slice, budget = [], 100
     while not selection.is_complete:
-        slices.append(count_function_calls(lambda: selection.advance(100)))
-    assert max(slices) <= 20 * (100 + length)
+        calls_per_slice.append(count_function_calls(lambda: selection.advance(budget)))
+
+    # A slice may exceed its budget by one queue, and makes at most 20 calls for each unit.
+    assert max(calls_per_slice) <= 20 * (budget + length)
 
 
 # --- the block
@@ -241,10 +281,12 @@ def test_selection_slice_keeps_to_its_budget(shape: tuple[int, int], falling: bo
 
 @pytest.mark.parametrize("count", range(71))
 def test_merkle_branch_folds_to_the_root(count: int) -> None:
-    template = template_of(select(queues_of([[(1, 0)] for _ in range(count)]), UNLIMITED))
+    template = template_of(select(queues_with_fees(*[[1]] * count), room=UNLIMITED))
     coinbase = template.coinbase(key(0), bytes(32))
     txids = [coinbase.txid, *[each.txid for each in template.transfers]]
     assert len(txids) == count + 1
+
+    # A miner gets the root from the branch and its own coinbase. Two other implementations compute it from all txids.
     root = fold_branch(coinbase.txid, template.merkle_branch)
     assert root == native.merkle_root(b"".join(txids)) == wire.merkle_root(txids)
     assert len(template.merkle_branch) == count.bit_length()
@@ -253,23 +295,28 @@ def test_merkle_branch_folds_to_the_root(count: int) -> None:
 @settings(max_examples=examples(50))
 @given(mixed_size_queues, st.integers(BLOCK_OVERHEAD, 4_000), st.integers(32, 100), st.integers(-(2**31), 2**31 - 1))
 def test_built_block_matches_its_template(
-    fee_lists: list[list[tuple[int, int]]], max_block_bytes: int, extra: int, version: int
+    fee_lists: list[list[tuple[int, int]]], max_block_bytes: int, extra_bytes: int, version: int
 ) -> None:
     selection = Selection(queues_of(fee_lists), max_block_bytes)
     selection.advance(UNLIMITED)
     while not selection.is_complete:
         selection.advance(UNLIMITED)
-    template = template_of(selection)
-    coinbase = template.coinbase(key(9), b"x" * extra)
-    block = template.block(coinbase, template.time + 5, 77, version)
+    template = template_of(selection, height=7, subsidy=50)
+
+    coinbase = template.coinbase(ALICE.key, b"x" * extra_bytes)
+    block = template.block(coinbase, template.time + 5, nonce=77, version=version)
     assert len(block.raw) <= max_block_bytes
     assert decode_block(block.raw) == block
     assert block.transactions == (coinbase, *selection.transfers)
-    assert coinbase == Coinbase(coinbase.raw, coinbase.txid, 7, key(9), 50 + selection.fees, b"x" * extra)
+    assert (coinbase.height, coinbase.recipient, coinbase.extra) == (7, ALICE.key, b"x" * extra_bytes)
+    assert coinbase.amount == 50 + selection.fees
+
     header = block.header
     assert (header.version, header.prev_hash, header.bits) == (version, template.prev_hash, EASY_BITS)
     assert (header.time, header.nonce) == (template.time + 5, 77)
     assert header.merkle_root == native.merkle_root(block.txids)
+
+    # The miner's prefix is the same header with a nonce of 0, which is its last four bytes.
     prefix = template.header_prefix(coinbase, template.time + 5, version)
     assert prefix[:76] == header.raw[:76]
     assert prefix[76:] == bytes(4)
@@ -278,20 +325,22 @@ def test_built_block_matches_its_template(
 
 def test_block_with_a_long_transaction_count_still_fits() -> None:
     """Past 252 transactions the count takes three bytes."""
-    queues = queues_of([[(1, 0)] for _ in range(300)])
-    for room in (252 * TX_SIZE, 253 * TX_SIZE, 300 * TX_SIZE):
-        selection = select(queues, room)
-        block = template_of(selection).block(template_of(selection).coinbase(key(0), bytes(100)), GENESIS_TIME, 0)
-        assert len(selection.transfers) == room // TX_SIZE
+    queues = queues_with_fees(*[[1]] * 300)
+    for room in (252 * TRANSFER_BYTES, 253 * TRANSFER_BYTES, 300 * TRANSFER_BYTES):
+        selection = select(queues, room=room)
+        template = template_of(selection)
+        largest_coinbase = template.coinbase(key(0), bytes(100))
+        block = template.block(largest_coinbase, GENESIS_TIME, nonce=0)
+        assert len(selection.transfers) == room // TRANSFER_BYTES
         assert len(block.raw) <= BLOCK_OVERHEAD + room
 
 
 # --- on a chain
 
 
-SIGNERS = [signer(f"payer {number}") for number in range(3)]
-NETWORK = Network(
-    allocations=tuple((each.key, 10_000) for each in SIGNERS), max_block_bytes=BLOCK_OVERHEAD + 5 * TX_SIZE
+PAYERS = [ALICE, BOB, CAROL]
+SMALL_BLOCKS = Network(
+    allocations=tuple((each.key, 10_000) for each in PAYERS), max_block_bytes=BLOCK_OVERHEAD + 5 * TRANSFER_BYTES
 )
 MINER = sha256(b"miner").digest()
 
@@ -300,7 +349,7 @@ class MiningHarness:
     """A mempool over a reference chain, and blocks mined from its templates."""
 
     def __init__(self) -> None:
-        self.chain = ReferenceChain(NETWORK.toml(), GENESIS_TIME + 10_000)
+        self.chain = ReferenceChain(SMALL_BLOCKS.toml(), GENESIS_TIME + 10_000)
         self.pool = Mempool(MempoolLimits(relay_fee=0), self)
         self.height = 0
         self.time = GENESIS_TIME
@@ -311,12 +360,13 @@ class MiningHarness:
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
         return [self.account(key) for key in keys]
 
-    def pay(self, payer: int, fee: int, amount: int) -> bool:
+    def pay(self, *, payer: int, fee: int, amount: int) -> bool:
         """Pay the next payer. Returns False if the balance does not cover the payment."""
-        sender, recipient = SIGNERS[payer].key, SIGNERS[(payer + 1) % 3].key
-        sequence = self.pool.next_sequence(sender)
-        raw = SIGNERS[payer].transfer(NETWORK.genesis_hash, sequence, recipient, amount, fee)
-        covered = sum(each.cost for each in self.pool.queue(sender)) + amount + fee <= self.account(sender).balance
+        sender, recipient = PAYERS[payer], PAYERS[(payer + 1) % 3]
+        sequence = self.pool.next_sequence(sender.key)
+        raw = sender.pay(recipient, sequence=sequence, amount=amount, fee=fee, network=SMALL_BLOCKS)
+        pending_cost = sum(each.cost for each in self.pool.queue(sender.key))
+        covered = pending_cost + amount + fee <= self.account(sender.key).balance
         if covered:
             self.pool.check(decode_transfer(raw))
             self.pool.add(decode_transfer(raw), 0)
@@ -324,30 +374,33 @@ class MiningHarness:
 
     def mine(self) -> tuple[Transfer, ...]:
         """Mine a block from a template, and check that the reference chain accepts it."""
-        selection = Selection(self.pool.queues(), NETWORK.max_block_bytes)
+        selection = Selection(self.pool.queues(), SMALL_BLOCKS.max_block_bytes)
         while not selection.advance(10):
             pass
+
         self.height += 1
         self.time += 10
         template = BlockTemplate(
-            self.height,
-            self.chain.tip(),
-            EASY_BITS,
-            self.time,
-            self.time,
-            self.time + 100,
-            NETWORK.subsidy(self.height) + selection.fees,
-            selection.fees,
-            tuple(selection.transfers),
+            height=self.height,
+            prev_hash=self.chain.tip(),
+            bits=EASY_BITS,
+            time=self.time,
+            min_time=self.time,
+            max_time=self.time + 100,
+            coinbase_amount=SMALL_BLOCKS.subsidy(self.height) + selection.fees,
+            fees=selection.fees,
+            transfers=tuple(selection.transfers),
         )
+
         coinbase = template.coinbase(MINER, bytes(32))
         nonce, _ = native.search(template.header_prefix(coinbase, self.time), template.target, 0, 2**32)
         assert nonce is not None
         block = template.block(coinbase, self.time, nonce)
         assert self.chain.submit(block.raw) == ACCEPTED
         assert self.chain.tip() == block.hash
-        touched = [each.key for each in SIGNERS]
-        self.pool.rebase(touched, [], [each.txid for each in template.transfers], 0)
+
+        touched = [each.key for each in PAYERS]
+        self.pool.rebase(touched, returned=[], mined=[each.txid for each in template.transfers], wall_s=0)
         self.pool.rebuild_stale(UNLIMITED)
         assert self.pool.pop_changes() == []
         return template.transfers
@@ -360,11 +413,14 @@ payments = st.tuples(st.integers(0, 2), st.integers(0, 500), st.integers(0, 4_00
 @settings(max_examples=examples(15))
 @given(st.lists(st.lists(payments, max_size=8), min_size=1, max_size=4))
 def test_blocks_from_templates_are_valid(rounds: list[list[tuple[int, int, int]]]) -> None:
+    # `mine` asserts that the reference implementation of the rules accepts each block.
     harness = MiningHarness()
     paid = mined = 0
     for payments in rounds:
-        paid += sum(harness.pay(*payment) for payment in payments)
+        paid += sum(harness.pay(payer=payer, fee=fee, amount=amount) for payer, fee, amount in payments)
         mined += len(harness.mine())
+
+    # A block has room for only five transfers, so some may be left.
     while len(harness.pool):
         mined += len(harness.mine())
     assert mined == paid

@@ -22,15 +22,25 @@ def key(number: int) -> bytes:
     return sha256(b"account %d" % number).digest()
 
 
-def transfer(
-    sender: bytes, sequence: int, fee: int, *, amount: int = 1, memo: int = 0, to: bytes = key(0), variant: int = 0
-) -> Transfer:
-    """Returns a transfer with a fake signature.
+ALICE, BOB, CAROL, NEWCOMER = key(1), key(2), key(3), key(4)
+"""Public keys. As in the node's tests, the newcomer has no coins."""
 
-    `memo` is the length of the memo in bytes. `variant` goes into the signature, so that transfers with equal fields
-    can have different txids.
+
+def transfer(
+    sender: bytes,
+    *,
+    sequence: int,
+    fee: int,
+    amount: int = 1,
+    memo_bytes: int = 0,
+    to: bytes = key(0),
+    variant: int = 0,
+) -> Transfer:
+    """Returns a transfer with a fake signature. Equal arguments give the same transfer.
+
+    variant: goes into the signature, so that transfers with equal fields can have different txids.
     """
-    body = transfer_body(sender, sequence, to, amount, fee, b"m" * memo)
+    body = transfer_body(sender, sequence, to, amount, fee, b"m" * memo_bytes)
     return new_transfer(body, variant.to_bytes(SIGNATURE_BYTES, "little"))
 
 

@@ -32,19 +32,24 @@ def unverified(*transfers: Transfer) -> Unverified:
     return batch
 
 
-def rejection_reason(pool: Mempool, new: Transfer, in_verification: dict[int, Transfer] | None = None) -> Policy:
+def rejection_reason(pool: Mempool, new: Transfer, *, in_verification: Unverified | None = None) -> Policy:
     """Assert that the mempool rejects `new`, and return the violated policy.
 
-    `in_verification` holds the sender's transfers whose signatures are still being verified, by sequence.
+    in_verification: the sender's transfers whose signatures are still being verified.
     """
     with pytest.raises(PolicyError) as caught:
-        pool.check(new, unverified(*in_verification.values()) if in_verification else None)
+        pool.check(new, in_verification)
     assert str(caught.value).startswith(f"{caught.value.policy.value}: ")
     return caught.value.policy
 
 
-def connect(pool: Mempool, chain: FakeChain, *transfers: Transfer) -> None:
+def connect_block(pool: Mempool, chain: FakeChain, *transfers: Transfer) -> None:
     """Mine the transfers in a new block, and notify the mempool. Its queues are stale until they are rebuilt."""
     mined = chain.connect(transfers)
     assert mined == list(transfers)
-    pool.rebase([*chain.state], [], [each.txid for each in mined], 0)
+    pool.rebase(touched=[*chain.state], returned=[], mined=[each.txid for each in mined], wall_s=0)
+
+
+def disconnect_block(pool: Mempool, chain: FakeChain, *, wall_s: int = 0) -> None:
+    """Undo the last block, and give its transfers to the mempool. Its queues are stale until they are rebuilt."""
+    pool.rebase(touched=[*chain.state], returned=chain.disconnect(), mined=[], wall_s=wall_s)

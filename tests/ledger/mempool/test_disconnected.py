@@ -9,31 +9,25 @@ from pychain.chain.block import Block, decode_block
 from pychain.chain.transaction import Transfer
 from pychain.consensus.state import ABSENT, Account
 from pychain.ledger.mempool.disconnected import DisconnectedTransfers
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
+from tests.support.vocabulary import ALICE, SHOP, Blocks
 
-ALICE, BOB = signer("alice"), signer("bob")
-NETWORK = Network(allocations=((ALICE.key, 10**6), (BOB.key, 10**6)))
-TRANSFERS = [
-    ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, amount=amount, fee=1)
-    for sequence in range(4)
-    for amount in (1, 2)
-]
+PAYMENTS = [ALICE.pay(SHOP, sequence=sequence, amount=amount) for sequence in range(4) for amount in (1, 2)]
+"""Two conflicting payments for each sequence."""
 
 
-def block_of(name: str, transfers: list[bytes]) -> Block:
-    return decode_block(forge(NETWORK, name, genesis(NETWORK), transfers).raw)
+def block_of(transfers: list[bytes], *, name: str) -> Block:
+    return decode_block(Blocks().add(name, on="genesis", transfers=transfers).raw)
 
 
-BLOCKS = [block_of(f"block {i}", TRANSFERS[i % 8 : i % 8 + i % 4]) for i in range(12)]
+BLOCKS = [block_of(PAYMENTS[n % 8 :][: n % 4], name=f"variant {n}'s block") for n in range(12)]
+"""Blocks with up to three of the payments. Several blocks can have the same payment."""
 
 
 class FakeAccounts:
     """Alice's account has a sequence; no other account has sent anything."""
 
-    def __init__(self, sequence: int) -> None:
-        self._sequence = sequence
+    def __init__(self, *, alices_sequence: int) -> None:
+        self._sequence = alices_sequence
 
     def account(self, key: bytes) -> Account:
         return Account(10**6, self._sequence) if key == ALICE.key else ABSENT
@@ -56,6 +50,7 @@ def transfers_of(block: Block) -> list[Transfer]:
 def test_disconnected_transfers_return_unless_they_were_mined_again(
     reorgs: list[tuple[list[Block], list[Block]]], sequence: int, budget: int
 ) -> None:
+    # The model is the list of disconnected blocks, and the set of txids that were mined since they were disconnected.
     pool = DisconnectedTransfers()
     mined: dict[bytes, None] = {}
     disconnected_blocks: dict[bytes, Block] = {}
@@ -76,21 +71,26 @@ def test_disconnected_transfers_return_unless_they_were_mined_again(
         for transfer in transfers_of(block)
         if transfer.txid not in mined
     ]
+
+    # If the node stopped now, it would save the transfers of all disconnected blocks that are not yet processed.
     assert sorted(pool.raws()) == sorted(
         transfer.raw
         for block, is_disconnected in pool._unprocessed_blocks
         if is_disconnected
         for transfer in transfers_of(block)
     )
+
+    # Empty the pool in slices of `budget`.
     returned: list[Transfer] = []
     conflicted: list[Transfer] = []
     for _ in range(1_000):
         if not pool:
             break
-        valid, conflicting = pool.pop_transfers(budget, FakeAccounts(sequence))
+        valid, conflicting = pool.pop_transfers(budget, FakeAccounts(alices_sequence=sequence))
         returned += valid
         conflicted += conflicting
     assert not pool
+
     assert returned == [transfer for transfer in unconfirmed if transfer.sequence >= sequence]
     # A transfer below Alice's current sequence conflicts with a mined transfer.
     assert conflicted == [transfer for transfer in unconfirmed if transfer.sequence < sequence]

@@ -1,4 +1,7 @@
-"""The eviction heap (`QueueEnds`) chooses the same victims as sorting, while account queues change at random."""
+"""The eviction heap (`QueueEnds`) chooses the same victims as sorting, while account queues change at random.
+
+A victim is a transfer that is evicted to free a number of bytes, the excess. It is never from the exempt account.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,7 @@ from random import Random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pychain.chain.transaction import TRANSFER_BYTES
 from pychain.ledger.mempool.account_queue import AccountQueue
 from pychain.ledger.mempool.eviction import MAX_ENTRIES_PER_ACCOUNT, STEP, QueueEnds, Victim
 from pychain.ledger.mempool.pending import Pending
@@ -17,7 +21,7 @@ from tests.support.examples import examples
 class RandomQueues:
     """Account queues that change at random, and the eviction heap of their last transfers."""
 
-    def __init__(self, seed: int, accounts: int) -> None:
+    def __init__(self, *, seed: int, accounts: int) -> None:
         self.random = Random(seed)
         self.accounts = [key(number) for number in range(accounts)]
         self.by_sender: dict[bytes, AccountQueue] = {}
@@ -31,9 +35,18 @@ class RandomQueues:
         kind = self.random.choice(["grow", "grow", "pop", "mined", "gone"])
         if kind == "grow":
             self.variants += 1
-            size, fee = self.random.choice([0, 0, 100]), self.random.randrange(6) * 100
+            memo_bytes, fee = self.random.choice([0, 0, 100]), self.random.randrange(6) * 100
             queue.put(
-                Pending(transfer(sender, queue.start + len(queue.items), fee, memo=size, variant=self.variants), 0)
+                Pending(
+                    transfer(
+                        sender,
+                        sequence=queue.start + len(queue.items),
+                        fee=fee,
+                        memo_bytes=memo_bytes,
+                        variant=self.variants,
+                    ),
+                    0,
+                )
             )
         elif kind == "mined":
             queue.pop_first(1)
@@ -41,7 +54,7 @@ class RandomQueues:
             queue.pop_from(-1 if kind == "pop" else 0)
         if queue.items:
             self.ends.mark_changed(sender)
-            self.ends.catch_up(155)  # the size of a transfer without a memo
+            self.ends.catch_up(TRANSFER_BYTES)
         else:
             del self.by_sender[sender]
             self.ends.forget(sender)
@@ -58,12 +71,14 @@ class RandomQueues:
 @settings(max_examples=examples(40))
 @given(st.integers(0, 2**32), st.integers(1, 12))
 def test_queue_ends_find_the_cheapest_transfers_after_any_change(seed: int, accounts: int) -> None:
-    queues = RandomQueues(seed, accounts)
+    queues = RandomQueues(seed=seed, accounts=accounts)
     for _ in range(400):
         queues.mutate()
+
+        # A query updates the heap, so the test lets several changes pile up between queries.
         if queues.random.random() < 0.3:
             exempt = queues.random.choice([None, *queues.accounts])
-            excess = queues.random.choice([-5, 0, 1, 155, 156, 1_000, 10**6])
+            excess = queues.random.choice([-5, 0, 1, TRANSFER_BYTES, TRANSFER_BYTES + 1, 1_000, 10**6])
             assert queues.ends.cheapest(excess, exempt) == queues.expected_victims(excess, exempt)
 
 
@@ -74,11 +89,11 @@ def test_heap_size_stays_proportional_to_the_number_of_accounts() -> None:
     for step in range(30_000):
         queues.mutate()
         if step % 7 == 0:
-            queues.ends.cheapest(600)
+            queues.ends.cheapest(excess=600)
         largest_size = max(largest_size, len(queues.ends))
+
     # The heap is rebuilt in steps. So the upper bound is the sum of the old heap at its largest, the entries that are
     # pushed during the rebuild, and the new heap.
-    assert (
-        MAX_ENTRIES_PER_ACCOUNT * 200 < largest_size <= (MAX_ENTRIES_PER_ACCOUNT + 1) * 200 + 64 + 2 * (200 // STEP + 1)
-    )
-    assert queues.ends.cheapest(10**9) == queues.expected_victims(10**9, None)
+    old_heap, pushed_meanwhile, new_heap = MAX_ENTRIES_PER_ACCOUNT * 200 + 64, 2 * (200 // STEP + 1), 200
+    assert MAX_ENTRIES_PER_ACCOUNT * 200 < largest_size <= old_heap + pushed_meanwhile + new_heap
+    assert queues.ends.cheapest(excess=10**9) == queues.expected_victims(excess=10**9, exempt=None)

@@ -1,47 +1,59 @@
-"""The index of pending transfers by recipient, which removes stale entries lazily in `sweep`."""
+"""The index of pending transfers by recipient, which removes stale entries lazily in `sweep`.
+
+The index refers to the mempool's dictionary of transfers by txid, here `pool`. An entry is stale if its transfer is no
+longer in that dictionary. The entries are spread over `LISTS` lists, and a sweep cleans only some of them.
+"""
 
 from __future__ import annotations
 
 from pychain.ledger.mempool.indexes import LISTS, SLACK, Recipients
 from pychain.ledger.mempool.pending import Pending
-from tests.ledger.mempool.pool_model import key, transfer
-
-PAYEES = [key(number) for number in range(2 * LISTS)]
+from tests.ledger.mempool.pool_model import ALICE, BOB, key, transfer
 
 
 def test_recipient_index_forgets_removed_transfers() -> None:
     pool: dict[bytes, Pending] = {}
     index = Recipients(pool)
-    entries = [Pending(transfer(key(1), number, 0, to=payee), 0) for number, payee in enumerate(PAYEES)]
-    for pending in entries:
-        pool[pending.transfer.txid] = pending
-        index.add(pending)
+    entries = [Pending(transfer(ALICE, sequence=n, fee=0, to=key(n)), since=0) for n in range(2 * LISTS)]
+    for entry in entries:
+        pool[entry.transfer.txid] = entry
+        index.add(entry)
     assert len(index) == len(pool)
-    for pending in entries[:-10]:
-        del pool[pending.transfer.txid]
+
+    # One sweep for each removal keeps the size of the index in proportion to the pool.
+    removed, kept = entries[:-10], entries[-10:]
+    for entry in removed:
+        del pool[entry.transfer.txid]
         index.sweep()
         assert len(index) <= SLACK * len(pool) + LISTS
+
     for _ in range(LISTS):
         index.sweep()
     assert len(index) < 100
-    assert [index.paying(payee, 5) for payee in PAYEES[-11:]] == [[], *([pending] for pending in entries[-10:])]
+    assert index.paying(removed[-1].transfer.recipient, limit=5) == []
+    for entry in kept:
+        assert index.paying(entry.transfer.recipient, limit=5) == [entry]
 
 
 def test_recipient_index_does_not_sweep_for_a_few_removals() -> None:
-    """The transfer is not in the pool. Its stale entry stays in the index, but queries do not return it."""
     index = Recipients({})
-    index.add(Pending(transfer(key(1), sequence=0, fee=0, to=key(2)), 0))
+    index.add(Pending(transfer(ALICE, sequence=0, fee=0, to=BOB), since=0))
+
+    # The transfer is not in the pool. Its stale entry stays in the index, but queries do not return it.
     index.sweep()
-    assert (len(index), index.paying(key(2), 1)) == (1, [])
+    assert len(index) == 1
+    assert index.paying(BOB, limit=1) == []
 
 
 def test_recipient_index_lists_a_returned_transfer_once_as_the_newest() -> None:
-    """`first` is added again, as after a reorganisation. Queries return the newest transfers first."""
     pool: dict[bytes, Pending] = {}
     index = Recipients(pool)
-    first, second = (Pending(transfer(key(1), number, 0, to=key(2)), 0) for number in range(2))
-    for pending in (first, second, first):
-        pool[pending.transfer.txid] = pending
-        index.add(pending)
-    assert index.paying(key(2), 5) == [first, second]
-    assert index.paying(key(2), 1) == [first]
+    returned, other = [Pending(transfer(ALICE, sequence=sequence, fee=0, to=BOB), since=0) for sequence in range(2)]
+
+    # One transfer is added a second time, as after a reorganisation.
+    for entry in (returned, other, returned):
+        pool[entry.transfer.txid] = entry
+        index.add(entry)
+
+    assert index.paying(BOB, limit=5) == [returned, other]
+    assert index.paying(BOB, limit=1) == [returned]

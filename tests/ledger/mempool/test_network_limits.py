@@ -8,41 +8,45 @@ import pytest
 
 from pychain.chain.spec import packaged_spec
 from pychain.ledger.mempool import Mempool, MempoolLimits, Policy, network_limits
-from tests.ledger.mempool.pool_model import FakeChain, key, transfer
+from tests.ledger.mempool.pool_model import NEWCOMER, FakeChain, transfer
 from tests.ledger.mempool.pool_steps import admit, rejection_reason
 
 
 @pytest.mark.parametrize(
-    ("network", "spec_limits", "node_options", "expected"),
-    # spec_limits: (max_pending_per_account, free_transfers), where None means that the chain spec does not set it.
-    # expected: (max_pending_per_account, free_transfers, relay_fee).
+    ("network", "in_spec", "node_options", "max_pending", "free_transfers", "relay_fee"),
     [
-        ("main", (None, None), {}, (64, False, 1_000)),
-        ("main", (500, True), {}, (500, False, 1_000)),
-        ("main", (None, None), {"runs_apps": True, "is_closed": True}, (64, False, 1_000)),
-        ("main", (None, True), {"is_closed": True}, (64, True, 0)),
-        ("dev", (None, None), {}, (64, False, 0)),
-        ("dev", (None, True), {}, (64, True, 0)),
-        ("dev", (None, None), {"runs_apps": True}, (10_000, True, 0)),
-        ("dev", (64, False), {"runs_apps": True}, (64, False, 0)),
+        ("main", {}, {}, 64, False, 1_000),
+        # On an open network, anyone could fill the mempool with free transfers.
+        ("main", {"max_pending_per_account": 500, "free_transfers": True}, {}, 500, False, 1_000),
+        ("main", {}, {"runs_apps": True, "is_closed": True}, 64, False, 1_000),
+        ("main", {"free_transfers": True}, {"is_closed": True}, 64, True, 0),
+        ("dev", {}, {}, 64, False, 0),
+        ("dev", {"free_transfers": True}, {}, 64, True, 0),
+        # An application changes the defaults of a development network, but not what its spec sets.
+        ("dev", {}, {"runs_apps": True}, 10_000, True, 0),
+        ("dev", {"max_pending_per_account": 64, "free_transfers": False}, {"runs_apps": True}, 64, False, 0),
     ],
 )
 def test_network_limits_follow_the_chain_spec(
-    network: str,
-    spec_limits: tuple[int | None, bool | None],
-    node_options: dict[str, bool],
-    expected: tuple[int, bool, int],
+    network, in_spec, node_options, max_pending, free_transfers, relay_fee
 ) -> None:
-    spec = replace(packaged_spec(network), max_pending_per_account=spec_limits[0], free_transfers=spec_limits[1])
-    limits = network_limits(spec, **node_options)
-    assert (limits.max_pending_per_account, limits.free_transfers, limits.relay_fee) == expected
+    spec_without_limits = replace(packaged_spec(network), max_pending_per_account=None, free_transfers=None)
+
+    limits = network_limits(replace(spec_without_limits, **in_spec), **node_options)
+    assert limits.max_pending_per_account == max_pending
+    assert limits.free_transfers == free_transfers
+    assert limits.relay_fee == relay_fee
 
 
 def test_empty_account_can_send_only_free_transfers() -> None:
-    free = transfer(key(1), sequence=0, fee=0, amount=0)
-    assert rejection_reason(Mempool(MempoolLimits(relay_fee=0), FakeChain({})), free) is Policy.UNFUNDED
+    free = transfer(NEWCOMER, sequence=0, fee=0, amount=0)
+    ordinary_pool = Mempool(MempoolLimits(relay_fee=0, free_transfers=False), FakeChain({}))
+    assert rejection_reason(ordinary_pool, free) is Policy.UNFUNDED
+
     pool = Mempool(MempoolLimits(relay_fee=0, max_pending_per_account=2, free_transfers=True), FakeChain({}))
     admit(pool, free)
-    assert rejection_reason(pool, transfer(key(1), sequence=1, fee=1, amount=0)) is Policy.UNFUNDED
-    admit(pool, transfer(key(1), sequence=1, fee=0, amount=0))
-    assert rejection_reason(pool, transfer(key(1), sequence=2, fee=0, amount=0)) is Policy.TOO_MANY_PENDING
+    assert rejection_reason(pool, transfer(NEWCOMER, sequence=1, fee=1, amount=0)) is Policy.UNFUNDED
+
+    # The limit for each account still applies.
+    admit(pool, transfer(NEWCOMER, sequence=1, fee=0, amount=0))
+    assert rejection_reason(pool, transfer(NEWCOMER, sequence=2, fee=0, amount=0)) is Policy.TOO_MANY_PENDING

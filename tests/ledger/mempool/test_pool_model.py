@@ -66,10 +66,17 @@ class MempoolMachine(RuleBasedStateMachine):
         """The arguments of `is_check_current` for the last transfer that was checked but not added."""
         self.last_snapshot = (self.content(), self.pool.revision)
 
-    def new_transfer(self, sender: bytes, sequence: int, fee: int, amount: int, memo: int) -> Transfer:
+    def new_transfer(self, sender: bytes, *, sequence: int, fee: int, amount: int, memo_bytes: int = 0) -> Transfer:
+        """Returns a transfer whose txid has not occurred before."""
         self.variants += 1
         return transfer(
-            sender, sequence, fee, amount=amount, memo=memo, to=SENDERS[self.variants % 4], variant=self.variants
+            sender,
+            sequence=sequence,
+            fee=fee,
+            amount=amount,
+            memo_bytes=memo_bytes,
+            to=SENDERS[self.variants % 4],
+            variant=self.variants,
         )
 
     def content(self) -> dict[bytes, Transfer]:
@@ -86,13 +93,13 @@ class MempoolMachine(RuleBasedStateMachine):
             sequence = start + len(pending) if position is None else max(0, start + position)
             replaced = start <= sequence < start + len(pending)
             fee = offered + (pending[sequence - start].fee if replaced else 0)
-            self.offer(self.new_transfer(sender, sequence, fee, amount, memo))
+            self.offer(self.new_transfer(sender, sequence=sequence, fee=fee, amount=amount, memo_bytes=memo))
 
     @rule(sender=senders, count=st.integers(1, MAX_PENDING + 1), fee=fees)
     def offer_many(self, sender: bytes, count: int, fee: int) -> None:
         for _ in range(count):
             end = self.chain.account(sender).sequence + len(self.model.queues.get(sender, []))
-            self.offer(self.new_transfer(sender, end, fee, 1, 0))
+            self.offer(self.new_transfer(sender, sequence=end, fee=fee, amount=1))
 
     @rule(pick=st.integers(0, 1000))
     def offer_again(self, pick: int) -> None:
@@ -122,7 +129,7 @@ class MempoolMachine(RuleBasedStateMachine):
     def check_without_adding(self, sender: bytes, fee: int, amount: int) -> None:
         """Check a transfer for the end of a queue without adding it, as if its signature were still being verified."""
         end = self.chain.account(sender).sequence + len(self.model.queues.get(sender, []))
-        new = self.new_transfer(sender, end, fee, amount, 0)
+        new = self.new_transfer(sender, sequence=end, fee=fee, amount=amount)
         if not self.pool_rejection_code(new):
             self.checked = new, self.pool.check(new), self.pool.losses
 
@@ -142,7 +149,7 @@ class MempoolMachine(RuleBasedStateMachine):
         from_pool=st.lists(st.tuples(senders, st.integers(1, 4)), max_size=4), competing=st.lists(senders, max_size=2)
     )
     def connect_block(self, from_pool: list[tuple[bytes, int]], competing: list[bytes]) -> None:
-        self.change_tip(0, [self.block_transfers(from_pool, competing)])
+        self.change_tip(depth=0, branch=[self.block_transfers(from_pool, competing)])
 
     @precondition(lambda self: self.chain.blocks)
     @rule(depth=st.integers(1, 3), data=st.data(), length=st.integers(0, 3))
@@ -156,19 +163,24 @@ class MempoolMachine(RuleBasedStateMachine):
             competing = data.draw(st.lists(senders, max_size=2))
             again = [tx for tx in undone if data.draw(st.booleans())]
             branch.append([*self.block_transfers([], competing), *again, *self.block_transfers(from_pool, [])])
-        self.change_tip(depth, branch)
+        self.change_tip(depth=depth, branch=branch)
 
     def block_transfers(self, from_pool: list[tuple[bytes, int]], competing: list[bytes]) -> list[Transfer]:
         """Returns transfers for a block: first new ones, then the heads of some queues. The chain leaves out those that
         are invalid when applied.
         """
-        unseen = [self.new_transfer(sender, self.chain.account(sender).sequence, 0, 2_900, 0) for sender in competing]
+        unseen = [
+            self.new_transfer(sender, sequence=self.chain.account(sender).sequence, fee=0, amount=2_900)
+            for sender in competing
+        ]
         heads = [tx for sender, count in from_pool for tx, _ in self.model.queues.get(sender, [])[:count]]
         return unseen + heads
 
-    def change_tip(self, depth: int, branch: list[list[Transfer]]) -> None:
+    def change_tip(self, *, depth: int, branch: list[list[Transfer]]) -> None:
+        """Disconnect `depth` blocks, and connect a block for each list of transfers in `branch`."""
         self.pool.rebuild_stale(UNLIMITED)
         self.changes_account_for_every_difference()
+
         before = dict(self.chain.state)
         undone = [self.chain.disconnect() for _ in range(depth)]
         returned = [tx for transfers in reversed(undone) for tx in transfers]
@@ -176,6 +188,7 @@ class MempoolMachine(RuleBasedStateMachine):
         after = self.chain.state
         touched = [key for key in {**before, **after} if before.get(key) != after.get(key)]
         self.known |= {tx.txid: tx for tx in mined}
+
         mined_txids = {tx.txid for tx in mined}
         self.pool.rebase(touched, returned, [tx.txid for tx in mined], self.wall_s)
         self.model.rebase([tx for tx in returned if tx.txid not in mined_txids], self.wall_s)
@@ -276,7 +289,7 @@ class StaleQueueMachine(MempoolMachine):
     machine checks only the invariants.
     """
 
-    def change_tip(self, depth: int, branch: list[list[Transfer]]) -> None:
+    def change_tip(self, *, depth: int, branch: list[list[Transfer]]) -> None:
         undone = [self.chain.disconnect() for _ in range(depth)]
         returned = [tx for transfers in reversed(undone) for tx in transfers]
         mined = [tx for transfers in branch for tx in self.chain.connect(transfers)]
