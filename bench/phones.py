@@ -41,6 +41,7 @@ from pychain.wallet.mnemonic import mnemonic_of, seed_of
 BALLOT = Path(__file__).resolve().parents[1] / "examples/ballot/ballot.py"
 READING_PHONES, READ_BLOCKS = 300, 5
 VOTING_PHONES, VOTE_S, BLOCK_S = 1_000, 60, 10
+POLL_S = 30  # as CROWDED_POLL_S in the explorer's page.js
 PARALLEL_LOGINS = 25
 CREATE_AN_EASY_NETWORK = (
     "import pychain.cli, pychain.daemon.new_network as n; n.measure_hash_rate = lambda: 100; pychain.cli.begin()"
@@ -62,6 +63,9 @@ class Phone:
         self._cookie = ""
         self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
         self._cache: dict[str, tuple[str, bytes]] = {}
+        self._changes = 0  # the blocks that were not empty
+        self._shown: dict[str, object] = {}  # for each resource of the page, the state in which it was read
+        self._refreshing = asyncio.Lock()
 
     async def _send(self, path: str, body: Any = None) -> tuple[asyncio.StreamReader, asyncio.StreamWriter, str]:
         """Send a request, on a new connection if no idle one is still open. Returns it with the answer's head."""
@@ -120,15 +124,38 @@ class Phone:
         return str(sent["txid"] if isinstance(sent, dict) else sent)
 
     async def show_page(self, txids: list[str]) -> None:
-        """Refresh the application's page after each tip, with the receipts of `txids` while they are pending."""
+        """Keep the application's page up to date, with the receipts of `txids` while they are pending."""
+        await asyncio.gather(self._follow_blocks(txids), self._poll())
+
+    async def _follow_blocks(self, txids: list[str]) -> None:
         reader, _writer, _ = await self._send("/api/v1/events?types=tip,reorg")
         while True:
-            await reader.readuntil(b"event: tip")
-            await asyncio.gather(self.get("apps/ballot"), self.get("status"), self.get("names"))
-            tables = [self.get(f"apps/ballot/tables/{table}?limit=10") for table in TABLES]
-            await asyncio.gather(*tables, self.get("apps/ballot/receipts?limit=10"))
-            if txids and json.loads(await self.get(f"apps/ballot/receipts/{txids[0]}")).get("status") == "done":
-                txids.clear()
+            await reader.readuntil(b"event: tip\ndata: ")
+            if not json.loads(await reader.readline())["empty"]:
+                self._changes += 1
+                await asyncio.gather(self._refresh(), self._read_receipt(txids))
+
+    async def _poll(self) -> None:
+        # People open their pages at different times.
+        await asyncio.sleep(POLL_S * self.key.public_key[0] / 256)
+        while True:
+            await asyncio.gather(self._refresh(), asyncio.sleep(POLL_S))
+
+    async def _refresh(self) -> None:
+        """Read the application's details, and then only the tables and receipts that can have changed."""
+        async with self._refreshing:
+            changes, details = self._changes, json.loads(await self.get("apps/ballot"))
+            # While the application executes a block, its digest is older than the rows that a read then gets.
+            table_state = details["digest"], None if details["state"] == "ready" else changes
+            states: dict[str, object] = {f"tables/{table}": table_state for table in TABLES}
+            states["receipts"] = changes
+            outdated = [resource for resource, state in states.items() if self._shown.get(resource) != state]
+            await asyncio.gather(*[self.get(f"apps/ballot/{resource}?limit=10") for resource in outdated])
+            self._shown = states
+
+    async def _read_receipt(self, txids: list[str]) -> None:
+        if txids and json.loads(await self.get(f"apps/ballot/receipts/{txids[0]}")).get("status") == "done":
+            txids.clear()
 
 
 def sign_call(key: PrivateKey, genesis: str, sequence: int, action: str, arguments: dict[str, Any]) -> str:
