@@ -152,3 +152,22 @@ test("a browser that cannot export a key finds the same public key", async (cont
     await assert.rejects(publicKeyOf(key, Buffer.alloc(32, 99)), { name: "NotSupportedError" });
   }
 });
+
+test("a new version is read again if the application had not reached its block yet", async () => {
+  Object.assign(globalThis, { matchMedia: () => ({}), document: { documentElement: { dataset: {} } } });
+  const { followVersions } = await import("./js/views/app.js");
+  const page = { on: (kind, listener) => (page.onTip = listener), every: (seconds, tick) => (page.onTimer = tick) };
+  const details = { height: 3, versions: [{ height: 1 }, { height: 6 }] };
+  let reads = 0;
+  followVersions(page, () => details, () => (reads += 1));
+  page.onTip({ height: 4 });
+  assert.equal(reads, 0);
+  page.onTip({ height: 5 });
+  details.height = 4;
+  page.onTimer();
+  assert.equal(reads, 2);
+  details.height = 5;
+  page.onTimer();
+  page.onTip({ height: 6 });
+  assert.equal(reads, 2);
+});

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 import pytest
 from selenium.webdriver.common.keys import Keys
@@ -25,6 +26,7 @@ from tests.support.programs import run_checked
 SECRET = bytes(range(16))
 ANNA = account_key(seed_of(mnemonic_of(SECRET)), 0)
 HOSTS = (f"class{number}.test" for number in count())
+LONG_NAME = "wolfgang-hammerschmidt-mommsen-2"
 PAPER = "/app/ballot/vote?poll=lunch&option=soup&option=rice&option=rice%E2%80%8D"
 
 
@@ -32,7 +34,7 @@ PAPER = "/app/ballot/vote?poll=lunch&option=soup&option=rice&option=rice%E2%80%8
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClosedNetworkNode]:
     flags = {"apps": [BALLOT, TRIP], "web": True, "api_open_reads": False, "api_allowed_hosts": ["*.test"]}
     with ClosedNetworkNode(tmp_path_factory.mktemp("class") / "node", api_tls_port=0, **flags) as started:
-        started.name(anna=ANNA, ben=dev_key(1), gone=dev_key(2))
+        started.name(anna=ANNA, ben=dev_key(1), gone=dev_key(2), **{LONG_NAME: dev_key(3)})
         started.call("dev_callapp", "ballot", "open", {"poll": "lunch", "options": ["soup", "rice"]})
         for voter in (ANNA, dev_key(2)):
             started.call("dev_callapp", "ballot", "admit", {"poll": "lunch", "voter": address(voter)})
@@ -126,11 +128,39 @@ def test_card_in_a_new_tab_leads_once_to_the_remembered_ballot_paper(phone: Brow
         assert (phone.find("main button"), phone.find("dialog")) == ([], [])
 
 
+@pytest.mark.wide
+def test_link_shows_every_value_in_full_on_a_small_phone(phone: Browser) -> None:
+    bags = [{"content": "tent" * 30, "kilos": -(2**63)}]
+    names = [("room_with", json.dumps(address(key))) for key in (dev_key(1), dev_key(3))]
+    scan_card(phone, "/app/trip/book?" + urlencode([("bags", json.dumps(bags)), *names]))
+    phone.view(SMALL_PHONE)
+    phone.until(lambda: phone.texts(".choice .named") == ["ben", LONG_NAME])
+    cut_texts_js = """
+        const isCut = (each) => each.clientWidth > 0 && each.scrollWidth > each.clientWidth + 1;
+        return [...document.querySelectorAll(".fixed *, .choice *")].filter(isCut).map((each) => each.textContent);
+    """
+    assert (phone.js(cut_texts_js), phone.overflow) == ([], 0)
+
+
+@pytest.mark.wide
+def test_link_is_not_taken_for_a_view_while_a_typed_card_logs_in(phone: Browser) -> None:
+    phone.pass_warning(f"{phone.base}/#{PAPER}")
+    phone.wait_for_text("Your card is needed")
+    phone.js("""
+        const original = fetch;
+        window.fetch = (url, options) => (/events/.test(url) ? new Promise(() => {}) : original(url, options));
+    """)
+    type_into(phone, "[name=secret]", mnemonic_of(SECRET) + "\n")
+    phone.until(lambda: phone.find(".choice, .problem"))
+    assert phone.texts(".problem") == []
+
+
 @pytest.mark.needs("zbarimg")
 def test_share_draws_a_link_with_only_the_changed_fields(phone: Browser, tmp_path: Path) -> None:
     scan_card(phone, "/app/ballot")
     phone.wait_for_text("gone (revoked)")
-    assert phone.js("return [...document.querySelectorAll('#names option')].map(o => o.value)") == ["anna", "ben"]
+    suggestions = phone.js("return [...document.querySelectorAll('#names option')].map(o => o.value)")
+    assert suggestions == ["anna", "ben", LONG_NAME]
     phone.go("/app/trip")
     type_into(phone, "[data-parameter=note]", "a&b")
     tap(phone, "Add")

@@ -23,6 +23,7 @@ const PREVIEW = 10;
 const LIMIT = 100;
 /** An application that is further behind the tip is being rebuilt, and a read would only wait for its timeout. */
 const MAX_LAG = 10;
+const VERSION_POLL_S = 3;
 
 export function app(page) {
   const path = `apps/${encodeURIComponent(page.name)}`;
@@ -92,13 +93,19 @@ export function app(page) {
   page.poll(refresh, () => hasFailed || (details !== null && details.state !== "ready" && tipHeight - details.height > 1));
 }
 
-/** Calls `refresh` after a block that activates another version, which even an empty block does. */
+/** Calls `refresh` until the details belong to the version of the next block. Even an empty block can activate one. */
 export function followVersions(page, currentDetails, refresh) {
-  page.on("tip", ({ height }) => {
+  let tipHeight = 0;
+  const check = () => {
     const details = currentDetails();
-    // The forms change one block earlier than the tables and views, because a call is executed by the next block.
-    if (details?.versions.some((version) => version.height > details.height && version.height <= height + 1)) refresh();
+    if (details?.versions.some((version) => version.height > details.height + 1 && version.height <= tipHeight + 1)) refresh();
+  };
+  page.on("tip", ({ height }) => {
+    tipHeight = height;
+    check();
   });
+  // The application may not have executed the block when its event arrives.
+  page.every(VERSION_POLL_S, check);
 }
 
 /** Returns an up-to-date item for each of `schemas`. `known` keeps the items by name, and `create` makes a new one. */

@@ -83,7 +83,9 @@ export function method(page) {
   const refresh = page.refresher(async () => {
     if (isOutdated) {
       isOutdated = false;
-      app = page.live.state === "locked" ? null : await page.get(path).catch(nullIfHidden);
+      // The state is still "locked" for a moment after a card has logged in.
+      const isOutsider = page.live.state === "locked" && !identity.node?.name;
+      app = isOutsider ? null : await page.get(path).catch(nullIfHidden);
     }
     try {
       await (isAction() ? showAction() : showView());
