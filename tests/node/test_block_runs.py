@@ -1,4 +1,8 @@
-"""Blocks that arrive in one read are handled as a run, with the same results as one by one."""
+"""Blocks that arrive in one read are handled as a run, with the same results as one by one.
+
+A read is the bytes that the node gets from a connection at once. A peer's quota is the number of blocks that the node
+may request from it at a time. The peers here ignore `want`, so that the test decides how their blocks arrive.
+"""
 
 from __future__ import annotations
 
@@ -15,19 +19,16 @@ from pychain.p2p.framing import frame
 from pychain.p2p.messages import Fields, Kind, Want, encode
 from pychain.p2p.peer import Peer
 from pychain.testing.chainspec.forge import forge
-from tests.node.test_sync_fetching import CHAIN, NETWORK, TIMEOUT_S, blocks_in_flight, height, stalling_peer, tip
+from tests.node.test_sync_fetching import LONG_CHAIN, TIMEOUT_S, blocks_in_flight
 from tests.p2p.recording import make_hello, make_peer
-from tests.support.puppet import BLOCK, ChainPuppet, PeerHarness, message
+from tests.support.puppet import BLOCK, ChainPuppet, message
+from tests.support.vocabulary import NETWORK, Blocks, NodeWithChain
 
-RAWS = {block.hash: block.raw for block in CHAIN}
-
-
-@pytest.fixture
-def harness() -> PeerHarness:
-    return PeerHarness(NETWORK)
+RAW_BY_HASH = {block.hash: block.raw for block in LONG_CHAIN.values()}
 
 
 def send_together(peer: ChainPuppet, raws: Iterable[bytes]) -> None:
+    """Send one `block` message for each raw block, all in one read."""
     peer.send(b"".join([message("block", raw) for raw in raws]))
 
 
@@ -35,17 +36,17 @@ def serve_together(peer: ChainPuppet) -> int:
     """Deliver the blocks in flight in one read. Returns their number."""
     hashes = blocks_in_flight(peer)
     peer.served += hashes
-    send_together(peer, [RAWS[each] for each in hashes])
+    send_together(peer, [RAW_BY_HASH[each] for each in hashes])
     return len(hashes)
 
 
 # --- one connection
 
-_BLOCKS = [frame(encode(messages.Block(block.raw))) for block in CHAIN[:5]]
-_OTHERS = [
+_BLOCK_FRAMES = [frame(encode(messages.Block(block.raw))) for block in LONG_CHAIN.up_to("a5")]
+_OTHER_FRAMES = [
     frame(encode(messages.Ping(1))),
     frame(encode(messages.Block(b"short"))),
-    frame(encode(messages.Missing(Kind.BLOCK, (CHAIN[0].hash,)))),
+    frame(encode(messages.Missing(Kind.BLOCK, (LONG_CHAIN["a1"].hash,)))),
     frame(b"\x70unknown"),
     frame(b"\x0amalformed"),
     frame(encode(messages.Block(bytes(limits.UNASKED_FRAME)))),
@@ -64,92 +65,135 @@ def read_all(peer: Peer, reads: Iterable[bytes]) -> list[Fields | str | None]:
     return found
 
 
-@given(frames=st.lists(st.sampled_from(_BLOCKS) | st.sampled_from(_OTHERS), max_size=10), asked=st.integers(0, 4))
+@given(
+    frames=st.lists(st.sampled_from(_BLOCK_FRAMES) | st.sampled_from(_OTHER_FRAMES), max_size=10),
+    asked=st.integers(0, 4),
+)
 def test_one_read_gives_the_same_messages_counts_and_errors_as_many(frames: list[bytes], asked: int) -> None:
     together, apart = [make_peer(1, hello=make_hello()) for _ in range(2)]
     for peer in (together, apart):
-        peer.pack(Want(Kind.BLOCK, tuple([block.hash for block in CHAIN[:asked]])))
+        peer.pack(Want(Kind.BLOCK, tuple([block.hash for block in LONG_CHAIN.up_to("a5")[:asked]])))
+
     assert read_all(together, [b"".join(frames)]) == read_all(apart, frames)
     assert together.received.messages == apart.received.messages
 
 
 def test_requested_blocks_of_one_read_form_a_run() -> None:
-    peer, hashes = make_peer(1, hello=make_hello()), [block.hash for block in CHAIN[:5]]
-    peer.pack(Want(Kind.BLOCK, tuple(hashes)))
-    run = BlockRun([RAWS[each] for each in hashes[:4]], hashes[:4])
-    assert list(peer.receive(b"".join(_BLOCKS))) == [run, messages.Block(CHAIN[4].raw)]
+    blocks = Blocks("genesis - a1..a5")
+    peer = make_peer(1, hello=make_hello())
+    peer.pack(Want(Kind.BLOCK, tuple([block.hash for block in blocks.up_to("a5")])))
+
+    # All five blocks arrive in one read. The last one stays a message of its own.
+    received = list(peer.receive(b"".join([message("block", block.raw) for block in blocks.up_to("a5")])))
+    run = BlockRun([block.raw for block in blocks.up_to("a4")], [block.hash for block in blocks.up_to("a4")])
+    assert received == [run, messages.Block(blocks["a5"].raw)]
 
 
 # --- a sync
 
 
-def test_runs_of_small_blocks_raise_the_quota_further(harness: PeerHarness) -> None:
-    peer = stalling_peer(harness, CHAIN)
+def test_runs_of_small_blocks_raise_the_quota_further() -> None:
+    node = NodeWithChain()
+    peer = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
+
+    # Blocks that arrive one by one raise the quota only to 128. The last 104 blocks are the rest of the chain.
     assert [serve_together(peer) for _ in range(6)] == [16, 32, 64, 128, 256, 104]
-    assert tip(harness) == CHAIN[-1].hash
+    assert node.tip == LONG_CHAIN["a600"].hash
     assert peer.closed is None
 
 
 @pytest.mark.parametrize("length", [290, 310])
-def test_peer_gets_no_run_beyond_the_end_of_its_chain(harness: PeerHarness, length: int) -> None:
-    peers = [stalling_peer(harness, CHAIN[:length]), stalling_peer(harness, CHAIN)]
-    while harness.node.queries.sync().in_flight:
-        for peer in peers:
+def test_peer_gets_no_run_beyond_the_end_of_its_chain(length: int) -> None:
+    node = NodeWithChain()
+    short_chain = LONG_CHAIN.up_to(f"a{length}")
+    short_peer = node.connect_chain_peer(short_chain, ignores={"want"})
+    long_peer = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
+
+    while node.queries.sync().in_flight:
+        for peer in (short_peer, long_peer):
             serve_together(peer)
-    assert tip(harness) == CHAIN[-1].hash
-    assert 100 < len(peers[0].served) == len({block.hash for block in CHAIN[:length]} & {*peers[0].served})
+    assert node.tip == LONG_CHAIN["a600"].hash
+    assert 100 < len(short_peer.served) == len({block.hash for block in short_chain} & {*short_peer.served})
 
 
-def test_peer_that_stalls_after_its_runs_loses_the_larger_quota(harness: PeerHarness) -> None:
-    stalling = stalling_peer(harness, CHAIN)
+def test_peer_that_stalls_after_its_runs_loses_the_larger_quota() -> None:
+    node = NodeWithChain()
+    stalling = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
     for _ in range(4):
         serve_together(stalling)
-    harness.connect_chain_peer(CHAIN)
-    assert height(harness) == 240
+    node.connect_chain_peer(LONG_CHAIN.up_to("a600"))
+    assert node.height == 16 + 32 + 64 + 128
+
+    # The timeout halves the ordinary quota, and not the larger one that the runs have earned.
     before = len(stalling.wanted(BLOCK))
-    harness.wait(TIMEOUT_S + 1)
+    node.wait(TIMEOUT_S + 1)
     assert len(stalling.wanted(BLOCK)) - before == limits.SYNC_BLOCKS_A_PEER // 2
-    harness.wait(TIMEOUT_S)
-    assert tip(harness) == CHAIN[-1].hash
+
+    # After the next timeout, the other peer delivers the rest.
+    node.wait(TIMEOUT_S)
+    assert node.tip == LONG_CHAIN["a600"].hash
 
 
-def test_wrong_body_in_a_run_is_the_fault_of_its_sender_only(harness: PeerHarness) -> None:
-    liar = stalling_peer(harness, CHAIN)
-    send_together(liar, [block.raw[:-1] if block is CHAIN[7] else block.raw for block in CHAIN[:16]])
-    assert height(harness) == 7
+def test_wrong_body_in_a_run_is_the_fault_of_its_sender_only() -> None:
+    node = NodeWithChain()
+    liar = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
+
+    # The body of a8 lacks its last byte.
+    send_together(
+        liar, [block.raw[:-1] if block is LONG_CHAIN["a8"] else block.raw for block in LONG_CHAIN.up_to("a16")]
+    )
+    assert node.height == 7
     assert liar.farewell is not None
-    honest = harness.connect_chain_peer(CHAIN)
-    assert tip(harness) == CHAIN[-1].hash
-    assert honest.served[:2] == [CHAIN[7].hash, CHAIN[16].hash]
+
+    # The node has kept a9 to a16 from the liar's run.
+    honest = node.connect_chain_peer(LONG_CHAIN.up_to("a600"))
+    assert node.tip == LONG_CHAIN["a600"].hash
+    assert honest.served[:2] == [LONG_CHAIN["a8"].hash, LONG_CHAIN["a17"].hash]
 
 
-def test_repeated_block_in_a_run_is_delivered_once(harness: PeerHarness) -> None:
-    peer = stalling_peer(harness, CHAIN)
-    peer.served.append(CHAIN[0].hash)
-    send_together(peer, [CHAIN[0].raw] * 15)
-    assert height(harness) == 1
+def test_repeated_block_in_a_run_is_delivered_once() -> None:
+    node = NodeWithChain()
+    peer = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
+
+    # One delivery raises the quota from 16 to 17, and the fourteen copies do not raise it further.
+    peer.served.append(LONG_CHAIN["a1"].hash)  # so that `blocks_in_flight` leaves it out
+    send_together(peer, [LONG_CHAIN["a1"].raw] * 15)
+    assert node.height == 1
     assert len(blocks_in_flight(peer)) == 17
 
 
-def test_run_cannot_end_the_requests_to_another_peer(harness: PeerHarness) -> None:
-    liar, honest = stalling_peer(harness, CHAIN), stalling_peer(harness, CHAIN)
+def test_run_cannot_end_the_requests_to_another_peer() -> None:
+    node = NodeWithChain()
+    liar = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
+    honest = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
     asked = blocks_in_flight(honest)
-    send_together(liar, [RAWS[each][:-1] for each in asked[:10]])
+
+    # The liar sends truncated copies of blocks that were requested from the honest peer.
+    send_together(liar, [RAW_BY_HASH[each][:-1] for each in asked[:10]])
     assert liar.farewell is not None
     assert blocks_in_flight(honest) == asked
+
     while serve_together(honest):
         pass
-    assert tip(harness) == CHAIN[-1].hash
+    assert node.tip == LONG_CHAIN["a600"].hash
 
 
-def test_unrequested_blocks_in_runs_are_rate_limited(harness: PeerHarness) -> None:
-    harness.connect_chain_peer(CHAIN[:10]).leave()
-    peer = stalling_peer(harness, CHAIN)
-    send_together(peer, [CHAIN[0].raw] * (2 * limits.MESSAGE_RATE.burst))
+def test_unrequested_blocks_in_runs_are_rate_limited() -> None:
+    node = NodeWithChain()
+    node.sync(LONG_CHAIN.up_to("a10"))
+    peer = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
+
+    # The node has a1 already, and has not requested it.
+    send_together(peer, [LONG_CHAIN["a1"].raw] * (2 * limits.MESSAGE_RATE.burst))
     assert peer.farewell is not None
 
 
-def test_unknown_block_in_a_run_does_not_hide_the_others(harness: PeerHarness) -> None:
-    peer, other = stalling_peer(harness, CHAIN), forge(NETWORK, "other", CHAIN[1])
-    send_together(peer, [CHAIN[0].raw, other.raw, *[block.raw for block in CHAIN[1:16]]])
-    assert height(harness) == 16
+def test_unknown_block_in_a_run_does_not_hide_the_others() -> None:
+    node = NodeWithChain()
+    peer = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
+    other = forge(NETWORK, "other", LONG_CHAIN["a2"])
+
+    send_together(
+        peer, [LONG_CHAIN["a1"].raw, other.raw, *[block.raw for block in LONG_CHAIN.up_to("a16", after="a1")]]
+    )
+    assert node.height == 16

@@ -1,63 +1,75 @@
-"""A node that is far behind commits many small blocks at once, but never holds them back for long."""
+"""A node that is far behind commits many small blocks at once, but never holds them back for long.
+
+A commit writes blocks to the store, and `node.height` counts only committed blocks. The node is far behind while it
+lacks more than `FAR_BEHIND_BLOCKS` blocks. It first requests 16 blocks from a peer.
+"""
 
 from __future__ import annotations
 
-from functools import cache
-
-import pytest
-
 from pychain.base.time import NS
 from pychain.node.commit_pace import FAR_BEHIND_BLOCKS, INTERVAL_NS, MAX_INTERVAL_NS
-from pychain.node.inputs import Stop
 from pychain.node.requests import SubmitBlock
-from pychain.testing.chainspec.forge import Forged, genesis
-from tests.node.test_sync_fetching import NETWORK, blocks_in_flight, height, serve_blocks_in_flight, stalling_peer
-from tests.support.puppet import ChainPuppet, PeerHarness, forge_chain
+from tests.node.test_sync_fetching import blocks_in_flight, serve_blocks_in_flight
+from tests.support.vocabulary import ACCEPTED, Blocks, NodeWithChain
+
+LAST = f"a{FAR_BEHIND_BLOCKS + 100}"
+LONG_CHAIN = Blocks(f"genesis - a1..{LAST}")
 
 
-@cache
-def chain() -> list[Forged]:
-    return forge_chain(NETWORK, genesis(NETWORK), FAR_BEHIND_BLOCKS + 100)
-
-
-@pytest.fixture
-def peer() -> ChainPuppet:
-    """A peer that has delivered the first 16 blocks of a long chain, and now stalls."""
-    peer = stalling_peer(PeerHarness(NETWORK), chain())
+def test_held_blocks_are_committed_after_the_interval_despite_a_stall() -> None:
+    node = NodeWithChain()
+    peer = node.connect_chain_peer(LONG_CHAIN.up_to(LAST), ignores={"want"})
     serve_blocks_in_flight(peer)
-    assert len(peer.served) == 16
-    assert height(peer.harness) == 0
-    return peer
+    assert (len(peer.served), node.height) == (16, 0)
+
+    node.wait(INTERVAL_NS / NS)
+    assert node.height == 16
 
 
-def test_held_blocks_are_committed_after_the_interval_despite_a_stall(peer: ChainPuppet) -> None:
-    peer.harness.wait(INTERVAL_NS / NS)
-    assert height(peer.harness) == 16
+def test_blocks_that_trickle_in_are_held_longer_but_not_for_ever() -> None:
+    node = NodeWithChain()
+    peer = node.connect_chain_peer(LONG_CHAIN.up_to(LAST), ignores={"want"})
+    serve_blocks_in_flight(peer)
+    assert (len(peer.served), node.height) == (16, 0)
 
-
-def test_blocks_that_trickle_in_are_held_longer_but_not_for_ever(peer: ChainPuppet) -> None:
+    # One more block arrives every half interval. That postpones the commit, but only until `MAX_INTERVAL_NS`.
     steps = MAX_INTERVAL_NS // (INTERVAL_NS // 2)
     for _ in range(steps):
-        assert height(peer.harness) == 0
+        assert node.height == 0
         peer.serve(blocks_in_flight(peer)[0])
-        peer.harness.wait(INTERVAL_NS / 2 / NS)
-    assert height(peer.harness) == 16 + steps
+        node.wait(INTERVAL_NS / 2 / NS)
+    assert node.height == 16 + steps
 
 
-def test_stop_commits_the_held_blocks(peer: ChainPuppet) -> None:
-    peer.harness.feed(Stop())
-    assert peer.harness.stopped is not None
-    assert peer.harness.store.tip() == chain()[15].hash
+def test_stop_commits_the_held_blocks() -> None:
+    node = NodeWithChain()
+    peer = node.connect_chain_peer(LONG_CHAIN.up_to(LAST), ignores={"want"})
+    serve_blocks_in_flight(peer)
+    assert (len(peer.served), node.height) == (16, 0)
+
+    node.stop()
+    assert node.stopped is not None
+    assert node.store.tip() == LONG_CHAIN["a16"].hash
 
 
-def test_blocks_near_the_end_of_a_sync_are_committed_at_once(peer: ChainPuppet) -> None:
-    """After block 100 the node lacks only `FAR_BEHIND_BLOCKS` blocks, so it stops delaying its commits."""
+def test_blocks_near_the_end_of_a_sync_are_committed_at_once() -> None:
+    node = NodeWithChain()
+    peer = node.connect_chain_peer(LONG_CHAIN.up_to(LAST), ignores={"want"})
+    serve_blocks_in_flight(peer)
+    assert (len(peer.served), node.height) == (16, 0)
+
+    # After block 100 the node lacks only `FAR_BEHIND_BLOCKS` blocks, so it stops delaying its commits.
     for _ in range(100 - 16):
         peer.serve(blocks_in_flight(peer)[0])
-    assert height(peer.harness) == 100
+    assert node.height == 100
 
 
-def test_submitted_block_is_committed_at_once_when_no_download_is_running(peer: ChainPuppet) -> None:
+def test_submitted_block_is_committed_at_once_when_no_download_is_running() -> None:
+    node = NodeWithChain()
+    peer = node.connect_chain_peer(LONG_CHAIN.up_to(LAST), ignores={"want"})
+    serve_blocks_in_flight(peer)
+    assert (len(peer.served), node.height) == (16, 0)
+
     peer.leave()
-    assert peer.harness.request(SubmitBlock(chain()[16].raw)) is None
-    assert height(peer.harness) == 17
+    assert node.request(SubmitBlock(LONG_CHAIN["a17"].raw)) is ACCEPTED
+    assert node.height == 17

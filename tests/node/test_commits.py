@@ -1,38 +1,22 @@
-"""Commits: a new block is one write to the disk."""
+"""Commits: a new block is one write to the disk.
+
+A commit writes one batch: the raw blocks (`bodies`), the records of the block index (`index`), and the new tip.
+"""
 
 from __future__ import annotations
 
-from pychain.consensus.rulebook import Rulebook
-from pychain.ledger.store import Batch
-from pychain.node.effects import Commit, Effect
 from pychain.node.requests import SubmitBlock
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.network import Network
-from tests.support.builder import spec_of
-from tests.support.node_driver import LoneNode
-
-NETWORK = Network()
-
-
-class CommitRecordingNode(LoneNode):
-    """A node that records the batches that it commits."""
-
-    def __init__(self) -> None:
-        self.batches: list[Batch] = []
-        super().__init__(Rulebook(spec_of(NETWORK)), NETWORK.genesis_time + 1_000_000)
-
-    def _execute_effect(self, effect: Effect) -> None:
-        if isinstance(effect, Commit):
-            self.batches.append(effect.batch)
-        super()._execute_effect(effect)
+from tests.node.test_block_repair import record_commits
+from tests.support.vocabulary import ACCEPTED, Blocks, NodeWithChain
 
 
 def test_new_block_is_written_in_a_single_batch() -> None:
-    node = CommitRecordingNode()
-    node.batches.clear()
-    block = forge(NETWORK, "first", genesis(NETWORK))
-    assert node.request(SubmitBlock(block.raw)) is None
-    (batch,) = node.batches
+    node = NodeWithChain()
+    batches = record_commits(node)
+    block = Blocks("genesis - a1")["a1"]
+
+    assert node.request(SubmitBlock(block.raw)) is ACCEPTED
+    (batch,) = batches
     assert batch.tip == block.hash
     assert list(batch.bodies) == [block.hash]
     assert [record.hash for record in batch.index] == [block.hash]

@@ -1,43 +1,27 @@
-"""Syncing from several peers at once: all share the work, and a peer that stalls, lies or leaves costs little time."""
+"""Syncing from several peers at once: all share the work, and a peer that stalls, lies or leaves costs little time.
+
+The node requests blocks with `want`, so a peer that ignores `want` serves headers and then stalls. A block is in flight
+from its request until its delivery. A peer's quota is the number of blocks that may be in flight from it.
+"""
 
 from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
 
 from pychain.node.effects import Commit, ReadBlocks, VerifyBlocks
 from pychain.node.requests import InvalidateBlock, ReconsiderBlock
 from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import Forged, forge, genesis
-from pychain.testing.chainspec.network import Network
+from pychain.testing.chainspec.forge import Forged, forge
 from tests.support import puppet
-from tests.support.puppet import BLOCK, ChainPuppet, PeerHarness, forge_chain
+from tests.support.puppet import BLOCK, ChainPuppet, forge_chain
+from tests.support.vocabulary import ACCEPTED, NETWORK, Blocks, NodeWithChain
 
-NETWORK = Network()
-ROOT = genesis(NETWORK)
-CHAIN = forge_chain(NETWORK, ROOT, 600)
+LONG_CHAIN = Blocks("genesis - a1..a600")
 TIMEOUT_S = 20
 """The time that one peer has to deliver a block, at a spacing of ten seconds."""
-
-
-@pytest.fixture
-def harness() -> PeerHarness:
-    return PeerHarness(NETWORK)
-
-
-def tip(harness: PeerHarness) -> bytes:
-    return harness.node.queries.tip.hash
-
-
-def height(harness: PeerHarness) -> int:
-    return harness.node.queries.tip.height
-
-
-def stalling_peer(harness: PeerHarness, chain: list[Forged], *, inbound: bool = True) -> ChainPuppet:
-    """Returns a peer that serves headers but no blocks."""
-    peer = harness.connect_chain_peer(chain, inbound=inbound, ready=False)
-    peer.silent = {"want"}
-    peer.greet()
-    return peer
 
 
 def blocks_in_flight(peer: ChainPuppet) -> list[bytes]:
@@ -52,398 +36,535 @@ def serve_blocks_in_flight(peer: ChainPuppet) -> None:
         peer.serve(block_hash)
 
 
-def test_peer_serves_its_chain_after_announcing_a_heavier_one(harness: PeerHarness) -> None:
-    """A block that the peer announced before verifying it may turn out to be invalid."""
-    light, heavy = forge_chain(NETWORK, ROOT, 2, "light"), forge_chain(NETWORK, ROOT, 3, "heavy")
-    peer = harness.connect_chain_peer(light, ready=False)
+def test_peer_serves_its_chain_after_announcing_a_heavier_one() -> None:
+    blocks = Blocks("""
+        genesis - light1..light2
+        genesis - heavy1..heavy3
+    """)
+    node = NodeWithChain()
+    peer = node.connect_chain_peer(blocks.up_to("light2"), ready=False)
     peer.greet(work=0)
-    peer.announce(*heavy)
-    peer.say("missing", BLOCK, [block.hash for block in heavy])
-    peer.announce(*light)
-    assert tip(harness) == light[-1].hash
+
+    # A block that the peer announced before verifying it may turn out to be invalid.
+    peer.announce(*blocks.up_to("heavy3"))
+    peer.say("missing", BLOCK, [block.hash for block in blocks.up_to("heavy3")])
+    peer.announce(*blocks.up_to("light2"))
+    assert node.tip == blocks["light2"].hash
 
 
-def test_chain_is_fetched_from_all_peers_that_have_it(harness: PeerHarness) -> None:
-    peers = [stalling_peer(harness, CHAIN) for _ in range(4)]
+def test_chain_is_fetched_from_all_peers_that_have_it() -> None:
+    node = NodeWithChain()
+    peers = [node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"}) for _ in range(4)]
+
+    # Each peer's first quota is 16 blocks.
     requested = [blocks_in_flight(peer) for peer in peers]
     assert [len(hashes) for hashes in requested] == [16] * 4
     assert len({block_hash for hashes in requested for block_hash in hashes}) == 64, (
         "each block is requested from only one peer"
     )
-    while harness.node.queries.sync().in_flight:
+
+    while node.queries.sync().in_flight:
         for peer in peers:
             serve_blocks_in_flight(peer)
-    assert tip(harness) == CHAIN[-1].hash
-    assert sum(len(peer.served) for peer in peers) == len(CHAIN)
+    assert node.tip == LONG_CHAIN["a600"].hash
+    assert sum(len(peer.served) for peer in peers) == 600
     assert all(len(peer.served) > 100 for peer in peers)
 
 
-def test_request_quota_grows_with_deliveries_and_shrinks_with_timeouts(harness: PeerHarness) -> None:
-    peer = stalling_peer(harness, CHAIN)
+def test_request_quota_grows_with_deliveries_and_shrinks_with_timeouts() -> None:
+    node = NodeWithChain()
+    peer = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
+
+    # Each delivery raises the quota by one, up to 128.
     requested = []
     for _ in range(5):
         requested.append(len(blocks_in_flight(peer)))
         serve_blocks_in_flight(peer)
     assert requested == [16, 32, 64, 128, 128]
+
     peer.leave()
-    slow = stalling_peer(harness, CHAIN)
+    slow = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
     assert len(blocks_in_flight(slow)) == 16
+
+    # Each timeout halves the quota.
     for quota in (8, 4, 2):
         before = len(slow.wanted(BLOCK))
-        harness.wait(TIMEOUT_S)
+        node.wait(TIMEOUT_S)
         assert len(slow.wanted(BLOCK)) == before + quota
 
 
-def test_blocks_in_flight_are_bounded(harness: PeerHarness) -> None:
+def test_blocks_in_flight_are_bounded() -> None:
+    node = NodeWithChain()
     for _ in range(60):
-        stalling_peer(harness, CHAIN)
-    assert 256 <= harness.node.queries.sync().in_flight <= 512
+        node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
+
+    # The 60 quotas of 16 blocks would add up to 960.
+    assert 256 <= node.queries.sync().in_flight <= 512
 
 
 def test_unknown_block_sizes_are_assumed_to_be_the_maximum() -> None:
-    """Before the first block comes, no more is requested than fits in memory with blocks of maximum size."""
-    network = Network(max_block_bytes=4_000_000)
-    harness = PeerHarness(network)
-    chain = forge_chain(network, genesis(network), 100)
-    peers = [stalling_peer(harness, chain) for _ in range(4)]
-    assert harness.node.queries.sync().in_flight == 16
-    while harness.node.queries.sync().in_flight:
+    network = replace(NETWORK, max_block_bytes=4_000_000)
+    node = NodeWithChain(network)
+    chain = Blocks("genesis - a1..a100", network).up_to("a100")
+
+    # Before the first block comes, no more is requested than fits in memory with blocks of maximum size.
+    peers = [node.connect_chain_peer(chain, ignores={"want"}) for _ in range(4)]
+    assert node.queries.sync().in_flight == 16
+
+    while node.queries.sync().in_flight:
         for peer in peers:
             serve_blocks_in_flight(peer)
-    assert height(harness) == 100
+    assert node.height == 100
 
 
-def test_requests_pause_while_the_workers_are_busy(harness: PeerHarness) -> None:
-    harness.held_back = (VerifyBlocks,)
-    peer = harness.connect_chain_peer(CHAIN)
-    in_flight = harness.node.queries.sync().in_flight
+def test_requests_pause_while_the_workers_are_busy() -> None:
+    node = NodeWithChain()
+    node.hold(VerifyBlocks)
+    peer = node.connect_chain_peer(LONG_CHAIN.up_to("a600"))
+    in_flight = node.queries.sync().in_flight
     # Requests pause when 64 blocks wait for verification, and one peer has at most 128 blocks in flight.
-    assert len(harness.held) + in_flight < 64 + 128 + 1
-    harness.release()
-    assert tip(harness) == CHAIN[-1].hash
+    assert len(node.held) + in_flight < 64 + 128 + 1
+
+    node.release()
+    assert node.tip == LONG_CHAIN["a600"].hash
     assert peer.closed is None
 
 
-def test_blocks_of_a_stalling_peer_are_requested_from_others(harness: PeerHarness) -> None:
-    stalling = stalling_peer(harness, CHAIN[:100], inbound=False)
+def test_blocks_of_a_stalling_peer_are_requested_from_others() -> None:
+    blocks = Blocks("genesis - a1..a100")
+    node = NodeWithChain()
+    stalling = node.connect_chain_peer(blocks.up_to("a100"), inbound=False, ignores={"want"})
     stalled_blocks = blocks_in_flight(stalling)
     assert len(stalled_blocks) > 10
-    honest = harness.connect_chain_peer(CHAIN[:100])
-    assert height(harness) < 100
-    harness.wait(TIMEOUT_S + 1)
-    assert tip(harness) == CHAIN[99].hash
+
+    honest = node.connect_chain_peer(blocks.up_to("a100"))
+    assert node.height < 100
+
+    # The requests to the stalling peer time out, and go to the honest peer.
+    node.wait(TIMEOUT_S + 1)
+    assert node.tip == blocks["a100"].hash
     assert set(stalled_blocks) <= set(honest.served)
 
 
-def test_peer_that_keeps_stalling_is_disconnected(harness: PeerHarness) -> None:
-    """The limit is four timeouts in a row."""
-    stalling = stalling_peer(harness, CHAIN[:10])
-    harness.wait(4 * TIMEOUT_S - 1)
+def test_peer_that_keeps_stalling_is_disconnected() -> None:
+    blocks = Blocks("genesis - a1..a10")
+    node = NodeWithChain()
+    stalling = node.connect_chain_peer(blocks.up_to("a10"), ignores={"want"})
+
+    # A peer is disconnected at its fourth timeout in a row.
+    node.wait(4 * TIMEOUT_S - 1)
     assert stalling.closed is None
-    harness.wait(2)
+
+    node.wait(2)
     assert stalling.farewell is not None
     assert stalling.farewell[0] == "timeout"
 
 
-@pytest.mark.parametrize("block_kind", ["known", "unasked"])
-def test_unrequested_blocks_do_not_excuse_a_stall(harness: PeerHarness, block_kind: str) -> None:
-    """A stalling peer cannot stay connected by sending unrequested blocks."""
-    harness.connect_chain_peer(CHAIN[:5]).leave()
-    stalling = stalling_peer(harness, CHAIN[:20])
+@pytest.mark.parametrize(
+    "unrequested_block",
+    [
+        lambda blocks, second: blocks[f"a{second % 5 + 1}"],
+        lambda blocks, second: forge(NETWORK, f"rival {second}", blocks["a5"]),
+    ],
+    ids=["known", "unasked"],
+)
+def test_unrequested_blocks_do_not_excuse_a_stall(unrequested_block: Callable[[Blocks, int], Forged]) -> None:
+    blocks = Blocks("genesis - a1..a20")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    stalling = node.connect_chain_peer(blocks.up_to("a20"), ignores={"want"})
     assert len(blocks_in_flight(stalling)) == 15
-    for number in range(5 * TIMEOUT_S):
-        harness.wait(1)
-        if block_kind == "known":
-            stalling.say("block", CHAIN[number % 5].raw)
-        else:
-            stalling.say("block", forge(NETWORK, f"other {number}", CHAIN[4]).raw)
+
+    # Four timeouts in a row disconnect a peer, even if it sends some other block every second.
+    for second in range(5 * TIMEOUT_S):
+        node.wait(1)
+        stalling.send_block(unrequested_block(blocks, second))
     assert stalling.farewell is not None
 
 
-def test_peer_that_leaves_during_a_sync_is_replaced(harness: PeerHarness) -> None:
-    leaver = stalling_peer(harness, CHAIN, inbound=False)
+def test_peer_that_leaves_during_a_sync_is_replaced() -> None:
+    node = NodeWithChain()
+    leaver = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), inbound=False, ignores={"want"})
     serve_blocks_in_flight(leaver)
-    assert height(harness) == 16
-    other = stalling_peer(harness, CHAIN)
+    assert node.height == 16
+
+    # The blocks that were in flight from the leaver go to the other peer, without a timeout.
+    other = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
     leaver.leave()
     while blocks_in_flight(other):
         serve_blocks_in_flight(other)
-    assert tip(harness) == CHAIN[-1].hash
+    assert node.tip == LONG_CHAIN["a600"].hash
 
 
-def test_missing_block_is_requested_from_the_next_peer_at_once(harness: PeerHarness) -> None:
-    first = harness.connect_chain_peer(CHAIN[:30], inbound=False, ready=False)
-    first.lacks = {CHAIN[9].hash, CHAIN[10].hash}
+def test_missing_block_is_requested_from_the_next_peer_at_once() -> None:
+    blocks = Blocks("genesis - a1..a30")
+    node = NodeWithChain()
+    first = node.connect_chain_peer(blocks.up_to("a30"), inbound=False, ready=False)
+    first.lacks = {blocks["a10"].hash, blocks["a11"].hash}
     first.greet()
-    assert height(harness) == 9
-    harness.wait(1)
-    assert first.wanted(BLOCK).count(CHAIN[9].hash) == 1, "the peer that lacks the block is not asked again"
-    second = harness.connect_chain_peer(CHAIN[:30])
-    assert tip(harness) == CHAIN[29].hash
-    assert second.served == [CHAIN[9].hash, CHAIN[10].hash]
+    assert node.height == 9
+
+    # Give the node time to repeat its request.
+    node.wait(1)
+    assert first.wanted(BLOCK).count(blocks["a10"].hash) == 1, "the peer that lacks the block is not asked again"
+
+    second = node.connect_chain_peer(blocks.up_to("a30"))
+    assert node.tip == blocks["a30"].hash
+    assert second.served == [blocks["a10"].hash, blocks["a11"].hash]
 
 
-def test_false_work_claim_does_not_delay_the_sync(harness: PeerHarness) -> None:
-    liar = harness.connect_chain_peer(CHAIN[:50], inbound=False, ready=False)
+def test_false_work_claim_does_not_delay_the_sync() -> None:
+    node = NodeWithChain()
+    liar = node.connect_chain_peer(LONG_CHAIN.up_to("a50"), inbound=False, ready=False)
+
+    # The peer's `hello` claims far more work than its chain has.
     liar.greet(work=puppet.MAX_WORK, height=10**9)
-    assert tip(harness) == CHAIN[49].hash
-    harness.connect_chain_peer(CHAIN)
-    assert tip(harness) == CHAIN[-1].hash
+    assert node.tip == LONG_CHAIN["a50"].hash
+
+    node.connect_chain_peer(LONG_CHAIN.up_to("a600"))
+    assert node.tip == LONG_CHAIN["a600"].hash
 
 
-def test_peer_with_an_already_known_chain_becomes_a_source(harness: PeerHarness) -> None:
-    """Its hello claims no more work than we have headers for, but its blocks are needed."""
-    announcer = stalling_peer(harness, CHAIN[:40], inbound=False)
+def test_peer_with_an_already_known_chain_becomes_a_source() -> None:
+    blocks = Blocks("genesis - a1..a40")
+    node = NodeWithChain()
+    announcer = node.connect_chain_peer(blocks.up_to("a40"), inbound=False, ignores={"want"})
     announcer.leave()
-    assert height(harness) == 0
-    assert harness.node.queries.best_header.height == 40
-    peer = harness.connect_chain_peer(CHAIN[:40])
-    assert tip(harness) == CHAIN[39].hash
+    assert node.height == 0
+    assert node.queries.best_header.height == 40
+
+    # This peer's `hello` claims no more work than the node has headers for, but its blocks are needed.
+    peer = node.connect_chain_peer(blocks.up_to("a40"))
+    assert node.tip == blocks["a40"].hash
     assert peer.closed is None
 
 
-def test_peer_with_part_of_the_chain_serves_that_part(harness: PeerHarness) -> None:
-    stalling_peer(harness, CHAIN[:40], inbound=False)
-    peer = harness.connect_chain_peer(CHAIN[:25])
-    harness.wait(TIMEOUT_S + 1)
-    assert height(harness) == 25
+def test_peer_with_part_of_the_chain_serves_that_part() -> None:
+    blocks = Blocks("genesis - a1..a40")
+    node = NodeWithChain()
+    node.connect_chain_peer(blocks.up_to("a40"), inbound=False, ignores={"want"})
+    peer = node.connect_chain_peer(blocks.up_to("a25"))
+
+    # The requests to the stalling peer time out, and go to the peer that has the first 25 blocks.
+    node.wait(TIMEOUT_S + 1)
+    assert node.height == 25
     assert peer.closed is None
 
 
-def test_peer_on_another_branch_is_not_asked_for_blocks(harness: PeerHarness) -> None:
-    other = harness.connect_chain_peer(forge_chain(NETWORK, ROOT, 5, "other"))
-    stalling_peer(harness, CHAIN[:30], inbound=False)
-    harness.wait(3 * TIMEOUT_S)
-    assert not set(other.wanted(BLOCK)) & {block.hash for block in CHAIN}
+def test_peer_on_another_branch_is_not_asked_for_blocks() -> None:
+    blocks = Blocks("""
+        genesis - a1..a30
+        genesis - b1..b5
+    """)
+    node = NodeWithChain()
+    other = node.connect_chain_peer(blocks.up_to("b5"))
+    node.connect_chain_peer(blocks.up_to("a30"), inbound=False, ignores={"want"})
+
+    # The requests to the stalling peer time out repeatedly, but the peer on b5 cannot have these blocks.
+    node.wait(3 * TIMEOUT_S)
+    assert not set(other.wanted(BLOCK)) & {block.hash for block in blocks.up_to("a30")}
     assert other.closed is None
 
 
-def test_heavier_of_two_branches_is_fetched(harness: PeerHarness) -> None:
-    short, long = forge_chain(NETWORK, CHAIN[9], 5, "short"), forge_chain(NETWORK, CHAIN[9], 7, "long")
-    harness.connect_chain_peer([*CHAIN[:10], *short])
-    assert tip(harness) == short[-1].hash
-    harness.connect_chain_peer([*CHAIN[:10], *long])
-    assert tip(harness) == long[-1].hash
+def test_heavier_of_two_branches_is_fetched() -> None:
+    blocks = Blocks("""
+        genesis - a1..a10
+        a10 - short11..short15
+        a10 - long11..long17
+    """)
+    node = NodeWithChain()
+    node.connect_chain_peer(blocks.up_to("short15"))
+    assert node.tip == blocks["short15"].hash
+
+    node.connect_chain_peer(blocks.up_to("long17"))
+    assert node.tip == blocks["long17"].hash
 
 
-def test_headers_beyond_one_message_are_requested_in_sequence(harness: PeerHarness) -> None:
-    long = [*CHAIN, *forge_chain(NETWORK, CHAIN[-1], 2500 - len(CHAIN), "long")]
-    peer = harness.connect_chain_peer(long)
-    assert tip(harness) == long[-1].hash
+def test_headers_beyond_one_message_are_requested_in_sequence() -> None:
+    node = NodeWithChain()
+    long = [*LONG_CHAIN.up_to("a600"), *forge_chain(NETWORK, LONG_CHAIN["a600"], 1_900, "long")]
+
+    # The chain has 2,500 blocks, and one message holds at most 2,000 headers.
+    peer = node.connect_chain_peer(long)
+    assert node.tip == long[-1].hash
     assert len(peer.all("get_headers")) >= 2
     assert len(peer.served) == len(long)
 
 
-def test_verification_results_may_arrive_in_any_order(harness: PeerHarness) -> None:
-    harness.held_back = (VerifyBlocks,)
-    harness.connect_chain_peer(CHAIN[:50])
-    assert len(harness.held) == 50
-    harness.release(newest_first=True)
-    assert tip(harness) == CHAIN[49].hash
+def test_verification_results_may_arrive_in_any_order() -> None:
+    blocks = Blocks("genesis - a1..a50")
+    node = NodeWithChain()
+    node.hold(VerifyBlocks)
+    node.connect_chain_peer(blocks.up_to("a50"))
+    assert len(node.held) == 50
+
+    node.release(newest_first=True)
+    assert node.tip == blocks["a50"].hash
 
 
-def test_verification_results_count_after_their_sender_has_left(harness: PeerHarness) -> None:
-    harness.held_back = (VerifyBlocks,)
-    peer = harness.connect_chain_peer(CHAIN[:50])
+def test_verification_results_count_after_their_sender_has_left() -> None:
+    blocks = Blocks("genesis - a1..a50")
+    node = NodeWithChain()
+    node.hold(VerifyBlocks)
+    peer = node.connect_chain_peer(blocks.up_to("a50"))
+
+    # The peer leaves while its blocks wait for verification.
     peer.leave()
-    harness.release()
-    assert tip(harness) == CHAIN[49].hash
+    node.release()
+    assert node.tip == blocks["a50"].hash
 
 
-def test_peers_are_served_blocks_before_the_commit(harness: PeerHarness) -> None:
-    harness.held_back = (Commit,)
-    harness.connect_chain_peer(CHAIN[:10])
-    listener = harness.connect_peer()
+def test_peers_are_served_blocks_before_the_commit() -> None:
+    blocks = Blocks("genesis - a1..a10")
+    node = NodeWithChain()
+
+    # A commit writes connected blocks to the store. Until then they are only in memory.
+    node.hold(Commit)
+    node.connect_chain_peer(blocks.up_to("a10"))
+    listener = node.connect_peer()
     # Field 4 of `hello` is the tip's height.
     assert listener.all("hello")[0][4] == 10
-    listener.say("get_headers", [ROOT.hash], puppet.NO_STOP)
-    assert listener.take("headers") == [[[block.header for block in CHAIN[:10]]]]
-    listener.say("want", puppet.BLOCK, [CHAIN[9].hash])
-    assert listener.take("block") == [[CHAIN[9].raw]]
-    assert height(harness) == 0, "the API shows only the durable tip"
-    harness.release()
-    assert height(harness) == 10
+
+    listener.say("get_headers", [blocks["genesis"].hash], puppet.NO_STOP)
+    assert listener.take("headers") == [[[block.header for block in blocks.up_to("a10")]]]
+
+    listener.say("want", puppet.BLOCK, [blocks["a10"].hash])
+    assert listener.take("block") == [[blocks["a10"].raw]]
+    assert node.height == 0, "the API shows only the durable tip"
+
+    node.release()
+    assert node.height == 10
 
 
-def test_invalidateblock_does_not_lose_peers(harness: PeerHarness) -> None:
-    """The peers' chain is heavier than the rest of ours, but they are not asked for it in a loop."""
-    peers = [harness.connect_chain_peer(CHAIN[:20]) for _ in range(3)]
-    assert harness.request(InvalidateBlock(CHAIN[9].hash)) is None
-    assert height(harness) == 9
-    harness.wait(120)
+def test_invalidateblock_does_not_lose_peers() -> None:
+    blocks = Blocks("genesis - a1..a20")
+    node = NodeWithChain()
+    peers = [node.connect_chain_peer(blocks.up_to("a20")) for _ in range(3)]
+    assert node.request(InvalidateBlock(blocks["a10"].hash)) is ACCEPTED
+    assert node.height == 9
+
+    # The peers' chain is heavier than the rest of ours. Even in two minutes, they are not asked for it in a loop.
+    node.wait(120)
     for peer in peers:
         assert peer.closed is None
-        assert harness.node.queries.misbehaviour_points(peer.peer, harness.now) == 0
+        assert peer.misbehaviour_points == 0
         assert len(peer.all("get_headers")) < 5
-    assert harness.request(ReconsiderBlock(CHAIN[9].hash)) is None
-    assert tip(harness) == CHAIN[19].hash
+    assert node.request(ReconsiderBlock(blocks["a10"].hash)) is ACCEPTED
+    assert node.tip == blocks["a20"].hash
 
 
-def test_bodies_lost_on_the_disk_are_fetched_again(harness: PeerHarness) -> None:
-    """A reorganisation needs bodies that the disk cannot read.
+def test_bodies_lost_on_the_disk_are_fetched_again() -> None:
+    blocks = Blocks("""
+        genesis - a1..a20
+        a10 - b11..b21
+    """)
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a20"))
+    node.connect_chain_peer(blocks.up_to("b20")).leave()
+    assert node.tip == blocks["a20"].hash
 
-    The node fetches the bodies of the blocks that it must connect. It disconnects blocks without their bodies.
-    """
-    branch = forge_chain(NETWORK, CHAIN[9], 11, "branch")
-    harness.connect_chain_peer(CHAIN[:20]).leave()
-    harness.connect_chain_peer([*CHAIN[:10], *branch[:10]]).leave()
-    assert tip(harness) == CHAIN[19].hash
-    for block in (branch[3], branch[4], CHAIN[15]):
-        del harness.store._bodies[block.hash]
-    restarted = PeerHarness(NETWORK, store=harness.store)
-    peer = restarted.connect_chain_peer([*CHAIN[:10], *branch])
-    assert tip(restarted) == branch[-1].hash
-    assert peer.served == [branch[10].hash, branch[3].hash, branch[4].hash]
-    assert harness.store.body(branch[3].hash) == branch[3].raw
+    for block in (blocks["b14"], blocks["b15"], blocks["a16"]):
+        del node.store._bodies[block.hash]
+    node.restart(after="crash")
+
+    # b21 causes a reorganisation. The node fetches the lost bodies of the blocks that it must connect, b14 and b15. It
+    # disconnects a16 without its body.
+    peer = node.connect_chain_peer(blocks.up_to("b21"))
+    assert node.tip == blocks["b21"].hash
+    assert peer.served == [blocks["b21"].hash, blocks["b14"].hash, blocks["b15"].hash]
+    assert node.store.body(blocks["b14"].hash) == blocks["b14"].raw
 
 
-def test_blocks_are_served_in_the_requested_order(harness: PeerHarness) -> None:
-    harness.connect_chain_peer(CHAIN[:300])
-    reader = harness.connect_peer()
-    requested = [block.hash for block in CHAIN[100:0:-1]]
+def test_blocks_are_served_in_the_requested_order() -> None:
+    node = NodeWithChain()
+    node.connect_chain_peer(LONG_CHAIN.up_to("a300"))
+    reader = node.connect_peer()
+
+    requested = [block.hash for block in reversed(LONG_CHAIN.up_to("a101", after="a1"))]
     reader.say("want", BLOCK, requested)
     assert [wire.sha256d(fields[0][:80]) for fields in reader.all("block")] == requested
 
 
 def test_blocks_from_the_disk_are_served_in_the_requested_order() -> None:
-    synced = PeerHarness(NETWORK)
-    synced.connect_chain_peer(CHAIN[:300])
-    harness = PeerHarness(NETWORK, store=synced.store, held_back=(ReadBlocks,))
-    reader = harness.connect_peer()
-    reader.say("want", BLOCK, [block.hash for block in CHAIN[:50]])
+    node = NodeWithChain()
+    node.connect_chain_peer(LONG_CHAIN.up_to("a300"))
+
+    # After a restart, the node has no blocks in memory.
+    node.restart(after="crash")
+    node.hold(ReadBlocks)
+    reader = node.connect_peer()
+    reader.say("want", BLOCK, [block.hash for block in LONG_CHAIN.up_to("a50")])
+
+    # Finish the held reads one by one, and note how many blocks each has.
     reads = []
-    while harness.held:
-        (read,) = harness.held  # one at a time for a peer
+    while node.held:
+        (read,) = node.held  # one at a time for a peer
         assert isinstance(read, ReadBlocks)
         reads.append(len(read.hashes))
-        harness.execute_oldest_held()
+        node.execute_oldest_held()
     assert reads == [50]
-    assert [fields[0] for fields in reader.all("block")] == [block.raw for block in CHAIN[:50]]
+    assert reader.received_blocks() == [block.raw for block in LONG_CHAIN.up_to("a50")]
 
 
-def test_many_silent_peers_do_not_stop_a_sync(harness: PeerHarness) -> None:
-    """A hundred peers announce the chain and deliver none of it; one honest peer is enough."""
-    silent_peers = [stalling_peer(harness, CHAIN) for _ in range(100)]
-    honest = harness.connect_chain_peer(CHAIN)
-    harness.wait(5 * TIMEOUT_S)
-    assert tip(harness) == CHAIN[-1].hash
-    assert len(honest.served) == len(CHAIN)
+def test_many_silent_peers_do_not_stop_a_sync() -> None:
+    node = NodeWithChain()
+    silent_peers = [node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"}) for _ in range(100)]
+    honest = node.connect_chain_peer(LONG_CHAIN.up_to("a600"))
+
+    # The silent peers deliver nothing, so their requests time out. One honest peer is enough.
+    node.wait(5 * TIMEOUT_S)
+    assert node.tip == LONG_CHAIN["a600"].hash
+    assert len(honest.served) == 600
     assert all(peer.closed for peer in silent_peers if len(peer.wanted(BLOCK)) > 1)
 
 
-def test_competing_branches_are_bounded_in_number(harness: PeerHarness) -> None:
-    """Branches with as much work as the tip are fetched too, but those that no peer delivers are forgotten."""
-    harness.connect_chain_peer(CHAIN[:3]).leave()
-    peer = harness.connect_peer()
-    competitors = [forge_chain(NETWORK, CHAIN[1], 1, f"competing {number}")[0] for number in range(300)]
+def test_competing_branches_are_bounded_in_number() -> None:
+    blocks = Blocks("genesis - a1..a3")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a3"))
+    peer = node.connect_peer()
+
+    # Each competitor has as much work as the tip, a3. Such branches are fetched too, but those that no peer delivers
+    # are forgotten.
+    competitors = [forge(NETWORK, f"competing {number}", blocks["a2"]) for number in range(300)]
     for competing in competitors:
         peer.announce(competing)
-    assert len(harness.node._parts.sync._competing) <= 128
-    assert harness.node.queries.sync().in_flight <= 16
-    announcer = harness.connect_peer()
+    assert len(node.node._parts.sync._competing) <= 128
+    assert node.queries.sync().in_flight <= 16
+
+    announcer = node.connect_peer()
     announcer.announce(competitors[-1])
     assert announcer.wanted(BLOCK)
 
 
-def test_inbound_peers_are_asked_after_outbound_ones(harness: PeerHarness) -> None:
-    """Many inbound peers announce a block and do not deliver it; an outbound peer is asked next."""
-    block = CHAIN[:1]
-    first, *others = [stalling_peer(harness, block) for _ in range(20)]
-    outbound = harness.connect_chain_peer(block, inbound=False)
-    assert blocks_in_flight(first) == [block[0].hash]
-    harness.wait(TIMEOUT_S)
-    assert tip(harness) == block[0].hash
-    assert outbound.served == [block[0].hash]
+def test_inbound_peers_are_asked_after_outbound_ones() -> None:
+    blocks = Blocks("genesis - a1")
+    node = NodeWithChain()
+    first, *others = [node.connect_chain_peer(blocks.up_to("a1"), ignores={"want"}) for _ in range(20)]
+    outbound = node.connect_chain_peer(blocks.up_to("a1"), inbound=False)
+    assert blocks_in_flight(first) == [blocks["a1"].hash]
+
+    # The first inbound peer does not deliver. The outbound peer is asked next, although it connected last.
+    node.wait(TIMEOUT_S)
+    assert node.tip == blocks["a1"].hash
+    assert outbound.served == [blocks["a1"].hash]
     assert not any(peer.wanted(BLOCK) for peer in others)
 
 
-def test_new_block_is_requested_from_another_peer_each_second(harness: PeerHarness) -> None:
-    """A second is a tenth of the block spacing. The first peer may still deliver the block, and is not penalised
-    yet.
-    """
-    harness.connect_chain_peer(CHAIN[:5]).leave()
-    first, second, third = [stalling_peer(harness, CHAIN[:6]) for _ in range(3)]
+def test_new_block_is_requested_from_another_peer_each_second() -> None:
+    blocks = Blocks("genesis - a1..a6")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    first, second, third = [node.connect_chain_peer(blocks.up_to("a6"), ignores={"want"}) for _ in range(3)]
     assert [len(blocks_in_flight(peer)) for peer in (first, second, third)] == [1, 0, 0]
-    harness.wait(1)
+
+    # After each second, which is a tenth of the block spacing, one more peer is asked.
+    node.wait(1)
     assert [len(blocks_in_flight(peer)) for peer in (first, second, third)] == [1, 1, 0]
-    harness.wait(1)
+
+    node.wait(1)
     assert [len(blocks_in_flight(peer)) for peer in (first, second, third)] == [1, 1, 1]
+
+    # The first peer may still deliver the block.
     serve_blocks_in_flight(first)
-    assert tip(harness) == CHAIN[5].hash
-    harness.wait(5 * TIMEOUT_S)
+    assert node.tip == blocks["a6"].hash
+
+    # The requests to the other two have ended, so they never time out.
+    node.wait(5 * TIMEOUT_S)
     assert all(peer.closed is None for peer in (first, second, third))
 
 
-def test_block_is_fetched_after_both_asked_peers_leave(harness: PeerHarness) -> None:
-    harness.connect_chain_peer(CHAIN[:5]).leave()
-    first, second = [stalling_peer(harness, CHAIN[:6]) for _ in range(2)]
-    harness.wait(1)
+def test_block_is_fetched_after_both_asked_peers_leave() -> None:
+    blocks = Blocks("genesis - a1..a6")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    first, second = [node.connect_chain_peer(blocks.up_to("a6"), ignores={"want"}) for _ in range(2)]
+
+    # After a second, the node has asked both peers for a6.
+    node.wait(1)
     first.leave()
     second.leave()
-    harness.connect_chain_peer(CHAIN[:6])
-    assert tip(harness) == CHAIN[5].hash
+    node.connect_chain_peer(blocks.up_to("a6"))
+    assert node.tip == blocks["a6"].hash
 
 
-def test_large_download_in_progress_limits_parallel_requests(harness: PeerHarness) -> None:
-    """The first peer is sending a large frame at 35 kB a second. On a slow link, more copies would delay each other."""
-    harness.connect_chain_peer(CHAIN[:5]).leave()
-    peers = [stalling_peer(harness, CHAIN[:6]) for _ in range(12)]
+def test_large_download_in_progress_limits_parallel_requests() -> None:
+    blocks = Blocks("genesis - a1..a6")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    peers = [node.connect_chain_peer(blocks.up_to("a6"), ignores={"want"}) for _ in range(12)]
+
+    # The first peer sends a large frame at 35 kB a second. On a slow link, more copies would delay each other.
     large = (300_000).to_bytes(4, "big") + bytes(300_000)
     for second in range(8):
         peers[0].send(large[35_000 * second : 35_000 * (second + 1)])
-        harness.wait(1)
+        node.wait(1)
     assert [len(blocks_in_flight(peer)) for peer in peers] == [1, 1, *[0] * 10]
 
 
-def test_many_stalling_peers_delay_a_new_block_only_briefly(harness: PeerHarness) -> None:
-    harness.connect_chain_peer(CHAIN[:5]).leave()
+def test_many_stalling_peers_delay_a_new_block_only_briefly() -> None:
+    blocks = Blocks("genesis - a1..a6")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
     for _ in range(9):
-        stalling_peer(harness, CHAIN[:6])
-    harness.connect_chain_peer(CHAIN[:6])
-    harness.wait(2)
-    assert tip(harness) == CHAIN[5].hash
+        node.connect_chain_peer(blocks.up_to("a6"), ignores={"want"})
+    node.connect_chain_peer(blocks.up_to("a6"))
+
+    # The honest peer is the tenth to announce a6, but it is asked long before the first request times out.
+    node.wait(2)
+    assert node.tip == blocks["a6"].hash
 
 
-def send_slowly(harness: PeerHarness, peers: list[ChainPuppet], seconds: int) -> None:
-    """Let each peer that was asked for a block send a large message that never ends, at 35 kB a second."""
+def send_slowly(node: NodeWithChain, peers: list[ChainPuppet], *, seconds: int) -> None:
+    """Advance the clock, while each peer that was asked for a block sends an unfinished message at 35 kB a second."""
     large = (300_000).to_bytes(4, "big") + bytes(300_000)
     sent = dict.fromkeys(peers, 0)
     for _ in range(seconds):
         for peer in filter(blocks_in_flight, peers):
             peer.send(large[sent[peer] : sent[peer] + 35_000])
             sent[peer] += 35_000
-        harness.wait(1)
+        node.wait(1)
 
 
 @pytest.mark.parametrize("are_inbound", [True, False])
 @pytest.mark.parametrize("is_honest_inbound", [True, False])
-def test_two_slow_senders_do_not_delay_the_request_to_a_proven_peer(
-    harness: PeerHarness, are_inbound: bool, is_honest_inbound: bool
-) -> None:
+def test_two_slow_senders_do_not_delay_the_request_to_a_proven_peer(are_inbound: bool, is_honest_inbound: bool) -> None:
     """The honest peer has delivered blocks before. The colluders announce block 6 first, and then send it endlessly."""
-    honest = harness.connect_chain_peer(CHAIN[:5], inbound=is_honest_inbound)
-    colluders = [stalling_peer(harness, CHAIN[:6], inbound=are_inbound) for _ in range(2)]
-    harness.wait(1)
-    honest.follow(CHAIN[:6])
-    honest.announce(CHAIN[5])
-    send_slowly(harness, colluders, 1)
-    assert tip(harness) == CHAIN[5].hash
+    blocks = Blocks("genesis - a1..a6")
+    node = NodeWithChain()
+    honest = node.connect_chain_peer(blocks.up_to("a5"), inbound=is_honest_inbound)
+    colluders = [node.connect_chain_peer(blocks.up_to("a6"), inbound=are_inbound, ignores={"want"}) for _ in range(2)]
+
+    # After a second, the node has asked both colluders for a6.
+    node.wait(1)
+    honest.follow(blocks.up_to("a6"))
+    honest.announce(blocks["a6"])
+    send_slowly(node, colluders, seconds=1)
+    assert node.tip == blocks["a6"].hash
 
 
-def test_many_slow_inbound_senders_do_not_delay_the_request_to_an_outbound_peer(harness: PeerHarness) -> None:
+def test_many_slow_inbound_senders_do_not_delay_the_request_to_an_outbound_peer() -> None:
     """Each member of the crowd has delivered a block, and is older than the outbound peer."""
-    crowd = [harness.connect_chain_peer(CHAIN[: number + 1]) for number in range(5)]
+    blocks = Blocks("genesis - a1..a6")
+    node = NodeWithChain()
+    crowd = [node.connect_chain_peer(blocks.up_to(f"a{height}")) for height in range(1, 6)]
     for peer in crowd:
         peer.silent = {"want"}
-        peer.announce(*CHAIN[:6])
-    harness.wait(2)
-    harness.connect_chain_peer(CHAIN[:6], inbound=False)
-    send_slowly(harness, crowd, 1)
-    assert tip(harness) == CHAIN[5].hash
+        peer.announce(*blocks.up_to("a6"))
+
+    # The crowd has a head start of two seconds, in which the node requests a6 from it.
+    node.wait(2)
+    node.connect_chain_peer(blocks.up_to("a6"), inbound=False)
+    send_slowly(node, crowd, seconds=1)
+    assert node.tip == blocks["a6"].hash
 
 
-def test_large_block_is_downloaded_from_at_most_three_outbound_peers(harness: PeerHarness) -> None:
-    harness.connect_chain_peer(CHAIN[:5]).leave()
-    peers = [stalling_peer(harness, CHAIN[:6], inbound=False) for _ in range(8)]
-    send_slowly(harness, peers, 8)
+def test_large_block_is_downloaded_from_at_most_three_outbound_peers() -> None:
+    blocks = Blocks("genesis - a1..a6")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    peers = [node.connect_chain_peer(blocks.up_to("a6"), inbound=False, ignores={"want"}) for _ in range(8)]
+
+    # A new block is requested from another peer each second, so eight seconds would be enough to ask all eight.
+    send_slowly(node, peers, seconds=8)
     assert [len(blocks_in_flight(peer)) for peer in peers] == [1, 1, 1, *[0] * 5]

@@ -1,34 +1,23 @@
-"""A crash or a stop in the middle of a sync: after a restart it continues from the disk and fetches nothing twice."""
+"""A crash or a stop in the middle of a sync: after a restart it continues from the disk and fetches nothing twice.
+
+A commit writes blocks to the store. Only committed blocks survive a crash, and `node.height` counts only those.
+"""
 
 from __future__ import annotations
 
 import pytest
 
 from pychain.node.effects import Commit
-from pychain.node.inputs import Stop
-from pychain.testing.chainspec.forge import genesis
-from pychain.testing.chainspec.network import Network
 from tests.support.networks import assert_accounts_consistent
-from tests.support.puppet import BLOCK, ChainPuppet, PeerHarness, forge_chain
+from tests.support.puppet import BLOCK, ChainPuppet
+from tests.support.vocabulary import Blocks, NodeWithChain
 
-NETWORK = Network()
-ROOT = genesis(NETWORK)
-CHAIN = forge_chain(NETWORK, ROOT, 400)
-
-
-def tip(harness: PeerHarness) -> bytes:
-    return harness.node.queries.tip.hash
+LONG_CHAIN = Blocks("genesis - a1..a400")
 
 
-def height(harness: PeerHarness) -> int:
-    return harness.node.queries.tip.height
-
-
-def serve_and_stall(harness: PeerHarness, count: int) -> ChainPuppet:
-    """Connect a peer that serves `count` blocks and then stalls."""
-    peer = harness.connect_chain_peer(CHAIN, ready=False)
-    peer.silent = {"want"}
-    peer.greet()
+def serve_and_stall(node: NodeWithChain, *, count: int) -> ChainPuppet:
+    """Connect a peer that serves all 400 headers of `LONG_CHAIN`, then `count` requested blocks, and then stalls."""
+    peer = node.connect_chain_peer(LONG_CHAIN.up_to("a400"), ignores={"want"})
     while len(peer.served) < count:
         in_flight = [block_hash for block_hash in peer.wanted(BLOCK) if block_hash not in set(peer.served)]
         for block_hash in in_flight[: count - len(peer.served)]:
@@ -38,96 +27,110 @@ def serve_and_stall(harness: PeerHarness, count: int) -> ChainPuppet:
 
 @pytest.mark.parametrize("count", [1, 16, 100, 399])
 def test_sync_continues_after_a_crash(count: int) -> None:
-    crashed = PeerHarness(NETWORK)
-    peer_before = serve_and_stall(crashed, count)
-    assert height(crashed) == count
-    crashed.store.crash()
-    restarted = PeerHarness(NETWORK, store=crashed.store)
-    assert height(restarted) == count
-    assert restarted.node.queries.best_header.height == 400, "the headers are kept too"
-    peer_after = restarted.connect_chain_peer(CHAIN)
-    assert tip(restarted) == CHAIN[-1].hash
-    assert peer_before.served + peer_after.served == [block.hash for block in CHAIN]
-    assert_accounts_consistent(restarted.node.queries, restarted.store)
+    node = NodeWithChain()
+    peer_before = serve_and_stall(node, count=count)
+    assert node.height == count
+
+    node.restart(after="crash")
+    assert node.height == count
+    assert node.queries.best_header.height == 400, "the headers are kept too"
+
+    peer_after = node.connect_chain_peer(LONG_CHAIN.up_to("a400"))
+    assert node.tip == LONG_CHAIN["a400"].hash
+    assert peer_before.served + peer_after.served == [block.hash for block in LONG_CHAIN.up_to("a400")]
+
+    assert_accounts_consistent(node.queries, node.store)
 
 
 @pytest.mark.parametrize("missing", [1, 5, 399])
 def test_peer_serves_its_part_of_a_known_longer_chain(missing: int) -> None:
-    """The peer answers our header request with no headers, because the locator already covers its whole chain."""
-    first = PeerHarness(NETWORK)
-    serve_and_stall(first, 0).leave()
-    first.store.crash()
-    second = PeerHarness(NETWORK, store=first.store)
-    assert second.node.queries.best_header.height == 400
-    second.connect_chain_peer(CHAIN[:-missing])
-    assert height(second) == 400 - missing
+    node = NodeWithChain()
+    serve_and_stall(node, count=0).leave()
+    node.restart(after="crash")
+    assert node.queries.best_header.height == 400
+
+    # The peer answers our header request with no headers, because the locator already covers its whole chain.
+    node.connect_chain_peer(LONG_CHAIN.up_to(f"a{400 - missing}"))
+    assert node.height == 400 - missing
 
 
 def test_uncommitted_blocks_are_fetched_again_after_a_crash() -> None:
-    harness = PeerHarness(NETWORK)
-    serve_and_stall(harness, 50).leave()
-    harness.held_back = (Commit,)
-    serve_and_stall(harness, 30)
-    assert height(harness) == 50
-    harness.store.crash()
-    restarted = PeerHarness(NETWORK, store=harness.store)
-    assert height(restarted) == 50
-    peer = restarted.connect_chain_peer(CHAIN)
-    assert tip(restarted) == CHAIN[-1].hash
-    assert peer.served == [block.hash for block in CHAIN[50:]]
+    node = NodeWithChain()
+    serve_and_stall(node, count=50).leave()
+
+    # The node connects 30 more blocks, but their commit never finishes.
+    node.hold(Commit)
+    serve_and_stall(node, count=30)
+    assert node.height == 50
+
+    node.restart(after="crash")
+    assert node.height == 50
+
+    peer = node.connect_chain_peer(LONG_CHAIN.up_to("a400"))
+    assert node.tip == LONG_CHAIN["a400"].hash
+    assert peer.served == [block.hash for block in LONG_CHAIN.up_to("a400", after="a50")]
 
 
 def test_out_of_order_blocks_survive_a_crash() -> None:
-    """Bodies above a gap are on the disk: after a restart only those of the gap are missing."""
-    harness = PeerHarness(NETWORK)
-    peer = serve_and_stall(harness, 0)
+    node = NodeWithChain()
+    peer = serve_and_stall(node, count=0)
+
+    # The first five requested blocks do not arrive. The later ones are stored, so they survive the crash.
     in_flight = peer.wanted(BLOCK)
     for block_hash in in_flight[5:]:
         peer.serve(block_hash)
-    assert height(harness) == 0
-    harness.store.crash()
-    restarted = PeerHarness(NETWORK, store=harness.store)
-    other = restarted.connect_chain_peer(CHAIN)
-    assert tip(restarted) == CHAIN[-1].hash
+    assert node.height == 0
+
+    node.restart(after="crash")
+    other = node.connect_chain_peer(LONG_CHAIN.up_to("a400"))
+    assert node.tip == LONG_CHAIN["a400"].hash
     assert not set(other.served) & set(in_flight[5:])
     assert set(in_flight[:5]) <= set(other.served)
 
 
 def test_stop_during_a_sync_keeps_every_connected_block() -> None:
-    harness = PeerHarness(NETWORK)
-    harness.held_back = (Commit,)
-    peer = serve_and_stall(harness, 60)
-    harness.deliver(Stop())
-    harness.release()
-    assert harness.stopped is not None
+    node = NodeWithChain()
+    node.hold(Commit)
+    peer = serve_and_stall(node, count=60)
+
+    # The stop waits for the unfinished commit.
+    node.stop()
+    node.release()
+    assert node.stopped is not None
     assert peer.closed
-    restarted = PeerHarness(NETWORK, store=harness.store)
-    assert height(restarted) == 60
-    assert restarted.connect_chain_peer(CHAIN).served == [block.hash for block in CHAIN[60:]]
+
+    node.restart()
+    assert node.height == 60
+    assert node.connect_chain_peer(LONG_CHAIN.up_to("a400")).served == [
+        block.hash for block in LONG_CHAIN.up_to("a400", after="a60")
+    ]
 
 
 def test_sync_recovers_from_a_crash_at_every_commit() -> None:
     """The crash comes after any number of durable commits, while the next commit is in progress."""
+    blocks = Blocks("genesis - a1..a12")
     for commits in range(25):
         commits_left = commits
-        harness = PeerHarness(NETWORK, held_back=(Commit,))
-        peer = harness.connect_chain_peer(CHAIN[:12], ready=False)
-        peer.silent = {"want"}
-        peer.greet()
-        for block in CHAIN[:12]:
+        node = NodeWithChain(held_back=(Commit,))
+        peer = node.connect_chain_peer(blocks.up_to("a12"), ignores={"want"})
+
+        # The peer serves twelve blocks, but only the first `commits` commits finish.
+        for block in blocks.up_to("a12"):
             peer.serve(block.hash)
             for _ in range(2):
-                if commits_left and harness.held:
-                    harness.execute_oldest_held()
+                if commits_left and node.held:
+                    node.execute_oldest_held()
                     commits_left -= 1
-        for commit in harness.held:
+
+        # The next commit has begun to write when the machine crashes.
+        for commit in node.held:
             assert isinstance(commit, Commit)
-            harness.store.start(commit.batch)
-        announced = harness.node.queries.tip
-        harness.store.crash()
-        restarted = PeerHarness(NETWORK, store=harness.store)
-        assert restarted.node.queries.tip.work >= announced.work
-        restarted.connect_chain_peer(CHAIN[:12])
-        assert tip(restarted) == CHAIN[11].hash
-        assert_accounts_consistent(restarted.node.queries, restarted.store)
+            node.store.start(commit.batch)
+        announced = node.queries.tip
+        node.restart(after="crash")
+
+        assert node.queries.tip.work >= announced.work
+        node.connect_chain_peer(blocks.up_to("a12"))
+        assert node.tip == blocks["a12"].hash
+        assert_accounts_consistent(node.queries, node.store)
     assert announced.height == 12

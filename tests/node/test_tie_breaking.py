@@ -5,40 +5,44 @@ from __future__ import annotations
 import pytest
 
 from pychain.testing.chainspec.driver import DriverFactory
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.network import Network
 from pychain.testing.chainspec.reference import ReferenceChain
 from tests.support.node_driver import NodeDriver
+from tests.support.vocabulary import NETWORK, Blocks
 
-NETWORK = Network()
 CLOCK = NETWORK.genesis_time + 1_000_000
 DRIVERS: dict[str, DriverFactory] = {"reference": ReferenceChain, "node": NodeDriver}
 
 
 @pytest.mark.parametrize("driver", DRIVERS)
 def test_first_seen_tip_wins_after_invalidate(driver: str) -> None:
+    blocks = Blocks("""
+        genesis - a1
+        genesis - b1 - b2
+    """)
     chain = DRIVERS[driver](NETWORK.toml(), CLOCK)
-    root = genesis(NETWORK)
-    a1, b1 = forge(NETWORK, "a1", root), forge(NETWORK, "b1", root)
-    b2 = forge(NETWORK, "b2", b1)
-    for block in (a1, b1, b2):
+    for block in (blocks["a1"], blocks["b1"], blocks["b2"]):
         chain.submit(block.raw)
-    assert chain.tip() == b2.hash
-    chain.invalidate(b2.hash)
-    assert chain.tip() == a1.hash
+    assert chain.tip() == blocks["b2"].hash
+
+    # a1 and b1 have equal work, and a1 was submitted first.
+    chain.invalidate(blocks["b2"].hash)
+    assert chain.tip() == blocks["a1"].hash
 
 
 @pytest.mark.parametrize("driver", DRIVERS)
 def test_first_seen_tip_wins_after_reconsider(driver: str) -> None:
+    blocks = Blocks("""
+        genesis - a1..a2
+        genesis - c1 - c2
+    """)
     chain = DRIVERS[driver](NETWORK.toml(), CLOCK)
-    root = genesis(NETWORK)
-    a1, c1 = forge(NETWORK, "a1", root), forge(NETWORK, "c1", root)
-    a2, c2 = forge(NETWORK, "a2", a1), forge(NETWORK, "c2", c1)
-    chain.submit(a1.raw)
-    chain.submit(a2.raw)
-    chain.invalidate(a1.hash)
-    chain.submit(c1.raw)
-    chain.submit(c2.raw)
-    assert chain.tip() == c2.hash
-    chain.reconsider(a1.hash)
-    assert chain.tip() == a2.hash
+    chain.submit(blocks["a1"].raw)
+    chain.submit(blocks["a2"].raw)
+    chain.invalidate(blocks["a1"].hash)
+    chain.submit(blocks["c1"].raw)
+    chain.submit(blocks["c2"].raw)
+    assert chain.tip() == blocks["c2"].hash
+
+    # a2 and c2 have equal work, and a2 was submitted first.
+    chain.reconsider(blocks["a1"].hash)
+    assert chain.tip() == blocks["a2"].hash

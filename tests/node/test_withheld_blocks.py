@@ -1,187 +1,268 @@
-"""When no peer delivers the blocks of a heavier chain of headers, the node follows the best chain that it can get."""
+"""When no peer delivers the blocks of a heavier chain of headers, the node follows the best chain that it can get.
+
+A withholder is a peer that ignores `want`, so it serves the headers of its chain but none of the blocks.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-import pytest
-
-from pychain.testing.chainspec.forge import Forged, forge, genesis
-from pychain.testing.chainspec.network import Network
-from tests.support.puppet import BLOCK, MAX_WORK, ChainPuppet, PeerHarness, forge_chain
-from tests.support.upgrades import logged_warnings, submit, tip, warnings
-
-NETWORK = Network()
-ROOT = genesis(NETWORK)
-TRUNK = forge_chain(NETWORK, ROOT, 3, "trunk")
+from tests.support.puppet import BLOCK, MAX_WORK
+from tests.support.upgrades import submit
+from tests.support.vocabulary import Blocks, NodeWithChain
 
 
-@pytest.fixture
-def harness() -> PeerHarness:
-    return PeerHarness(NETWORK)
+def test_block_relay_resumes_after_withheld_blocks_time_out() -> None:
+    blocks = Blocks("""
+        genesis - a1..a4
+        genesis - withheld1..withheld30
+    """)
+    node = NodeWithChain()
+    honest = node.connect_chain_peer(blocks.up_to("a3"))
+    listener = node.connect_peer()
+    node.connect_chain_peer(blocks.up_to("withheld30"), ignores={"want"})
+    assert node.queries.sync().behind
 
+    # The node stops waiting for a chain after 60 s without a block. This is well past that limit.
+    node.wait(125)
+    assert not node.queries.sync().behind
 
-def withholder_of_new_chain(harness: PeerHarness, length: int) -> ChainPuppet:
-    """Connect a peer that serves the headers of a new chain with `length` blocks, but none of its blocks."""
-    liar = harness.connect_chain_peer(forge_chain(NETWORK, ROOT, length, "withheld"), ready=False)
-    liar.silent = {"want"}
-    liar.greet()
-    return liar
-
-
-def test_block_relay_resumes_after_withheld_blocks_time_out(harness: PeerHarness) -> None:
-    honest = harness.connect_chain_peer(TRUNK)
-    listener = harness.connect_peer()
-    withholder_of_new_chain(harness, 30)
-    assert harness.node.queries.sync().behind
-    harness.wait(125)
-    assert not harness.node.queries.sync().behind
-    new_block = forge(NETWORK, "news", TRUNK[-1])
     listener.take("headers")
-    honest.follow([*TRUNK, new_block])
-    honest.announce(new_block)
-    assert harness.node.queries.tip.hash == new_block.hash
-    assert [new_block.header] in [fields[0] for fields in listener.take("headers")]
+    honest.follow(blocks.up_to("a4"))
+    honest.announce(blocks["a4"])
+    assert node.tip == blocks["a4"].hash
+    assert [blocks["a4"].header] in [fields[0] for fields in listener.take("headers")]
 
 
-def test_slow_sync_still_counts_as_being_behind(harness: PeerHarness) -> None:
-    """The node stops waiting for a chain after 60 s without a block, so one block every 50 s is enough."""
-    slow = withholder_of_new_chain(harness, 30)
-    for block in slow.chain[1:5]:
-        harness.wait(50)
-        assert harness.node.queries.sync().behind
+def test_slow_sync_still_counts_as_being_behind() -> None:
+    blocks = Blocks("genesis - withheld1..withheld30")
+    node = NodeWithChain()
+    slow = node.connect_chain_peer(blocks.up_to("withheld30"), ignores={"want"})
+
+    # The node stops waiting for a chain after 60 s without a block, so one block every 50 s is enough.
+    for block in blocks.up_to("withheld4"):
+        node.wait(50)
+        assert node.queries.sync().behind
         slow.serve(block.hash)
 
 
 # --- a lighter branch that a peer delivers
 
-HEAVY = [*TRUNK, *forge_chain(NETWORK, TRUNK[-1], 90, "heavy")]
-LIGHT = [*TRUNK, *forge_chain(NETWORK, TRUNK[-1], 60, "light")]
 TIMEOUT_S = 20
 """The time after which a block request fails."""
 
 
-def connect_withholder(harness: PeerHarness, chain: Sequence[Forged] = HEAVY) -> ChainPuppet:
-    """Connect a peer that serves the headers of `chain`, but none of its blocks."""
-    peer = harness.connect_chain_peer(chain, ready=False)
-    peer.silent = {"want"}
-    peer.greet()
-    return peer
+def test_headers_of_a_departed_peer_do_not_block_a_lighter_branch() -> None:
+    blocks = Blocks("""
+        genesis - a1..a3
+        a3 - heavy4..heavy93
+        a3 - light4..light63
+    """)
+    node = NodeWithChain()
+    node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"}).leave()
+
+    # The node knows the heavier headers, but no connected peer has their blocks.
+    node.connect_chain_peer(blocks.up_to("light63"))
+    assert node.tip == blocks["light63"].hash
 
 
-def test_headers_of_a_departed_peer_do_not_block_a_lighter_branch(harness: PeerHarness) -> None:
-    connect_withholder(harness).leave()
-    harness.connect_chain_peer(LIGHT)
-    assert tip(harness) == LIGHT[-1].hash
+def test_headers_from_before_a_restart_do_not_block_a_lighter_branch() -> None:
+    blocks = Blocks("""
+        genesis - a1..a3
+        a3 - heavy4..heavy93
+        a3 - light4..light63
+    """)
+    node = NodeWithChain()
+    node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"})
+    node.restart(after="crash")
+    assert node.queries.best_header.hash == blocks["heavy93"].hash
+
+    node.connect_chain_peer(blocks.up_to("light63"))
+    assert node.tip == blocks["light63"].hash
 
 
-def test_headers_from_before_a_restart_do_not_block_a_lighter_branch(harness: PeerHarness) -> None:
-    connect_withholder(harness)
-    harness = PeerHarness(NETWORK, store=harness.store)
-    assert harness.node.queries.best_header.hash == HEAVY[-1].hash
-    harness.connect_chain_peer(LIGHT)
-    assert tip(harness) == LIGHT[-1].hash
-
-
-def test_headers_of_a_pruned_peer_do_not_block_a_lighter_branch(harness: PeerHarness) -> None:
-    pruned = harness.connect_chain_peer(HEAVY, ready=False)
-    pruned.lacks = {block.hash for block in HEAVY[:50]}
+def test_headers_of_a_pruned_peer_do_not_block_a_lighter_branch() -> None:
+    blocks = Blocks("""
+        genesis - a1..a3
+        a3 - heavy4..heavy93
+        a3 - light4..light63
+    """)
+    node = NodeWithChain()
+    pruned = node.connect_chain_peer(blocks.up_to("heavy93"), ready=False)
+    pruned.lacks = {block.hash for block in blocks.up_to("heavy50")}
     pruned.greet()
-    harness.connect_chain_peer(LIGHT)
-    assert tip(harness) == LIGHT[-1].hash
+    node.connect_chain_peer(blocks.up_to("light63"))
+    assert node.tip == blocks["light63"].hash
+
+    # A peer that lacked a block is asked for it again after a minute.
     pruned.lacks.clear()
-    harness.wait(61)
-    assert tip(harness) == HEAVY[-1].hash, "the node keeps requesting the heavier branch"
+    node.wait(61)
+    assert node.tip == blocks["heavy93"].hash, "the node keeps requesting the heavier branch"
 
 
-def test_reconnecting_withholders_do_not_block_a_lighter_branch(harness: PeerHarness) -> None:
-    submit(harness, TRUNK)
-    peers = [connect_withholder(harness)]
-    harness.connect_chain_peer(LIGHT)
+def test_reconnecting_withholders_do_not_block_a_lighter_branch() -> None:
+    blocks = Blocks("""
+        genesis - a1..a3
+        a3 - heavy4..heavy93
+        a3 - light4..light63
+    """)
+    node = NodeWithChain()
+    submit(node, blocks.up_to("a3"))
+    peers = [node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"})]
+    node.connect_chain_peer(blocks.up_to("light63"))
+
+    # Until the first request would have timed out, a new withholder replaces the old one every second.
     for _ in range(TIMEOUT_S + 2):
-        peers.append(connect_withholder(harness))
+        peers.append(node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"}))
         peers.pop(0).leave()
-        harness.wait(1)
-    assert tip(harness) == LIGHT[-1].hash
+        node.wait(1)
+    assert node.tip == blocks["light63"].hash
 
 
-def test_several_withheld_branches_do_not_block_a_lighter_branch(harness: PeerHarness) -> None:
-    submit(harness, TRUNK)
-    connect_withholder(harness)
-    connect_withholder(harness, [*TRUNK, *forge_chain(NETWORK, TRUNK[-1], 80, "second")])
-    harness.connect_chain_peer(LIGHT)
-    harness.wait(2 * TIMEOUT_S + 1)
-    assert tip(harness) == LIGHT[-1].hash
+def test_several_withheld_branches_do_not_block_a_lighter_branch() -> None:
+    blocks = Blocks("""
+        genesis - a1..a3
+        a3 - second4..second83
+        a3 - heavy4..heavy93
+        a3 - light4..light63
+    """)
+    node = NodeWithChain()
+    submit(node, blocks.up_to("a3"))
+    node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"})
+    node.connect_chain_peer(blocks.up_to("second83"), ignores={"want"})
+    node.connect_chain_peer(blocks.up_to("light63"))
+
+    # Each of the two withheld branches costs one timeout.
+    node.wait(2 * TIMEOUT_S + 1)
+    assert node.tip == blocks["light63"].hash
 
 
-def test_stalled_heavier_branch_is_fetched_once_a_peer_has_it(harness: PeerHarness) -> None:
-    submit(harness, TRUNK)
-    connect_withholder(harness).leave()
-    harness.wait(TIMEOUT_S)
-    connect_withholder(harness, LIGHT)
-    harness.connect_chain_peer(HEAVY)
-    harness.wait(1)
-    assert harness.node.queries.tip.height > len(TRUNK)
+def test_stalled_heavier_branch_is_fetched_once_a_peer_has_it() -> None:
+    blocks = Blocks("""
+        genesis - a1..a3
+        a3 - heavy4..heavy93
+        a3 - light4..light63
+    """)
+    node = NodeWithChain()
+    submit(node, blocks.up_to("a3"))
+    node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"}).leave()
+
+    # The heavier branch stalls, so the node turns to the lighter one, which is withheld too.
+    node.wait(TIMEOUT_S)
+    node.connect_chain_peer(blocks.up_to("light63"), ignores={"want"})
+
+    # A peer with the heavier branch delivers long before the lighter one times out.
+    node.connect_chain_peer(blocks.up_to("heavy93"))
+    node.wait(1)
+    assert node.height > 3
 
 
-def test_pending_header_request_does_not_block_the_lighter_peer(harness: PeerHarness) -> None:
-    connect_withholder(harness).leave()
-    harness.connect_peer(ready=False).greet(work=MAX_WORK)
-    harness.connect_chain_peer(LIGHT)
-    assert tip(harness) == LIGHT[-1].hash
+def test_pending_header_request_does_not_block_the_lighter_peer() -> None:
+    blocks = Blocks("""
+        genesis - a1..a3
+        a3 - heavy4..heavy93
+        a3 - light4..light63
+    """)
+    node = NodeWithChain()
+    node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"}).leave()
+
+    # This peer claims the most work, and never answers the request for its headers.
+    node.connect_peer(ready=False).greet(work=MAX_WORK)
+    node.connect_chain_peer(blocks.up_to("light63"))
+    assert node.tip == blocks["light63"].hash
 
 
-def test_peer_that_switched_to_a_lighter_branch_is_followed(harness: PeerHarness) -> None:
-    """Its operator has invalidated the heavier branch, whose blocks this node had not fetched yet."""
-    peer = connect_withholder(harness)
+def test_peer_that_switched_to_a_lighter_branch_is_followed() -> None:
+    blocks = Blocks("""
+        genesis - a1..a3
+        a3 - heavy4..heavy93
+        a3 - light4..light63
+    """)
+    node = NodeWithChain()
+    peer = node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"})
+
+    # The peer's operator invalidates the heavier branch, whose blocks the node has not fetched yet.
     peer.silent.clear()
-    peer.follow(LIGHT)
-    peer.announce(*LIGHT)
-    harness.wait(TIMEOUT_S + 1)
-    assert tip(harness) == LIGHT[-1].hash
+    peer.follow(blocks.up_to("light63"))
+    peer.announce(*blocks.up_to("light63"))
+
+    # The requests for the heavier branch time out.
+    node.wait(TIMEOUT_S + 1)
+    assert node.tip == blocks["light63"].hash
 
 
-def test_lighter_branch_is_not_fetched_while_the_best_one_arrives(harness: PeerHarness) -> None:
-    submit(harness, TRUNK)
-    slow = connect_withholder(harness)
-    light = harness.connect_chain_peer(LIGHT)
-    for block in HEAVY[3:6]:
-        harness.wait(TIMEOUT_S - 1)
+def test_lighter_branch_is_not_fetched_while_the_best_one_arrives() -> None:
+    blocks = Blocks("""
+        genesis - a1..a3
+        a3 - heavy4..heavy93
+        a3 - light4..light63
+    """)
+    node = NodeWithChain()
+    submit(node, blocks.up_to("a3"))
+    slow = node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"})
+    light = node.connect_chain_peer(blocks.up_to("light63"))
+
+    # Each block of the heavier branch arrives just before its timeout.
+    for block in blocks.up_to("heavy6", after="a3"):
+        node.wait(TIMEOUT_S - 1)
         slow.serve(block.hash)
     assert light.served == []
 
 
-def test_node_warns_until_the_withheld_blocks_arrive(harness: PeerHarness) -> None:
-    connect_withholder(harness).leave()
-    harness.connect_chain_peer(LIGHT)
-    listener = harness.connect_peer()
-    harness.wait(59)
-    assert warnings(harness) == []
-    harness.wait(1)
-    (warning,) = warnings(harness)
+def test_node_warns_until_the_withheld_blocks_arrive() -> None:
+    blocks = Blocks("""
+        genesis - a1..a3
+        a3 - heavy4..heavy93
+        a3 - light4..light63
+    """)
+    node = NodeWithChain()
+    node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"}).leave()
+    node.connect_chain_peer(blocks.up_to("light63"))
+    listener = node.connect_peer()
+
+    # The node stops waiting for a chain after 60 s without a block.
+    node.wait(59)
+    assert node.queries.warnings() == []
+
+    node.wait(1)
+    (warning,) = node.queries.warnings()
     assert "up to block 93 have more work than this node's chain, but no peer delivers their block 4 (" in warning
-    assert logged_warnings(harness) == [warning]
-    assert not harness.node.queries.sync().behind
-    assert [BLOCK, [LIGHT[-1].hash]] in listener.all("inv"), "the tip is announced when the sync ends"
-    harness.connect_chain_peer(HEAVY)
-    assert tip(harness) == HEAVY[-1].hash
-    [remaining] = warnings(harness)
+    assert node.logged_warnings() == [warning]
+    assert not node.queries.sync().behind
+    assert [BLOCK, [blocks["light63"].hash]] in listener.all("inv"), "the tip is announced when the sync ends"
+
+    node.connect_chain_peer(blocks.up_to("heavy93"))
+    assert node.tip == blocks["heavy93"].hash
+    [remaining] = node.queries.warnings()
     assert "deep reorganisation" in remaining
 
 
-def test_restarted_node_without_peers_stops_waiting_after_a_minute(harness: PeerHarness) -> None:
-    connect_withholder(harness)
-    harness = PeerHarness(NETWORK, store=harness.store)
-    assert harness.node.queries.sync().behind
-    harness.wait(60)
-    assert not harness.node.queries.sync().behind
-    assert len(warnings(harness)) == 1
+def test_restarted_node_without_peers_stops_waiting_after_a_minute() -> None:
+    blocks = Blocks("""
+        genesis - a1..a3
+        a3 - heavy4..heavy93
+    """)
+    node = NodeWithChain()
+    node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"})
+    node.restart(after="crash")
+    assert node.queries.sync().behind
+
+    node.wait(60)
+    assert not node.queries.sync().behind
+    assert len(node.queries.warnings()) == 1
 
 
-def test_fetching_the_lighter_branch_counts_as_a_sync(harness: PeerHarness) -> None:
-    submit(harness, TRUNK)
-    connect_withholder(harness).leave()
-    harness.wait(60)
-    assert not harness.node.queries.sync().behind
-    connect_withholder(harness, LIGHT)
-    assert harness.node.queries.sync().behind
+def test_fetching_the_lighter_branch_counts_as_a_sync() -> None:
+    blocks = Blocks("""
+        genesis - a1..a3
+        a3 - heavy4..heavy93
+        a3 - light4..light63
+    """)
+    node = NodeWithChain()
+    submit(node, blocks.up_to("a3"))
+    node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"}).leave()
+
+    # The node stops waiting for a chain after 60 s without a block.
+    node.wait(60)
+    assert not node.queries.sync().behind
+
+    node.connect_chain_peer(blocks.up_to("light63"), ignores={"want"})
+    assert node.queries.sync().behind
