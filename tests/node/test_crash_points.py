@@ -1,7 +1,13 @@
-"""After a crash between any two effects, no announced block is lost and the balances are right."""
+"""After a crash between any two effects, no announced block is lost and the balances are right.
+
+An effect is anything that the node asks of its surroundings, such as a commit, which writes a batch to the store. A
+block is announced when the node publishes it as its new tip.
+"""
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import partial
 from itertools import count
 
 from msgspec.structs import astuple
@@ -12,15 +18,14 @@ from pychain.node.effects import Commit, Effect, Publish
 from pychain.node.events import NewTip
 from pychain.node.inputs import CommitDone
 from pychain.node.requests import SubmitBlock
-from pychain.testing.chainspec.forge import MINER, Forged, forge, genesis
-from pychain.testing.chainspec.keys import Signer, signer
-from pychain.testing.chainspec.network import Network
+from pychain.testing.chainspec.forge import MINER, Forged
 from pychain.testing.chainspec.reference import ReferenceChain
 from tests.support.builder import spec_of
 from tests.support.node_driver import LoneNode
+from tests.support.vocabulary import ALICE, BOB, NETWORK, Blocks
 
-ALICE, BOB = signer("alice"), signer("bob")
-NETWORK = Network(maturity=2, allocations=((ALICE.key, 1_000_000), (BOB.key, 500_000)))
+QUICK_MATURITY = replace(NETWORK, maturity=2)
+"""A network whose mining rewards mature within these short chains."""
 CLOCK = NETWORK.genesis_time + 1_000_000
 
 
@@ -49,6 +54,7 @@ class CrashingNode(LoneNode):
     def _execute_effect(self, effect: Effect) -> None:
         self._pass_crash_point()
         if isinstance(effect, Commit):
+            # `start` begins the write, `finish` makes it durable, and `advance` makes it visible to readers.
             self.store.start(effect.batch)
             self._pass_crash_point()
             self.store.finish()
@@ -61,32 +67,28 @@ class CrashingNode(LoneNode):
         super()._execute_effect(effect)
 
 
-def pay(sender: Signer, sequence: int, recipient: Signer, amount: int) -> bytes:
-    return sender.transfer(NETWORK.genesis_hash, sequence, recipient.key, amount, fee=10)
-
-
 def competing_branches() -> list[Forged]:
     """Returns two branches that overtake each other twice, with transfers that differ between them.
 
-    genesis -> a1 -> a2 -> a3 -> a4 -> a5*
-            -> b1 -> b2 -> b3 -> b4
+    The blocks are in the order of their arrival, and a5 is the best tip:
+
+        genesis - a1..a5
+        genesis - b1..b4
     """
-    root = genesis(NETWORK)
-    a1 = forge(NETWORK, "a1", root, [pay(ALICE, sequence=0, recipient=BOB, amount=100)])
-    a2 = forge(NETWORK, "a2", a1, [pay(BOB, sequence=0, recipient=ALICE, amount=7)])
-    b1 = forge(NETWORK, "b1", root, [pay(BOB, sequence=0, recipient=ALICE, amount=9)])
-    b2 = forge(NETWORK, "b2", b1, [pay(ALICE, sequence=0, recipient=BOB, amount=100)])
-    b3 = forge(
-        NETWORK,
-        "b3",
-        b2,
-        [pay(ALICE, sequence=1, recipient=BOB, amount=1), pay(BOB, sequence=1, recipient=ALICE, amount=2)],
-    )
-    a3 = forge(NETWORK, "a3", a2)
-    a4 = forge(NETWORK, "a4", a3, [pay(ALICE, sequence=1, recipient=BOB, amount=5)])
-    b4 = forge(NETWORK, "b4", b3)
-    a5 = forge(NETWORK, "a5", a4)
-    return [a1, a2, b1, b2, b3, a3, a4, b4, a5]
+    blocks = Blocks(network=QUICK_MATURITY)
+    alice_pays = partial(ALICE.pay, BOB, fee=10, network=QUICK_MATURITY)
+    bob_pays = partial(BOB.pay, ALICE, fee=10, network=QUICK_MATURITY)
+    return [
+        blocks.add("a1", on="genesis", transfers=[alice_pays(amount=100, sequence=0)]),
+        blocks.add("a2", on="a1", transfers=[bob_pays(amount=7, sequence=0)]),
+        blocks.add("b1", on="genesis", transfers=[bob_pays(amount=9, sequence=0)]),
+        blocks.add("b2", on="b1", transfers=[alice_pays(amount=100, sequence=0)]),
+        blocks.add("b3", on="b2", transfers=[alice_pays(amount=1, sequence=1), bob_pays(amount=2, sequence=1)]),
+        blocks.add("a3", on="a2"),
+        blocks.add("a4", on="a3", transfers=[alice_pays(amount=5, sequence=1)]),
+        blocks.add("b4", on="b3"),
+        blocks.add("a5", on="a4"),
+    ]
 
 
 def accounts(node: LoneNode) -> list[tuple[int, int]]:
@@ -95,7 +97,7 @@ def accounts(node: LoneNode) -> list[tuple[int, int]]:
 
 def reference_accounts(blocks: list[Forged], tip: bytes) -> list[tuple[int, int]]:
     """Returns the accounts after `tip`, computed by a reference chain that gets only the branch of `tip`."""
-    chain = ReferenceChain(NETWORK.toml(), CLOCK)
+    chain = ReferenceChain(QUICK_MATURITY.toml(), CLOCK)
     branch = "b" if tip in {block.hash for block in blocks if block.name.startswith("b")} else "a"
     for block in blocks:
         if block.name.startswith(branch) and chain.tip() != tip:
@@ -108,7 +110,7 @@ def run_until_crash(store: MemoryStore, points_before_crash: int, blocks: list[F
     """Run a node until it crashes. Returns the tips that it announced, or None if it finished without a crash."""
     announced: list[bytes] = []
     try:
-        node = CrashingNode(Rulebook(spec_of(NETWORK)), store, points_before_crash, announced)
+        node = CrashingNode(Rulebook(spec_of(QUICK_MATURITY)), store, points_before_crash, announced)
         for block in blocks:
             node.request(SubmitBlock(block.raw))
     except MachineCrash:
@@ -118,6 +120,8 @@ def run_until_crash(store: MemoryStore, points_before_crash: int, blocks: list[F
 
 def test_crash_at_any_point_keeps_announced_blocks_and_balances() -> None:
     blocks = competing_branches()
+
+    # Crash at the first point, then at the second, and so on, until a run has no point left to crash at.
     for crash_point in count():
         store = MemoryStore()
         announced = run_until_crash(store, crash_point, blocks)
@@ -132,7 +136,7 @@ def assert_restart_recovers(store: MemoryStore, announced: list[bytes], blocks: 
     tip.
     """
     store.crash()
-    node = LoneNode(Rulebook(spec_of(NETWORK)), CLOCK, store)
+    node = LoneNode(Rulebook(spec_of(QUICK_MATURITY)), CLOCK, store)
     queries = node.node.queries
     for block_hash in announced:
         assert queries.entry(block_hash) is not None
@@ -152,9 +156,10 @@ def assert_restart_recovers(store: MemoryStore, announced: list[bytes], blocks: 
 def test_clean_restart_keeps_the_tip_and_the_accounts() -> None:
     blocks = competing_branches()
     store = MemoryStore()
-    node = LoneNode(Rulebook(spec_of(NETWORK)), CLOCK, store)
+    node = LoneNode(Rulebook(spec_of(QUICK_MATURITY)), CLOCK, store)
     for block in blocks:
         node.request(SubmitBlock(block.raw))
-    restarted = LoneNode(Rulebook(spec_of(NETWORK)), CLOCK, store)
-    assert restarted.node.queries.tip.hash == node.node.queries.tip.hash
-    assert accounts(restarted) == accounts(node)
+
+    second_run = LoneNode(Rulebook(spec_of(QUICK_MATURITY)), CLOCK, store)
+    assert second_run.node.queries.tip.hash == node.node.queries.tip.hash == blocks[-1].hash
+    assert accounts(second_run) == accounts(node)

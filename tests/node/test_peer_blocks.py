@@ -1,136 +1,142 @@
 """A wrong body is the fault of its sender, but an invalid block is invalid whoever sends it.
 
+A body is the raw block that a peer sends for a header. It is wrong if the header does not commit to these bytes.
 Honest peers are never penalised, and a block is requested until it arrives.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any
+
 import pytest
 
 from pychain.node.effects import VerifyBlocks
-from pychain.node.events import BlockRefused
 from pychain.node.requests import SubmitBlock
 from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import MINER, Forged, forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
-from tests.support.puppet import BLOCK, ChainPuppet, PeerHarness, Puppet, forge_chain
-
-ALICE, BOB = signer("alice"), signer("bob")
-NETWORK = Network(allocations=((ALICE.key, 1_000_000),))
-ROOT = genesis(NETWORK)
-TRUNK = forge_chain(NETWORK, ROOT, 2)
-TIP = TRUNK[-1]
+from pychain.testing.chainspec.forge import MINER, Forged
+from tests.support.puppet import BLOCK, forge_chain
+from tests.support.vocabulary import ACCEPTED, ALICE, NETWORK, SHOP, Blocks, NodeWithChain
 
 
-def pay(sequence: int, amount: int = 5) -> bytes:
-    return ALICE.transfer(NETWORK.genesis_hash, sequence, BOB.key, amount, fee=1000)
+def coinbase(block_height: int) -> bytes:
+    return wire.coinbase(block_height, MINER, NETWORK.subsidy(block_height))
 
 
-def coinbase(block_height: int, fees: int = 0) -> bytes:
-    return wire.coinbase(block_height, MINER, NETWORK.subsidy(block_height) + fees)
-
-
-FULL_BLOCK = forge(NETWORK, "full", TIP, [pay(0), pay(1)])
-"""A valid block with three transactions, so the last one is duplicated in its merkle tree."""
-BAD_BODIES = {
-    "bad-txnmrklroot": FULL_BLOCK.with_body(FULL_BLOCK.transactions[:2]),
-    "bad-txns-duplicate": FULL_BLOCK.with_body([*FULL_BLOCK.transactions, FULL_BLOCK.transactions[-1]]),
-    "bad-blk-encoding": FULL_BLOCK.raw[:-1],
-    "bad-blk-length": FULL_BLOCK.raw + bytes(NETWORK.max_block_bytes),
+TWO_TRANSFERS = [ALICE.pay(SHOP, sequence=0), ALICE.pay(SHOP, sequence=1)]
+"""With the coinbase they make three transactions, so the last one is duplicated in a block's merkle tree."""
+WRONG_BODIES: dict[str, Callable[[Forged], bytes]] = {
+    "bad-txnmrklroot": lambda block: block.with_body(block.transactions[:2]),
+    "bad-txns-duplicate": lambda block: block.with_body([*block.transactions, block.transactions[-1]]),
+    "bad-blk-encoding": lambda block: block.raw[:-1],
+    "bad-blk-length": lambda block: block.raw + bytes(NETWORK.max_block_bytes),
 }
-INVALID_BLOCKS = {
+"""Ways to spoil a valid block's body, by the code of the error."""
+INVALID_AT_HEIGHT_3: dict[str, dict[str, Any]] = {
     # Stateless checks find these.
-    "bad-tx-signature": forge(NETWORK, "unsigned", TIP, [pay(0)[:-64] + bytes(64)]),
-    "bad-cb-missing": forge(NETWORK, "no coinbase", TIP, transactions=[pay(0)]),
-    "bad-cb-multiple": forge(NETWORK, "two coinbases", TIP, transactions=[coinbase(3), coinbase(4)]),
+    "bad-tx-signature": {"transfers": [ALICE.pay(SHOP)[:-64] + bytes(64)]},
+    "bad-cb-missing": {"transactions": [ALICE.pay(SHOP)]},
+    "bad-cb-multiple": {"transactions": [coinbase(3), coinbase(4)]},
     # Checks against the accounts and the chain find these.
-    "bad-cb-amount": forge(NETWORK, "greedy", TIP, claim=NETWORK.subsidy(3) + 1),
-    "bad-cb-height": forge(NETWORK, "lost", TIP, height=9),
-    "bad-tx-balance": forge(NETWORK, "unfunded", TIP, [pay(0, 10**6)]),
-    "bad-tx-sequence": forge(NETWORK, "skipping", TIP, [pay(1)]),
+    "bad-cb-amount": {"claim": NETWORK.subsidy(3) + 1},
+    "bad-cb-height": {"height": 9},
+    "bad-tx-balance": {"transfers": [ALICE.pay(SHOP, amount=10_000_000, fee=1_000)]},
+    "bad-tx-sequence": {"transfers": [ALICE.pay(SHOP, sequence=1)]},
 }
+"""The arguments of `Blocks.add` that make a block invalid, by the code of the broken rule."""
 
 
-@pytest.fixture
-def harness() -> PeerHarness:
-    """A node at height 2."""
-    harness = PeerHarness(NETWORK)
-    harness.connect_chain_peer(TRUNK).leave()
-    assert tip(harness) == TIP.hash
-    return harness
-
-
-def tip(harness: PeerHarness) -> bytes:
-    return harness.node.queries.tip.hash
-
-
-def misbehaviour_score(harness: PeerHarness, peer: Puppet) -> int:
-    return harness.node.queries.misbehaviour_points(peer.peer, harness.now)
-
-
-def is_invalid(harness: PeerHarness, block: Forged) -> bool:
-    entry = harness.node.queries.entry(block.hash)
+def is_invalid(node: NodeWithChain, block: Forged) -> bool:
+    entry = node.queries.entry(block.hash)
     return entry is not None and entry.invalid
-
-
-def refusals(harness: PeerHarness) -> list[tuple[bytes, str]]:
-    return [(event.block_hash, event.code) for event in harness.events if isinstance(event, BlockRefused)]
 
 
 # --- bytes that are not the block's body
 
 
-@pytest.mark.parametrize("code", BAD_BODIES)
-@pytest.mark.parametrize("is_requested", [True, False])
-def test_wrong_body_disconnects_its_sender_without_invalidating_the_block(
-    harness: PeerHarness, code: str, is_requested: bool
-) -> None:
-    if is_requested:
-        liar: Puppet = harness.connect_chain_peer([*TRUNK, FULL_BLOCK], ready=False)
-        assert isinstance(liar, ChainPuppet)
-        liar.swaps[FULL_BLOCK.hash] = BAD_BODIES[code]
-        liar.greet()
-    else:
-        liar = harness.connect_peer()
-        liar.say("block", BAD_BODIES[code])
+@pytest.mark.parametrize("code", WRONG_BODIES)
+def test_wrong_body_disconnects_its_sender_without_invalidating_the_block(code: str) -> None:
+    blocks = Blocks("genesis - a1..a2")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    block = blocks.add("a3", on="a2", transfers=TWO_TRANSFERS)
+
+    # The node requests the block, and the liar sends other bytes.
+    liar = node.connect_chain_peer(blocks.up_to("a3"), ready=False)
+    liar.swaps[block.hash] = WRONG_BODIES[code](block)
+    liar.greet()
     assert liar.farewell is not None
     assert liar.farewell[0] == "misbehaviour"
     assert code in liar.farewell[1]
-    assert not is_invalid(harness, FULL_BLOCK)
-    assert refusals(harness) == []
-    assert tip(harness) == TIP.hash
+    assert not is_invalid(node, block)
+    assert node.refused_blocks() == []
+    assert node.tip == blocks["a2"].hash
 
 
-@pytest.mark.parametrize("code", BAD_BODIES)
-def test_block_is_fetched_from_another_peer_after_a_wrong_body(harness: PeerHarness, code: str) -> None:
-    liar = harness.connect_chain_peer([*TRUNK, FULL_BLOCK], inbound=False, ready=False)
-    liar.swaps[FULL_BLOCK.hash] = BAD_BODIES[code]
-    harness.held_back = (VerifyBlocks,)
+@pytest.mark.parametrize("code", WRONG_BODIES)
+def test_unrequested_wrong_body_disconnects_its_sender_without_invalidating_the_block(code: str) -> None:
+    blocks = Blocks("genesis - a1..a2")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    block = blocks.add("a3", on="a2", transfers=TWO_TRANSFERS)
+    liar = node.connect_peer()
+
+    liar.say("block", WRONG_BODIES[code](block))
+    assert liar.farewell is not None
+    assert liar.farewell[0] == "misbehaviour"
+    assert code in liar.farewell[1]
+    assert not is_invalid(node, block)
+    assert node.refused_blocks() == []
+    assert node.tip == blocks["a2"].hash
+
+
+@pytest.mark.parametrize("code", WRONG_BODIES)
+def test_block_is_fetched_from_another_peer_after_a_wrong_body(code: str) -> None:
+    blocks = Blocks("genesis - a1..a2")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    block = blocks.add("a3", on="a2", transfers=TWO_TRANSFERS)
+    liar = node.connect_chain_peer(blocks.up_to("a3"), inbound=False, ready=False)
+    liar.swaps[block.hash] = WRONG_BODIES[code](block)
+
+    # The honest peer is asked without waiting for the verification.
+    node.hold(VerifyBlocks)
     liar.greet()
-    honest = harness.connect_chain_peer([*TRUNK, FULL_BLOCK])
-    assert liar.served == [FULL_BLOCK.hash]
+    honest = node.connect_chain_peer(blocks.up_to("a3"))
+    assert liar.served == [block.hash]
     assert liar.closed
-    assert honest.served == [FULL_BLOCK.hash]
-    harness.release()
-    assert tip(harness) == FULL_BLOCK.hash
+    assert honest.served == [block.hash]
+
+    node.release()
+    assert node.tip == block.hash
 
 
-def test_wrong_body_does_not_hide_a_submitted_block(harness: PeerHarness) -> None:
-    """A body under verification must not hide the one that an operator submits meanwhile."""
-    harness.held_back = (VerifyBlocks,)
-    liar = harness.connect_peer()
-    liar.say("block", BAD_BODIES["bad-txnmrklroot"])
-    request_id = harness.start_request(SubmitBlock(FULL_BLOCK.raw))
-    harness.release()
-    assert harness.answers.pop(request_id) is None
-    assert tip(harness) == FULL_BLOCK.hash
+def test_wrong_body_does_not_hide_a_submitted_block() -> None:
+    blocks = Blocks("genesis - a1..a2")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    block = blocks.add("a3", on="a2", transfers=TWO_TRANSFERS)
+    node.hold(VerifyBlocks)
+    liar = node.connect_peer()
+    liar.say("block", WRONG_BODIES["bad-txnmrklroot"](block))
+
+    # A body under verification must not hide the one that an operator submits meanwhile.
+    request_id = node.start_request(SubmitBlock(block.raw))
+    node.release()
+    assert node.answers.pop(request_id) is ACCEPTED
+    assert node.tip == block.hash
     assert liar.closed
 
 
-def test_body_shorter_than_a_header_is_a_protocol_error(harness: PeerHarness) -> None:
-    peer = harness.connect_peer()
-    peer.say("block", FULL_BLOCK.raw[:79])
+def test_body_shorter_than_a_header_is_a_protocol_error() -> None:
+    blocks = Blocks("genesis - a1..a2")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    block = blocks.add("a3", on="a2", transfers=TWO_TRANSFERS)
+    peer = node.connect_peer()
+
+    # A header has 80 bytes.
+    peer.say("block", block.raw[:79])
     assert peer.farewell is not None
     assert peer.farewell[0] == "protocol_error"
 
@@ -138,60 +144,86 @@ def test_body_shorter_than_a_header_is_a_protocol_error(harness: PeerHarness) ->
 # --- blocks that are invalid
 
 
-@pytest.mark.parametrize("code", INVALID_BLOCKS)
-def test_requested_invalid_block_is_marked_without_penalising_its_sender(harness: PeerHarness, code: str) -> None:
-    block = INVALID_BLOCKS[code]
-    peer = harness.connect_chain_peer([*TRUNK, block])
+@pytest.mark.parametrize("code", INVALID_AT_HEIGHT_3)
+def test_requested_invalid_block_is_marked_without_penalising_its_sender(code: str) -> None:
+    blocks = Blocks("genesis - a1..a2")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    block = blocks.add("invalid", on="a2", **INVALID_AT_HEIGHT_3[code])
+
+    peer = node.connect_chain_peer(blocks.up_to("invalid"))
     assert peer.served == [block.hash]
-    assert misbehaviour_score(harness, peer) == 0
+    assert peer.misbehaviour_points == 0
     assert peer.closed is None
-    assert is_invalid(harness, block)
-    assert refusals(harness) == [(block.hash, code)]
-    assert tip(harness) == TIP.hash
+    assert is_invalid(node, block)
+    assert node.refused_blocks() == [(block.hash, code)]
+    assert node.tip == blocks["a2"].hash
 
 
-@pytest.mark.parametrize("code", INVALID_BLOCKS)
-def test_invalid_block_is_not_refetched_and_its_children_are_refused(harness: PeerHarness, code: str) -> None:
-    block = INVALID_BLOCKS[code]
-    child = forge(NETWORK, "child", block)
-    harness.connect_chain_peer([*TRUNK, block])
-    peer = harness.connect_chain_peer([*TRUNK, block, child])
+@pytest.mark.parametrize("code", INVALID_AT_HEIGHT_3)
+def test_invalid_block_is_not_refetched_and_its_children_are_refused(code: str) -> None:
+    blocks = Blocks("genesis - a1..a4")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    blocks.add("invalid", on="a2", **INVALID_AT_HEIGHT_3[code])
+    child = blocks.add("child", on="invalid")
+    node.connect_chain_peer(blocks.up_to("invalid"))
+
+    # A second peer offers the invalid block and its child.
+    peer = node.connect_chain_peer(blocks.up_to("child"))
     assert peer.wanted(BLOCK) == []
-    assert harness.node.queries.entry(child.hash) is None
+    assert node.queries.entry(child.hash) is None
+
     peer.announce(child)
-    assert misbehaviour_score(harness, peer) >= 5
-    assert tip(harness) == TIP.hash
-    honest = forge(NETWORK, "honest", TIP)
-    harness.connect_chain_peer([*TRUNK, honest, forge(NETWORK, "honest child", honest)])
-    assert harness.node.queries.tip.height == 4
+    assert peer.misbehaviour_points >= 5
+    assert node.tip == blocks["a2"].hash
+
+    # A valid branch is still followed.
+    node.connect_chain_peer(blocks.up_to("a4"))
+    assert node.height == 4
 
 
-@pytest.mark.parametrize("code", INVALID_BLOCKS)
-def test_known_children_become_invalid_with_their_parent(harness: PeerHarness, code: str) -> None:
-    block = INVALID_BLOCKS[code]
+@pytest.mark.parametrize("code", INVALID_AT_HEIGHT_3)
+def test_known_children_become_invalid_with_their_parent(code: str) -> None:
+    blocks = Blocks("genesis - a1..a2")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    block = blocks.add("invalid", on="a2", **INVALID_AT_HEIGHT_3[code])
     children = forge_chain(NETWORK, block, 3, "children")
-    peer = harness.connect_chain_peer([*TRUNK, block, *children])
-    assert is_invalid(harness, block)
-    assert all(is_invalid(harness, child) for child in children)
-    assert tip(harness) == TIP.hash
+
+    # The node stores all four headers before it fetches the invalid block.
+    peer = node.connect_chain_peer([*blocks.up_to("invalid"), *children])
+    assert is_invalid(node, block)
+    assert all(is_invalid(node, child) for child in children)
+    assert node.tip == blocks["a2"].hash
     assert peer.closed is None
-    assert harness.node.queries.best_header.hash == TIP.hash
+    assert node.queries.best_header.hash == blocks["a2"].hash
 
 
 @pytest.mark.parametrize("code", ["bad-tx-signature", "bad-cb-missing", "bad-cb-multiple"])
-def test_unrequested_block_failing_stateless_checks_disconnects_its_sender(harness: PeerHarness, code: str) -> None:
-    peer = harness.connect_peer()
-    peer.say("block", INVALID_BLOCKS[code].raw)
+def test_unrequested_block_failing_stateless_checks_disconnects_its_sender(code: str) -> None:
+    blocks = Blocks("genesis - a1..a2")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    block = blocks.add("invalid", on="a2", **INVALID_AT_HEIGHT_3[code])
+    peer = node.connect_peer()
+
+    peer.send_block(block)
     assert peer.farewell is not None
     assert peer.farewell[0] == "misbehaviour"
-    assert is_invalid(harness, INVALID_BLOCKS[code])
+    assert is_invalid(node, block)
 
 
 @pytest.mark.parametrize("code", ["bad-cb-amount", "bad-cb-height", "bad-tx-balance", "bad-tx-sequence"])
-def test_unrequested_block_failing_state_checks_disconnects_its_sender(harness: PeerHarness, code: str) -> None:
-    peer = harness.connect_peer()
-    peer.say("block", INVALID_BLOCKS[code].raw)
-    assert is_invalid(harness, INVALID_BLOCKS[code])
+def test_unrequested_block_failing_state_checks_disconnects_its_sender(code: str) -> None:
+    blocks = Blocks("genesis - a1..a2")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    block = blocks.add("invalid", on="a2", **INVALID_AT_HEIGHT_3[code])
+    peer = node.connect_peer()
+
+    peer.send_block(block)
+    assert is_invalid(node, block)
     assert peer.farewell is not None
     assert peer.farewell[0] == "misbehaviour"
 
@@ -199,68 +231,92 @@ def test_unrequested_block_failing_state_checks_disconnects_its_sender(harness: 
 # --- unrequested blocks
 
 
-def test_unrequested_block_with_more_work_is_accepted(harness: PeerHarness) -> None:
-    peer = harness.connect_peer()
-    peer.say("block", FULL_BLOCK.raw)
-    assert tip(harness) == FULL_BLOCK.hash
-    assert misbehaviour_score(harness, peer) == 0
+def test_unrequested_block_with_more_work_is_accepted() -> None:
+    blocks = Blocks("genesis - a1..a2")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    block = blocks.add("a3", on="a2", transfers=TWO_TRANSFERS)
+    peer = node.connect_peer()
+    peer.send_block(block)
+    assert node.tip == block.hash
+    assert peer.misbehaviour_points == 0
 
 
-def test_unrequested_block_without_more_work_is_dropped(harness: PeerHarness) -> None:
-    competing = forge(NETWORK, "competing", ROOT)
-    peer = harness.connect_peer()
-    peer.say("block", competing.raw)
-    assert harness.node.queries.raw_block(entry_of(harness, competing)) is None
-    assert harness.store.body(competing.hash) is None
-    assert misbehaviour_score(harness, peer) == 0, "the header was new"
-    peer.say("block", competing.raw)
-    assert misbehaviour_score(harness, peer) == 2
-    assert harness.store.body(competing.hash) is None
-    assert tip(harness) == TIP.hash
+def test_unrequested_block_without_more_work_is_dropped() -> None:
+    blocks = Blocks("""
+        genesis - a1..a2
+        genesis - b1
+    """)
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    competing = blocks["b1"]
+    peer = node.connect_peer()
 
-
-def entry_of(harness: PeerHarness, block: Forged):  # type: ignore[no-untyped-def]
-    entry = harness.node.queries.entry(block.hash)
+    # The node keeps the header of the lighter block, but not its body.
+    peer.send_block(competing)
+    entry = node.queries.entry(competing.hash)
     assert entry is not None
-    return entry
+    assert node.queries.raw_block(entry) is None
+    assert node.store.body(competing.hash) is None
+    assert peer.misbehaviour_points == 0, "the header was new"
+
+    # Sending the block again brings nothing new, and costs points.
+    peer.send_block(competing)
+    assert peer.misbehaviour_points == 2
+    assert node.store.body(competing.hash) is None
+    assert node.tip == blocks["a2"].hash
 
 
-def test_duplicate_block_is_not_penalised(harness: PeerHarness) -> None:
-    peer = harness.connect_peer()
-    for block in (ROOT, *TRUNK):
-        peer.say("block", block.raw)
-    assert misbehaviour_score(harness, peer) == 0
+def test_duplicate_block_is_not_penalised() -> None:
+    blocks = Blocks("genesis - a1..a2")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    peer = node.connect_peer()
+
+    for block in (blocks["genesis"], *blocks.up_to("a2")):
+        peer.send_block(block)
+    assert peer.misbehaviour_points == 0
 
 
-def test_unrequested_bodies_do_not_pile_up_behind_busy_workers(harness: PeerHarness) -> None:
-    """At most 64 unrequested bodies wait for verification at a time."""
-    many = forge_chain(NETWORK, TIP, 300, "many")
-    stalling = harness.connect_chain_peer([*TRUNK, *many], ready=False)
-    stalling.silent = {"want"}
-    stalling.greet()
-    harness.held_back = (VerifyBlocks,)
-    peer = harness.connect_peer()
-    for block in many:
-        peer.say("block", block.raw)
-    assert len(harness.held) <= 64
-    harness.release()
-    assert harness.node.queries.tip.height >= 2 + 64
+def test_unrequested_bodies_do_not_pile_up_behind_busy_workers() -> None:
+    blocks = Blocks("genesis - a1..a302")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    node.connect_chain_peer(blocks.up_to("a302"), ignores={"want"})
+
+    # At most 64 unrequested bodies wait for verification at a time.
+    node.hold(VerifyBlocks)
+    peer = node.connect_peer()
+    for block in blocks.up_to("a302", after="a2"):
+        peer.send_block(block)
+    assert len(node.held) <= 64
+
+    node.release()
+    assert node.height >= 2 + 64
 
 
-def test_unrequested_block_with_unknown_parent_triggers_header_sync(harness: PeerHarness) -> None:
-    more = forge_chain(NETWORK, TIP, 3)
-    peer = harness.connect_chain_peer([*TRUNK, *more], ready=False)
-    peer.greet(work=0)
-    peer.say("block", more[-1].raw)
-    assert misbehaviour_score(harness, peer) == 5
-    assert tip(harness) == more[-1].hash
+def test_unrequested_block_with_unknown_parent_triggers_header_sync() -> None:
+    blocks = Blocks("genesis - a1..a5")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    peer = node.connect_chain_peer(blocks.up_to("a5"), ready=False)
+    peer.greet(work=0)  # so that the node does not ask for its chain
+
+    # The node has not seen a3 and a4.
+    peer.send_block(blocks["a5"])
+    assert peer.misbehaviour_points == 5
+    assert node.tip == blocks["a5"].hash
 
 
-def test_late_body_is_accepted_after_its_request_timed_out(harness: PeerHarness) -> None:
-    slow = harness.connect_chain_peer([*TRUNK, FULL_BLOCK], inbound=False, ready=False)
-    slow.silent = {"want"}
-    slow.greet()
-    harness.wait(25)
-    slow.say("block", FULL_BLOCK.raw)
-    assert misbehaviour_score(harness, slow) == 0
-    assert tip(harness) == FULL_BLOCK.hash
+def test_late_body_is_accepted_after_its_request_timed_out() -> None:
+    blocks = Blocks("genesis - a1..a2")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    block = blocks.add("a3", on="a2", transfers=TWO_TRANSFERS)
+    slow = node.connect_chain_peer(blocks.up_to("a3"), inbound=False, ignores={"want"})
+
+    # A request times out after 20 s.
+    node.wait(25)
+    slow.send_block(block)
+    assert slow.misbehaviour_points == 0
+    assert node.tip == block.hash

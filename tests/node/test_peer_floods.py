@@ -3,45 +3,38 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache
 from hashlib import sha256
 
 import pytest
 
+from pychain.ledger.memory_store import MemoryStore
 from pychain.node.effects import ReadBlocks
 from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import Forged, forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
+from pychain.testing.chainspec.forge import Forged
 from tests.support.memory import peak_allocated_bytes
-from tests.support.puppet import BLOCK, NO_STOP, TRANSACTION, PeerHarness, Puppet, forge_chain, frame, message
+from tests.support.puppet import BLOCK, NO_STOP, TRANSACTION, frame, message
+from tests.support.vocabulary import ALICE, NETWORK, Blocks, NodeWithChain, txid
 
-NETWORK = Network()
-ROOT = genesis(NETWORK)
-CHAIN = forge_chain(NETWORK, ROOT, 300)
+LONG_CHAIN = Blocks("genesis - a1..a300")
 UNKNOWN_HASHES = [sha256(number.to_bytes(4, "big")).digest() for number in range(20_000)]
 
 
-@pytest.fixture(scope="module")
-def synced_node() -> PeerHarness:
-    """A node that has the whole chain."""
-    harness = PeerHarness(NETWORK)
-    harness.connect_chain_peer(CHAIN).leave()
-    return harness
+@cache
+def _store_with_long_chain() -> MemoryStore:
+    node = NodeWithChain()
+    node.sync(LONG_CHAIN.up_to("a300"))
+    return node.store
 
 
-@pytest.fixture
-def harness(synced_node: PeerHarness) -> PeerHarness:
-    """A node that was just started on the chain: its bodies are on disk only."""
-    return PeerHarness(NETWORK, store=synced_node.store)
+def restarted_on_long_chain() -> NodeWithChain:
+    """Returns a node at a300 that has just started, so it must read each block from its store before it serves it."""
+    return NodeWithChain(store=_store_with_long_chain().copy())
 
 
 def batched_messages(name: str, kind: int, hashes: list[bytes]) -> bytes:
     """Returns messages of type `name` with at most 1,000 hashes each, which is the protocol's limit."""
     return b"".join(message(name, kind, hashes[start : start + 1000]) for start in range(0, len(hashes), 1000))
-
-
-def misbehaviour_score(harness: PeerHarness, peer: Puppet) -> int:
-    return harness.node.queries.misbehaviour_points(peer.peer, harness.now)
 
 
 # --- rates
@@ -57,23 +50,25 @@ FLOOD_MESSAGES: dict[str, Callable[[int], bytes]] = {
     "get_addrs": constant_message("get_addrs"),
     "addrs": constant_message("addrs", []),
     "inv": constant_message("inv", TRANSACTION, []),
-    "inv of a known block": constant_message("inv", BLOCK, [ROOT.hash]),
+    "inv of a known block": constant_message("inv", BLOCK, [NETWORK.genesis_hash]),
     "want": constant_message("want", TRANSACTION, []),
     "missing": constant_message("missing", BLOCK, []),
     "txs": constant_message("txs", []),
     "get_headers": constant_message("get_headers", [], NO_STOP),
     "headers": constant_message("headers", []),
-    "a known header": constant_message("headers", [CHAIN[0].header]),
-    "a known block": constant_message("block", CHAIN[0].raw),
+    "a known header": constant_message("headers", [LONG_CHAIN["a1"].header]),
+    "a known block": constant_message("block", LONG_CHAIN["a1"].raw),
     "fee_filter": constant_message("fee_filter", 5),
     "unknown types": lambda number: frame(bytes([150 + number % 100])),
 }
 
 
 @pytest.mark.parametrize("name", FLOOD_MESSAGES)
-def test_flood_of_small_messages_disconnects_the_peer(harness: PeerHarness, name: str) -> None:
+def test_flood_of_small_messages_disconnects_the_peer(name: str) -> None:
     """A peer that floods any kind of message is disconnected, and nothing of it is kept."""
-    peer = harness.connect_peer()
+    node = restarted_on_long_chain()
+    peer = node.connect_peer()
+
     # The limit for all messages together allows a burst of 2,000.
     data = b"".join(FLOOD_MESSAGES[name](number) for number in range(2_100))
     peer.send(data)
@@ -83,22 +78,28 @@ def test_flood_of_small_messages_disconnects_the_peer(harness: PeerHarness, name
 
 
 @pytest.mark.parametrize("name", ["unknown types", "a known block", "a known header", "inv of a known block"])
-def test_honest_message_rate_is_not_penalised(harness: PeerHarness, name: str) -> None:
-    peer = harness.connect_peer()
+def test_honest_message_rate_is_not_penalised(name: str) -> None:
+    node = restarted_on_long_chain()
+    peer = node.connect_peer()
+
+    # Ninety messages a second are within the rates.
     for second in range(20):
         peer.send(b"".join(FLOOD_MESSAGES[name](number) for number in range(90)))
-        harness.wait(1)
-        assert misbehaviour_score(harness, peer) == 0, second
+        node.wait(1)
+        assert peer.misbehaviour_points == 0, second
 
 
-def test_messages_over_the_rate_are_ignored_and_penalised(harness: PeerHarness) -> None:
-    peer = harness.connect_peer()
+def test_messages_over_the_rate_are_ignored_and_penalised() -> None:
+    node = restarted_on_long_chain()
+    peer = node.connect_peer()
     for _ in range(70):
         peer.say("ping", 9)
     # A burst of 60 pings is allowed. Each of the other ten costs two points.
     assert len(peer.all("pong")) == 60
-    assert misbehaviour_score(harness, peer) == 2 * 10
-    harness.wait(1)
+    assert peer.misbehaviour_points == 2 * 10
+
+    # After a second, the rate allows another ping.
+    node.wait(1)
     peer.say("ping", 9)
     assert len(peer.all("pong")) == 61
 
@@ -106,31 +107,39 @@ def test_messages_over_the_rate_are_ignored_and_penalised(harness: PeerHarness) 
 # --- announcements
 
 
-def test_tracked_announcements_are_bounded(harness: PeerHarness) -> None:
+def test_tracked_announcements_are_bounded() -> None:
     """For one peer, the node requests 256 transactions at a time and tracks at most 5,000."""
-    peer = harness.connect_peer()
+    node = restarted_on_long_chain()
+    peer = node.connect_peer()
     peer.send(batched_messages("inv", TRANSACTION, UNKNOWN_HASHES[:10_000]))
     assert peer.wanted(TRANSACTION) == UNKNOWN_HASHES[:256]
-    assert len(harness.node._parts.tracker) == 5_000
+    assert len(node.node._parts.tracker) == 5_000
+
+    # Another 20,000 announcements are not tracked, and need little memory.
     more = [sha256(wanted).digest() for wanted in UNKNOWN_HASHES]
     assert peak_allocated_bytes(lambda: peer.send(batched_messages("inv", TRANSACTION, more))) < 4_000_000
-    assert len(harness.node._parts.tracker) == 5_000
+    assert len(node.node._parts.tracker) == 5_000
     assert peer.closed is None
 
 
-def test_announcement_flood_does_not_block_other_peers(harness: PeerHarness, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Three peers fill the table of announced transactions. A fourth peer still gets its share."""
+def test_announcement_flood_does_not_block_other_peers(monkeypatch: pytest.MonkeyPatch) -> None:
+    node = restarted_on_long_chain()
     monkeypatch.setattr("pychain.p2p.limits.MAX_OBJECTS_TRACKED", 3_000)
     for start in range(0, 3_000, 1_000):
-        harness.connect_peer().send(batched_messages("inv", TRANSACTION, UNKNOWN_HASHES[start : start + 1_000]))
-    assert len(harness.node._parts.tracker) == 3_000
-    honest = harness.connect_peer()
+        node.connect_peer().send(batched_messages("inv", TRANSACTION, UNKNOWN_HASHES[start : start + 1_000]))
+    assert len(node.node._parts.tracker) == 3_000
+
+    # Three peers fill the table of announced transactions. A fourth peer still gets its share.
+    honest = node.connect_peer()
     honest.say("inv", TRANSACTION, [wire.sha256d(b"news")])
     assert honest.wanted(TRANSACTION) == [wire.sha256d(b"news")]
 
 
-def test_unknown_block_announcements_cause_one_header_request_at_a_time(harness: PeerHarness) -> None:
-    peer = harness.connect_peer()
+def test_unknown_block_announcements_cause_one_header_request_at_a_time() -> None:
+    node = restarted_on_long_chain()
+    peer = node.connect_peer()
+
+    # The peer does not answer the first request for headers.
     for block_hash in UNKNOWN_HASHES[:200]:
         peer.say("inv", BLOCK, [block_hash])
     assert len(peer.all("get_headers")) == 1
@@ -140,49 +149,63 @@ def test_unknown_block_announcements_cause_one_header_request_at_a_time(harness:
 # --- wants
 
 
-def test_wants_for_unknown_objects_get_one_missing_message(harness: PeerHarness) -> None:
-    peer = harness.connect_peer()
+def test_wants_for_unknown_objects_get_one_missing_message() -> None:
+    node = restarted_on_long_chain()
+    peer = node.connect_peer()
     for kind in (TRANSACTION, BLOCK):
         peer.say("want", kind, UNKNOWN_HASHES[:1000])
         assert peer.take("missing") == [[kind, UNKNOWN_HASHES[:1000]]]
 
 
-def test_wants_beyond_the_queue_limit_are_answered_as_missing(harness: PeerHarness) -> None:
-    peer = harness.connect_peer()
-    chain = forge_chain(NETWORK, CHAIN[-1], 4_700)
-    harness.connect_chain_peer([*CHAIN, *chain]).leave()
-    requested = [block.hash for block in (*CHAIN, *chain)]
-    harness.held_back = (ReadBlocks,)
+def test_wants_beyond_the_queue_limit_are_answered_as_missing() -> None:
+    node = restarted_on_long_chain()
+    peer = node.connect_peer()
+    chain = Blocks("genesis - a1..a5000").up_to("a5000")
+    node.sync(chain)
+    requested = [block.hash for block in chain]
+
+    # No read from the store finishes, so the requests queue up.
+    node.hold(ReadBlocks)
     peer.send(batched_messages("want", BLOCK, requested))
     refused = [block_hash for fields in peer.all("missing") for block_hash in fields[1]]
     # At most 2,000 requested blocks are queued for one peer.
     assert refused == requested[2_000:]
-    harness.release()
+
+    node.release()
     assert [wire.sha256d(fields[0][:80]) for fields in peer.all("block")] == requested[:2_000]
     assert peer.closed is None
 
 
-def test_small_blocks_in_memory_are_served_in_portions(synced_node: PeerHarness) -> None:
-    peer = synced_node.connect_peer()
+def test_small_blocks_in_memory_are_served_in_portions() -> None:
+    node = NodeWithChain()
+    node.sync(LONG_CHAIN.up_to("a300"))
+    peer = node.connect_peer()
+
+    # The node still has the synced blocks in memory. It sends the next portion only when the peer has read.
     peer.reads = False
-    peer.say("want", BLOCK, [block.hash for block in CHAIN])
+    peer.say("want", BLOCK, [block.hash for block in LONG_CHAIN.up_to("a300")])
     served = len(peer.all("block"))
     assert 0 < served < 300
+
     peer.read()
-    assert [fields[0] for fields in peer.all("block")] == [block.raw for block in CHAIN]
+    assert peer.received_blocks() == [block.raw for block in LONG_CHAIN.up_to("a300")]
 
 
-def test_missing_and_present_blocks_are_answered_in_the_order_asked(harness: PeerHarness) -> None:
-    peer = harness.connect_peer()
+def test_missing_and_present_blocks_are_answered_in_the_order_asked() -> None:
+    blocks = Blocks("genesis - a1..a2")
+    node = restarted_on_long_chain()
+    peer = node.connect_peer()
     requested = [
         UNKNOWN_HASHES[0],
-        CHAIN[0].hash,
+        blocks["a1"].hash,
         UNKNOWN_HASHES[1],
         UNKNOWN_HASHES[2],
-        CHAIN[1].hash,
+        blocks["a2"].hash,
         UNKNOWN_HASHES[3],
     ]
     peer.say("want", BLOCK, requested)
+
+    # List the hashes in the order of the answers. A block's hash is that of its first 80 bytes, the header.
     answers = [received for received in peer.said if received.name in ("block", "missing")]
     answered = [
         [wire.sha256d(received.fields[0][:80])] if received.name == "block" else received.fields[1]
@@ -191,90 +214,99 @@ def test_missing_and_present_blocks_are_answered_in_the_order_asked(harness: Pee
     assert [block_hash for hashes in answered for block_hash in hashes] == requested
 
 
-def test_missing_blocks_are_split_over_several_messages(harness: PeerHarness) -> None:
-    """A thousand unknown blocks, twice, queued behind one that is read from disk."""
-    harness.held_back = (ReadBlocks,)
-    peer = harness.connect_peer()
-    peer.say("want", BLOCK, [CHAIN[0].hash, *UNKNOWN_HASHES[:999]])
+def test_missing_blocks_are_split_over_several_messages() -> None:
+    blocks = Blocks("genesis - a1")
+    node = restarted_on_long_chain()
+    node.hold(ReadBlocks)
+    peer = node.connect_peer()
+
+    # 1,999 unknown blocks queue behind a1, which is read from the store. One message holds at most 1,000 hashes.
+    peer.say("want", BLOCK, [blocks["a1"].hash, *UNKNOWN_HASHES[:999]])
     peer.say("want", BLOCK, UNKNOWN_HASHES[1000:2000])
     assert peer.all("missing") == []
-    harness.release()
+
+    node.release()
     assert [len(fields[1]) for fields in peer.all("missing")] == [1000, 999]
 
 
 # --- peers that do not read
 
 
-ALICE = signer("alice")
-FUNDED_NETWORK = Network(allocations=((ALICE.key, 10**9),))
 PAUSE_BYTES = 1024 * 1024
 """The number of unsent bytes at which serving a peer pauses (docs/wire.md)."""
 
 
-def large_blocks(count: int) -> list[Forged]:
-    """Returns blocks of about 90 KB, filled with memos."""
-    blocks: list[Forged] = []
-    sequence = 0
+def large_blocks(*, count: int) -> list[Forged]:
+    """Returns a chain of blocks of about 90 KB. Each has 135 transfers of ALICE with long memos."""
+    blocks, parent = Blocks(), "genesis"
     for number in range(count):
-        transfers = [
-            ALICE.transfer(FUNDED_NETWORK.genesis_hash, sequence + offset, ALICE.key, amount=0, fee=1, memo=bytes(512))
-            for offset in range(135)
-        ]
-        sequence += len(transfers)
-        blocks.append(
-            forge(FUNDED_NETWORK, f"bulky {number}", blocks[-1] if blocks else genesis(FUNDED_NETWORK), transfers)
-        )
-    return blocks
+        sequences = range(135 * number, 135 * (number + 1))
+        transfers = [ALICE.pay(ALICE, amount=0, sequence=sequence, fee=1, memo=bytes(512)) for sequence in sequences]
+        parent = blocks.add(f"a{number + 1}", on=parent, transfers=transfers).name
+    return blocks.up_to(parent)
 
 
 def test_block_serving_pauses_until_the_peer_reads() -> None:
-    """Serving stops at a megabyte; then each block is sent as the peer makes room for it."""
-    blocks = large_blocks(20)
-    harness = PeerHarness(FUNDED_NETWORK)
-    harness.connect_chain_peer(blocks).leave()
-    peer = harness.connect_peer()
+    blocks = large_blocks(count=20)
+    node = NodeWithChain()
+    node.sync(blocks)
+    peer = node.connect_peer()
+
+    # Serving stops when a megabyte is unread.
     peer.reads = False
     peer.say("want", BLOCK, [block.hash for block in blocks])
     assert PAUSE_BYTES <= peer.unread < PAUSE_BYTES + 100_000
+
     served = len(peer.all("block"))
+
+    # The peer reads the size of one block, which makes room for one more.
     peer.drain(90_000)
     assert len(peer.all("block")) == served + 1
-    harness.wait(30)
+
+    # Time alone makes no room.
+    node.wait(30)
     assert len(peer.all("block")) == served + 1
+
     peer.read()
-    assert [fields[0] for fields in peer.all("block")] == [block.raw for block in blocks]
+    assert peer.received_blocks() == [block.raw for block in blocks]
     assert peer.closed is None
 
 
 def test_transactions_are_not_served_to_a_peer_that_does_not_read() -> None:
-    blocks = large_blocks(14)
-    harness = PeerHarness(FUNDED_NETWORK)
-    harness.connect_chain_peer(blocks).leave()
-    raw = ALICE.transfer(FUNDED_NETWORK.genesis_hash, 14 * 135, ALICE.key, amount=0, fee=1000)
-    harness.connect_peer().say("txs", [raw])
-    peer = harness.connect_peer()
+    blocks = large_blocks(count=14)
+    node = NodeWithChain()
+    node.sync(blocks)
+    raw = ALICE.pay(ALICE, amount=0, sequence=14 * 135)
+    node.connect_peer().send_transfers(raw)
+    peer = node.connect_peer()
+
+    # The 14 blocks exceed `PAUSE_BYTES`, so serving has paused when the peer asks for the transfer.
     peer.reads = False
     peer.say("want", BLOCK, [block.hash for block in blocks])
-    peer.say("want", TRANSACTION, [wire.sha256d(raw)])
-    assert peer.all("missing") == [[TRANSACTION, [wire.sha256d(raw)]]]
+    peer.say("want", TRANSACTION, [txid(raw)])
+    assert peer.all("missing") == [[TRANSACTION, [txid(raw)]]]
+
     peer.read()
-    peer.say("want", TRANSACTION, [wire.sha256d(raw)])
+    peer.say("want", TRANSACTION, [txid(raw)])
     assert peer.all("txs") == [[[raw]]]
 
 
 def test_header_serving_pauses_until_the_peer_reads() -> None:
-    """While the peer does not read, only its last request is kept."""
-    harness = PeerHarness(NETWORK)
-    harness.connect_chain_peer(forge_chain(NETWORK, ROOT, 2_000)).leave()
-    peer = harness.connect_peer()
+    node = NodeWithChain()
+    node.sync(Blocks("genesis - a1..a2000").up_to("a2000"))
+    peer = node.connect_peer()
+
+    # While the peer does not read, only its last request is kept. That one starts at the tip, so its answer is empty.
     peer.reads = False
     for _ in range(40):
-        peer.say("get_headers", [ROOT.hash], NO_STOP)
-    peer.say("get_headers", [harness.node.queries.tip.hash], NO_STOP)
+        peer.say("get_headers", [NETWORK.genesis_hash], NO_STOP)
+    peer.say("get_headers", [node.tip], NO_STOP)
     # One answer with 2,000 headers has about 165,000 bytes.
     assert PAUSE_BYTES <= peer.unread < PAUSE_BYTES + 170_000
+
     answered = len(peer.all("headers"))
     assert answered < 10
+
     peer.read()
     answers = peer.all("headers")
     assert len(answers) == answered + 1
@@ -283,77 +315,94 @@ def test_header_serving_pauses_until_the_peer_reads() -> None:
 
 
 def test_stalled_readers_are_disconnected_to_make_room_for_others() -> None:
-    """Forty stalled peers would hold 45 MB. The last ones wait, and after two seconds the others are disconnected."""
-    blocks = large_blocks(14)
-    harness = PeerHarness(FUNDED_NETWORK)
-    harness.connect_chain_peer(blocks).leave()
+    blocks = large_blocks(count=14)
+    node = NodeWithChain()
+    node.sync(blocks)
     requested = [block.hash for block in blocks]
-    stalled = [harness.connect_peer() for _ in range(40)]
+
+    # Forty stalled peers would hold 45 MB, so the last ones must wait.
+    stalled = [node.connect_peer() for _ in range(40)]
     for peer in stalled:
         peer.reads = False
         peer.say("want", BLOCK, requested)
     assert sum(peer.unread for peer in stalled) < 34 * PAUSE_BYTES
-    honest = harness.connect_peer()
+
+    honest = node.connect_peer()
     honest.say("want", BLOCK, requested)
     assert honest.all("block") == []
-    harness.wait(5)
-    assert [fields[0] for fields in honest.all("block")] == [block.raw for block in blocks]
+
+    # Within a few seconds, the node disconnects the stalled peers that hold its memory.
+    node.wait(5)
+    assert honest.received_blocks() == [block.raw for block in blocks]
     assert all(peer.closed for peer in stalled[:30])
 
 
 def test_reading_peer_gets_every_header_request_answered() -> None:
-    harness = PeerHarness(NETWORK)
-    harness.connect_chain_peer(forge_chain(NETWORK, ROOT, 2_000)).leave()
-    peer = harness.connect_peer()
+    node = NodeWithChain()
+    node.sync(Blocks("genesis - a1..a2000").up_to("a2000"))
+    peer = node.connect_peer()
+
     for _ in range(20):
-        peer.say("get_headers", [ROOT.hash], NO_STOP)
+        peer.say("get_headers", [NETWORK.genesis_hash], NO_STOP)
     assert [len(fields[0]) for fields in peer.all("headers")] == [2_000] * 20
 
 
 # --- addresses
 
 
-def address_entries(count: int, net: str = "198.51") -> list[list[object]]:
+def address_entries(*, count: int, net: str = "198.51") -> list[list[object]]:
+    """Returns entries for an `addrs` message: different, recently seen addresses that begin with `net`."""
     seen = NETWORK.genesis_time + 1_000_000
     return [[f"/ip4/{net}.{number // 250}.{1 + number % 250}/tcp/30700", seen, 0] for number in range(count)]
 
 
-def test_address_flood_fills_only_part_of_the_table(harness: PeerHarness) -> None:
-    dialled = harness.connect_peer(inbound=False)
+def test_address_flood_fills_only_part_of_the_table() -> None:
+    node = restarted_on_long_chain()
+    dialled = node.connect_peer(inbound=False)
     assert dialled.all("get_addrs")
+
+    # The peer sends 1,000 addresses from 100 networks, twenty times.
     for _ in range(20):
-        dialled.say("addrs", [entry for group in range(100) for entry in address_entries(10, f"198.{group}")])
+        dialled.say("addrs", [entry for group in range(100) for entry in address_entries(count=10, net=f"198.{group}")])
     # One source fills at most 8 buckets of 16 addresses. The peer's own address is known too.
-    assert 100 <= harness.node.queries.known_addresses() <= 8 * 16 + 1
+    assert 100 <= node.queries.known_addresses() <= 8 * 16 + 1
     assert dialled.closed is None
 
 
-def test_unrequested_addresses_are_limited_to_one_in_ten_seconds(harness: PeerHarness) -> None:
-    peer = harness.connect_peer()
-    peer.say("addrs", address_entries(1000))
-    assert harness.node.queries.known_addresses() == 1
-    harness.wait(20)
-    peer.say("addrs", address_entries(1000, "198.52"))
-    assert harness.node.queries.known_addresses() == 3
+def test_unrequested_addresses_are_limited_to_one_in_ten_seconds() -> None:
+    node = restarted_on_long_chain()
+    peer = node.connect_peer()
+    peer.say("addrs", address_entries(count=1000))
+    assert node.queries.known_addresses() == 1
+
+    # Twenty seconds allow two more addresses.
+    node.wait(20)
+    peer.say("addrs", address_entries(count=1000, net="198.52"))
+    assert node.queries.known_addresses() == 3
 
 
-def test_get_addrs_is_answered_once_and_only_for_inbound_peers(harness: PeerHarness) -> None:
-    sender = harness.connect_peer(inbound=False)
-    sender.say("addrs", [entry for group in range(10) for entry in address_entries(3, f"198.{group}")])
-    requester = harness.connect_peer()
+def test_get_addrs_is_answered_once_and_only_for_inbound_peers() -> None:
+    node = restarted_on_long_chain()
+    sender = node.connect_peer(inbound=False)
+    sender.say("addrs", [entry for group in range(10) for entry in address_entries(count=3, net=f"198.{group}")])
+    requester = node.connect_peer()
     requester.say("get_addrs")
     # The answer has the 30 addresses, and the address of their sender.
     assert [len(fields[0]) for fields in requester.all("addrs")] == [31]
+
     requester.say("get_addrs")
     assert len(requester.all("addrs")) == 1
+
     sender.say("get_addrs")
     assert sender.all("addrs") == []
 
 
-def test_dns_local_and_malformed_addresses_are_ignored(harness: PeerHarness) -> None:
-    sender = harness.connect_peer(inbound=False)
-    known = harness.node.queries.known_addresses()
+def test_dns_local_and_malformed_addresses_are_ignored() -> None:
+    node = restarted_on_long_chain()
+    sender = node.connect_peer(inbound=False)
+    known = node.queries.known_addresses()
+
     unusable = ["/dns/example.org/tcp/1", "/ip4/0.0.0.0/tcp/1", "/ip4/127.0.0.1/tcp/1", "/ip4/10.0.0.1/tcp/1", "", "?"]
     sender.say("addrs", [[text, 1, 0] for text in unusable])
-    assert harness.node.queries.known_addresses() == known
+    assert node.queries.known_addresses() == known
     assert sender.closed is None

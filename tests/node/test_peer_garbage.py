@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import gc
+from functools import cache
 from itertools import pairwise
 from types import FunctionType, ModuleType
 
 import msgspec
-import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -16,10 +16,6 @@ from pychain.chain.spec import ChainSpec
 from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.memory_store import MemoryStore
 from pychain.p2p import limits
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
 from tests.support.examples import examples
 from tests.support.networks import assert_accounts_consistent
 from tests.support.puppet import (
@@ -28,21 +24,18 @@ from tests.support.puppet import (
     NO_STOP,
     TRANSACTION,
     TYPES,
-    PeerHarness,
-    forge_chain,
     frame,
     hello,
     message,
 )
 from tests.support.strategies import mutants
+from tests.support.vocabulary import ALICE, NETWORK, SHOP, Blocks, NodeWithChain, txid
 
-ALICE = signer("alice")
-NETWORK = Network(allocations=((ALICE.key, 10_000_000),))
-ROOT = genesis(NETWORK)
-CHAIN = forge_chain(NETWORK, ROOT, 6)
-PAYMENT = ALICE.transfer(NETWORK.genesis_hash, 0, ALICE.key, amount=1, fee=1000)
-FULL = forge(NETWORK, "full", CHAIN[2], [PAYMENT])
-HASHES = [block.hash for block in CHAIN] + [wire.sha256d(PAYMENT), bytes(32)]
+BLOCKS = Blocks("genesis - a1..a6")
+CHAIN = BLOCKS.up_to("a6")
+PAYMENT = ALICE.pay(SHOP)
+FULL = BLOCKS.add("b4", on="a3", transfers=[PAYMENT])
+HASHES = [block.hash for block in CHAIN] + [txid(PAYMENT), bytes(32)]
 HELLO = hello(NETWORK.genesis_hash, work=MAX_WORK, nonce=5)
 
 # --- strategies
@@ -52,15 +45,15 @@ SESSION = [
     message("get_addrs"),
     message("addrs", [["/ip4/192.0.2.9/tcp/30700", 1_700_000_000, 0]]),
     message("fee_filter", 500),
-    message("inv", TRANSACTION, [wire.sha256d(PAYMENT)]),
+    message("inv", TRANSACTION, [txid(PAYMENT)]),
     message("txs", [PAYMENT]),
-    message("want", TRANSACTION, [wire.sha256d(PAYMENT)]),
-    message("get_headers", [ROOT.hash], NO_STOP),
+    message("want", TRANSACTION, [txid(PAYMENT)]),
+    message("get_headers", [NETWORK.genesis_hash], NO_STOP),
     message("headers", [block.header for block in CHAIN]),
-    message("block", CHAIN[3].raw),
-    message("block", CHAIN[4].raw),
-    message("want", BLOCK, [CHAIN[3].hash, bytes(32)]),
-    message("missing", BLOCK, [CHAIN[5].hash]),
+    message("block", BLOCKS["a4"].raw),
+    message("block", BLOCKS["a5"].raw),
+    message("want", BLOCK, [BLOCKS["a4"].hash, bytes(32)]),
+    message("missing", BLOCK, [BLOCKS["a6"].hash]),
     message("inv", BLOCK, [bytes(32)]),
     message("pong", 1),
     message("goodbye", "bye", ""),
@@ -117,63 +110,66 @@ def split_at(data: bytes, cuts: list[int]) -> list[bytes]:
 cuts = st.lists(st.integers(0, 2**16), max_size=5)
 
 
-@pytest.fixture(scope="module")
-def synced_node() -> PeerHarness:
-    """A node at height 3, for its store."""
-    harness = PeerHarness(NETWORK)
-    harness.connect_chain_peer(CHAIN[:3]).leave()
-    return harness
+@cache
+def _store_at_a3() -> MemoryStore:
+    node = NodeWithChain()
+    node.sync(BLOCKS.up_to("a3"))
+    return node.store
 
 
-def assert_still_works(harness: PeerHarness) -> None:
+def node_at_a3() -> NodeWithChain:
+    """Returns a new node that has the blocks up to a3. Garbage may refer to a4, a5, a6 and b4, which it lacks."""
+    return NodeWithChain(store=_store_at_a3().copy())
+
+
+def assert_still_works(node: NodeWithChain) -> None:
     """Assert that the node still serves an honest peer and follows its chain, once the other peers have timed out."""
-    longer = [*CHAIN, *forge_chain(NETWORK, CHAIN[-1], 3, "longer")]
-    honest = harness.connect_chain_peer(longer, "198.51.100.7", inbound=False)
-    harness.wait(3 * limits.BLOCK_TIMEOUT_MAX_NS / 10**9 + 10)
-    assert harness.stopped is None
+    longer = Blocks("genesis - a1..a9").up_to("a9")
+    honest = node.connect_chain_peer(longer, "198.51.100.7", inbound=False)
+    # Up to three senders of garbage may have announced blocks that they never deliver. Each costs one timeout.
+    node.wait(3 * limits.BLOCK_TIMEOUT_MAX_NS / 10**9 + 10)
+    assert node.stopped is None
     assert honest.closed is None
-    assert harness.node.queries.tip.hash == longer[-1].hash
-    honest.say("get_headers", [ROOT.hash], NO_STOP)
+    assert node.tip == longer[-1].hash
+    honest.say("get_headers", [NETWORK.genesis_hash], NO_STOP)
     assert honest.all("headers")[-1] == [[block.header for block in longer]]
-    assert_accounts_consistent(harness.node.queries, harness.store)
-
-
-def copy_node(synced_node: PeerHarness) -> PeerHarness:
-    return PeerHarness(NETWORK, store=synced_node.store.copy())
+    assert_accounts_consistent(node.queries, node.store)
 
 
 @given(st.lists(st.binary(max_size=300) | malformed | mutants(st.just(HELLO)), max_size=6))
 @settings(max_examples=examples(150))
-def test_node_survives_garbage_before_hello(synced_node: PeerHarness, garbage: list[bytes]) -> None:
-    harness = copy_node(synced_node)
-    peer = harness.connect_peer(ready=False)
+def test_node_survives_garbage_before_hello(garbage: list[bytes]) -> None:
+    node = node_at_a3()
+    peer = node.connect_peer(ready=False)
     for data in garbage:
         peer.send(data)
-    harness.wait(11)
-    assert_still_works(harness)
+
+    # A connection without a `hello` times out after 10 s.
+    node.wait(11)
+    assert_still_works(node)
 
 
 @given(st.lists(any_input, max_size=12), cuts, st.booleans())
 @settings(max_examples=examples(300))
-def test_node_survives_garbage_after_hello(
-    synced_node: PeerHarness, garbage: list[bytes], positions: list[int], inbound: bool
-) -> None:
-    harness = copy_node(synced_node)
-    peer = harness.connect_peer(inbound=inbound, ready=False)
+def test_node_survives_garbage_after_hello(garbage: list[bytes], positions: list[int], inbound: bool) -> None:
+    node = node_at_a3()
+    peer = node.connect_peer(inbound=inbound, ready=False)
     peer.send(HELLO)
+
     for data in split_at(b"".join(garbage), positions):
         peer.send(data)
-    assert_still_works(harness)
+    assert_still_works(node)
 
 
 @given(mutants(st.permutations(SESSION[:-1]).map(lambda order: HELLO + b"".join(order))), cuts)
 @settings(max_examples=examples(200))
-def test_node_survives_a_corrupted_session(synced_node: PeerHarness, session: bytes, positions: list[int]) -> None:
-    harness = copy_node(synced_node)
-    peer = harness.connect_peer(ready=False)
+def test_node_survives_a_corrupted_session(session: bytes, positions: list[int]) -> None:
+    node = node_at_a3()
+    peer = node.connect_peer(ready=False)
+
     for data in split_at(session, positions):
         peer.send(data)
-    assert_still_works(harness)
+    assert_still_works(node)
 
 
 @given(
@@ -181,21 +177,23 @@ def test_node_survives_a_corrupted_session(synced_node: PeerHarness, session: by
 )
 @settings(max_examples=examples(150))
 def test_node_survives_interleaved_garbage_from_several_peers(
-    synced_node: PeerHarness, garbage: list[tuple[int, bytes]], pauses: list[bool]
+    garbage: list[tuple[int, bytes]], pauses: list[bool]
 ) -> None:
-    harness = copy_node(synced_node)
-    peers = [harness.connect_peer(inbound=number > 0) for number in range(3)]
+    node = node_at_a3()
+    peers = [node.connect_peer(inbound=number > 0) for number in range(3)]
+
+    # Each item names its sender. The pauses let the node's timeouts fall between the messages.
     for (number, data), pause in zip(garbage, pauses, strict=False):
         peers[number].send(data)
         if pause:
-            harness.wait(7)
-    assert_still_works(harness)
+            node.wait(7)
+    assert_still_works(node)
 
 
-def count_reachable_objects(harness: PeerHarness) -> int:
+def count_reachable_objects(node: NodeWithChain) -> int:
     """Returns the number of objects that the node keeps."""
     seen: set[int] = set()
-    waiting: list[object] = [harness.node]
+    waiting: list[object] = [node.node]
     # `Random` is skipped too, because it buffers values in advance.
     shared = (type, ModuleType, FunctionType, ChainSpec, Rulebook, MemoryStore, Random)
     while waiting:
@@ -208,19 +206,20 @@ def count_reachable_objects(harness: PeerHarness) -> int:
 
 @given(st.lists(any_input, max_size=12))
 @settings(max_examples=examples(60))
-def test_repeated_garbage_does_not_grow_the_node(synced_node: PeerHarness, garbage: list[bytes]) -> None:
+def test_repeated_garbage_does_not_grow_the_node(garbage: list[bytes]) -> None:
     """Each repetition uses a new connection."""
-    harness = copy_node(synced_node)
+    node = node_at_a3()
 
     def connect_send_and_leave() -> None:
-        peer = harness.connect_peer("203.0.113.5", ready=False)
+        peer = node.connect_peer("203.0.113.5", ready=False)
         peer.send(HELLO + b"".join(garbage))
         peer.leave()
-        harness.wait(25)
+        node.wait(25)  # longer than the 20 s of a block request
 
+    # The first repetitions may leave something that is valid, such as a header. Later ones must add almost nothing.
     for _ in range(3):
         connect_send_and_leave()
-    before = count_reachable_objects(harness)
+    before = count_reachable_objects(node)
     for _ in range(6):
         connect_send_and_leave()
-    assert count_reachable_objects(harness) <= before + 20
+    assert count_reachable_objects(node) <= before + 20

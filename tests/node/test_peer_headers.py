@@ -1,356 +1,455 @@
-"""Each header rule is checked before anything is stored, and a peer that breaks one is penalised."""
+"""Each header rule is checked before anything is stored, and a peer that breaks one is penalised.
+
+A block is indexed once the node has stored its header. A peer is disconnected at 100 misbehaviour points. A peer that
+greets with `work=0` is not asked for its chain, so the node learns only what the peer then announces.
+"""
 
 from __future__ import annotations
+
+from typing import Any
 
 import pytest
 
 from pychain.ledger.headers import HELD_BACK
-from pychain.node.events import BlockRefused
 from pychain.node.requests import InvalidateBlock
-from pychain.testing.chainspec.forge import Forged, forge, genesis
-from pychain.testing.chainspec.network import Network
+from pychain.testing.chainspec.forge import Forged, forge
 from tests.support import puppet
 from tests.support.memory import peak_allocated_bytes
-from tests.support.puppet import BLOCK, ChainPuppet, PeerHarness, Puppet, ReceivedMessage, forge_chain
-
-NETWORK = Network()
-ROOT = genesis(NETWORK)
-TRUNK = forge_chain(NETWORK, ROOT, 5)
-TIP = TRUNK[-1]
+from tests.support.puppet import BLOCK, ChainPuppet, ReceivedMessage
+from tests.support.vocabulary import ACCEPTED, NETWORK, Blocks, NodeWithChain
 
 
-@pytest.fixture
-def harness() -> PeerHarness:
-    """A node at height 5."""
-    harness = PeerHarness(NETWORK)
-    harness.connect_chain_peer(TRUNK).leave()
-    assert tip(harness) == TIP.hash
-    return harness
+def is_indexed(node: NodeWithChain, block: Forged) -> bool:
+    return node.queries.entry(block.hash) is not None
 
 
-def tip(harness: PeerHarness) -> bytes:
-    return harness.node.queries.tip.hash
-
-
-def is_indexed(harness: PeerHarness, block: Forged) -> bool:
-    return harness.node.queries.entry(block.hash) is not None
-
-
-def misbehaviour_score(harness: PeerHarness, peer: Puppet) -> int:
-    return harness.node.queries.misbehaviour_points(peer.peer, harness.now)
-
-
-def refusals(harness: PeerHarness) -> list[str]:
-    return [event.code for event in harness.events if isinstance(event, BlockRefused)]
-
-
-INVALID_HEADER_BLOCKS = {
-    "high-hash": forge(NETWORK, "unsolved", TIP, solved=False),
-    "bad-diffbits": forge(NETWORK, "easier", TIP, bits=0x207FFFFE),
-    "bad-bits-encoding": forge(NETWORK, "over the limit", TIP, bits=0x2100FFFF),
-    "time-too-old": forge(NETWORK, "old", TIP, time=TRUNK[2].time),
+INVALID_AT_HEIGHT_6: dict[str, dict[str, Any]] = {
+    "high-hash": {"solved": False},
+    "bad-diffbits": {"bits": 0x207FFFFE},
+    "bad-bits-encoding": {"bits": 0x2100FFFF},
+    "time-too-old": {"time": NETWORK.genesis_time + 3 * NETWORK.spacing_s},  # the median time, which is that of a3
 }
+"""The arguments of `Blocks.add` that make a header invalid, by the code of the broken rule."""
 
 
-@pytest.mark.parametrize("code", INVALID_HEADER_BLOCKS)
-@pytest.mark.parametrize("is_requested", [False, True])
-def test_invalid_header_disconnects_its_sender(harness: PeerHarness, code: str, is_requested: bool) -> None:
-    block = INVALID_HEADER_BLOCKS[code]
-    if is_requested:
-        peer: Puppet = harness.connect_chain_peer([*TRUNK, block])
-    else:
-        peer = harness.connect_peer()
-        peer.announce(block)
+@pytest.mark.parametrize("code", INVALID_AT_HEIGHT_6)
+def test_invalid_header_disconnects_its_sender(code: str) -> None:
+    blocks = Blocks("genesis - a1..a5")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    block = blocks.add("invalid", on="a5", **INVALID_AT_HEIGHT_6[code])
+    peer = node.connect_peer()
+
+    peer.announce(block)
     assert peer.farewell is not None
     assert peer.farewell[0] == "misbehaviour"
     assert code in peer.farewell[1]
-    assert not is_indexed(harness, block)
-    assert refusals(harness) == [code]
+    assert not is_indexed(node, block)
+    assert node.refused_blocks() == [(block.hash, code)]
 
 
-@pytest.mark.parametrize("code", INVALID_HEADER_BLOCKS)
-def test_block_with_an_invalid_header_disconnects_its_sender(harness: PeerHarness, code: str) -> None:
-    peer = harness.connect_peer()
-    peer.say("block", INVALID_HEADER_BLOCKS[code].raw)
+@pytest.mark.parametrize("code", INVALID_AT_HEIGHT_6)
+def test_requested_invalid_header_disconnects_its_sender(code: str) -> None:
+    blocks = Blocks("genesis - a1..a5")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    block = blocks.add("invalid", on="a5", **INVALID_AT_HEIGHT_6[code])
+
+    # The peer's `hello` claims more work, so the node requests its headers.
+    peer = node.connect_chain_peer(blocks.up_to("invalid"))
+    assert peer.farewell is not None
+    assert peer.farewell[0] == "misbehaviour"
+    assert code in peer.farewell[1]
+    assert not is_indexed(node, block)
+    assert node.refused_blocks() == [(block.hash, code)]
+
+
+@pytest.mark.parametrize("code", INVALID_AT_HEIGHT_6)
+def test_block_with_an_invalid_header_disconnects_its_sender(code: str) -> None:
+    blocks = Blocks("genesis - a1..a5")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    block = blocks.add("invalid", on="a5", **INVALID_AT_HEIGHT_6[code])
+    peer = node.connect_peer()
+
+    peer.send_block(block)
     assert peer.farewell is not None
     assert code in peer.farewell[1]
-    assert not is_indexed(harness, INVALID_HEADER_BLOCKS[code])
+    assert not is_indexed(node, block)
 
 
-def test_headers_before_an_invalid_one_are_kept(harness: PeerHarness) -> None:
-    good = forge_chain(NETWORK, TIP, 2)
-    bad = forge(NETWORK, "bad", good[-1], solved=False)
-    harness.connect_chain_peer([*TRUNK, *good, bad])
-    assert is_indexed(harness, good[-1])
-    assert not is_indexed(harness, bad)
-    harness.connect_chain_peer([*TRUNK, *good])
-    assert tip(harness) == good[-1].hash
+def test_headers_before_an_invalid_one_are_kept() -> None:
+    blocks = Blocks("genesis - a1..a7")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    bad = blocks.add("bad", on="a7", solved=False)
+
+    node.connect_chain_peer(blocks.up_to("bad"))
+    assert is_indexed(node, blocks["a7"])
+    assert not is_indexed(node, bad)
+
+    node.connect_chain_peer(blocks.up_to("a7"))
+    assert node.tip == blocks["a7"].hash
 
 
-def test_non_contiguous_headers_are_penalised(harness: PeerHarness) -> None:
-    more = forge_chain(NETWORK, TIP, 3)
-    peer = harness.connect_peer()
-    peer.announce(more[0], more[2])
+def test_non_contiguous_headers_are_penalised() -> None:
+    blocks = Blocks("genesis - a1..a8")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    peer = node.connect_peer()
+
+    peer.announce(blocks["a6"], blocks["a8"])
     # Each such message costs 20 points, and a peer is disconnected at 100.
-    assert misbehaviour_score(harness, peer) == 20
-    assert not is_indexed(harness, more[0])
+    assert peer.misbehaviour_points == 20
+    assert not is_indexed(node, blocks["a6"])
+
     for _ in range(4):
-        peer.announce(more[0], more[2])
+        peer.announce(blocks["a6"], blocks["a8"])
     assert peer.farewell is not None
     assert peer.farewell[0] == "misbehaviour"
 
 
-def test_unconnected_announcement_triggers_header_sync_without_a_penalty(harness: PeerHarness) -> None:
-    more = forge_chain(NETWORK, TIP, 3)
-    peer = harness.connect_chain_peer([*TRUNK, *more], ready=False)
+def test_unconnected_announcement_triggers_header_sync_without_a_penalty() -> None:
+    blocks = Blocks("genesis - a1..a8")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    peer = node.connect_chain_peer(blocks.up_to("a8"), ready=False)
     peer.greet(work=0)
-    peer.announce(more[-1])
-    assert misbehaviour_score(harness, peer) == 0
-    assert tip(harness) == more[-1].hash
+
+    # The node has not seen a6 and a7.
+    peer.announce(blocks["a8"])
+    assert peer.misbehaviour_points == 0
+    assert node.tip == blocks["a8"].hash
 
 
-def test_long_unconnected_header_lists_are_penalised(harness: PeerHarness) -> None:
-    """More than eight headers are not an announcement. Each list costs 5 points, and a peer is disconnected at 100."""
-    unconnected = forge_chain(NETWORK, forge(NETWORK, "unknown", TIP), 9, "orphan")
-    peer = harness.connect_peer(ready=False)
+def test_long_unconnected_header_lists_are_penalised() -> None:
+    blocks = Blocks("genesis - a1..a15")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    peer = node.connect_peer(ready=False)
     peer.greet(work=puppet.MAX_WORK)
+
+    # The node lacks a6, and more than eight headers are not an announcement. Each list costs 5 points.
     for offence_count in range(20):
         assert peer.closed is None
-        assert misbehaviour_score(harness, peer) == 5 * offence_count
-        peer.announce(*unconnected)
+        assert peer.misbehaviour_points == 5 * offence_count
+        peer.announce(*blocks.up_to("a15", after="a6"))
     assert peer.farewell is not None
     assert peer.farewell[0] == "misbehaviour"
-    assert not is_indexed(harness, unconnected[0])
+    assert not is_indexed(node, blocks["a7"])
 
 
-def test_announcements_during_a_header_request_neither_answer_it_nor_cost_points(harness: PeerHarness) -> None:
-    """While a node syncs headers from a peer for a long time, that peer finds new blocks and announces them."""
-    more = forge_chain(NETWORK, TIP, 3)
-    peer = harness.connect_chain_peer([*TRUNK, *more], ready=False)
-    peer.silent = {"get_headers"}
-    peer.greet()
+def test_announcements_during_a_header_request_neither_answer_it_nor_cost_points() -> None:
+    blocks = Blocks("genesis - a1..a8")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    peer = node.connect_chain_peer(blocks.up_to("a8"), ignores={"get_headers"})
+
+    # While the node waits for the headers, the peer announces new blocks whose parent the node lacks.
     for number in range(30):
-        peer.announce(forge(NETWORK, f"far ahead {number}", forge(NETWORK, "unknown", TIP)))
-    assert misbehaviour_score(harness, peer) == 0
+        peer.announce(forge(NETWORK, f"unconnected {number}", blocks["a6"]))
+    assert peer.misbehaviour_points == 0
     assert len(peer.all("get_headers")) == 1
-    peer.announce(*more)
-    assert tip(harness) == more[-1].hash
+
+    # This is the answer to the request.
+    peer.announce(*blocks.up_to("a8", after="a5"))
+    assert node.tip == blocks["a8"].hash
 
 
-def test_headers_arriving_faster_than_they_are_checked_are_dropped(harness: PeerHarness) -> None:
-    """Ten messages with 2,000 known headers each arrive in one read.
+def test_headers_arriving_faster_than_they_are_checked_are_dropped() -> None:
+    blocks = Blocks("genesis - a1..a2005")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2005"))
+    peer = node.connect_peer()
 
-    The node accepts two. It drops the other eight, and each adds two points to the peer's score.
-    """
-    long = forge_chain(NETWORK, TIP, 2_000, "long")
-    harness.connect_chain_peer([*TRUNK, *long]).leave()  # the node now knows these headers
-    peer = harness.connect_peer()
-    message = puppet.message("headers", [block.header for block in long])
+    # Ten messages with 2,000 known headers each arrive in one read. The node accepts two. It drops the other eight, and
+    # each costs two points.
+    message = puppet.message("headers", [block.header for block in blocks.up_to("a2005", after="a5")])
     assert peak_allocated_bytes(lambda: peer.send(message * 10)) < 8_000_000
-    assert misbehaviour_score(harness, peer) == 2 * 8
-    assert tip(harness) == long[-1].hash
+    assert peer.misbehaviour_points == 2 * 8
+    assert node.tip == blocks["a2005"].hash
 
 
-def test_children_of_an_invalidated_block_are_refused_and_penalised(harness: PeerHarness) -> None:
-    more = forge_chain(NETWORK, TIP, 30)
-    harness.connect_chain_peer([*TRUNK, *more[:1]])
-    assert harness.request(InvalidateBlock(more[0].hash)) is None
-    assert tip(harness) == TIP.hash
-    peer = harness.connect_peer()
-    peer.announce(more[1])
-    assert misbehaviour_score(harness, peer) == 5
-    assert not is_indexed(harness, more[1])
+def test_children_of_an_invalidated_block_are_refused_and_penalised() -> None:
+    blocks = Blocks("genesis - a1..a7")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    node.connect_chain_peer(blocks.up_to("a6"))
+    assert node.request(InvalidateBlock(blocks["a6"].hash)) is ACCEPTED
+    assert node.tip == blocks["a5"].hash
+
+    peer = node.connect_peer()
+    peer.announce(blocks["a7"])
+    assert peer.misbehaviour_points == 5
+    assert not is_indexed(node, blocks["a7"])
     assert peer.closed is None
-    assert "bad-prevblk" not in refusals(harness), "the block is invalid only by the operator's request"
+    assert "bad-prevblk" not in [code for _, code in node.refused_blocks()], (
+        "the block is invalid only by the operator's request"
+    )
+
     # Twenty offences of 5 points reach the limit of 100.
     for _ in range(19):
-        peer.announce(more[1])
+        peer.announce(blocks["a7"])
     assert peer.farewell is not None
 
 
 # --- timestamps ahead of the clock
 
 
-def future_block(harness: PeerHarness, ahead_s: int, name: str = "early", parent: Forged = TIP) -> Forged:
-    """Returns a block whose time is this far past the latest that the node accepts."""
-    return forge(NETWORK, name, parent, time=harness.wall_s + NETWORK.max_future_s + ahead_s)
-
-
-def test_future_block_is_held_and_accepted_at_its_time(harness: PeerHarness) -> None:
-    block = future_block(harness, 30)
-    peer = harness.connect_chain_peer([*TRUNK, block], ready=False)
+def test_future_block_is_held_and_accepted_at_its_time() -> None:
+    blocks = Blocks("genesis - a1..a5")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    latest_allowed = node.wall_s + NETWORK.max_future_s
+    block = blocks.add("future", on="a5", time=latest_allowed + 30)
+    peer = node.connect_chain_peer(blocks.up_to("future"), ready=False)
     peer.greet(work=0)
+
     peer.announce(block)
-    assert misbehaviour_score(harness, peer) == 0
-    assert not is_indexed(harness, block)
-    harness.wait(29)
-    assert not is_indexed(harness, block)
-    harness.wait(2)
-    assert tip(harness) == block.hash
-    assert refusals(harness) == []
+    assert peer.misbehaviour_points == 0
+    assert not is_indexed(node, block)
+
+    node.wait(29)
+    assert not is_indexed(node, block)
+
+    node.wait(2)
+    assert node.tip == block.hash
+    assert node.refused_blocks() == []
 
 
-@pytest.mark.parametrize("is_first", [False, True])
-def test_future_block_is_not_delayed_by_another_peer_that_announces_it_and_leaves(
-    harness: PeerHarness, is_first: bool
-) -> None:
-    block = future_block(harness, 30)
-    honest, other = harness.connect_chain_peer([*TRUNK, block], ready=False), harness.connect_peer()
+@pytest.mark.parametrize("announcers", [("honest", "leaver"), ("leaver", "honest")], ids=" then ".join)
+def test_future_block_is_not_delayed_by_another_peer_that_announces_it_and_leaves(announcers: tuple[str, str]) -> None:
+    blocks = Blocks("genesis - a1..a5")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    latest_allowed = node.wall_s + NETWORK.max_future_s
+    block = blocks.add("future", on="a5", time=latest_allowed + 30)
+    honest, leaver = node.connect_chain_peer(blocks.up_to("future"), ready=False), node.connect_peer()
     honest.greet(work=0)
-    for peer in (other, honest) if is_first else (honest, other):
-        peer.announce(block)
-    other.leave()
-    harness.wait(31)
-    assert tip(harness) == block.hash
+    peers = {"honest": honest, "leaver": leaver}
+    for name in announcers:
+        peers[name].announce(block)
+
+    # The block's time comes after 30 s. The node must then request it from the peer that is still there.
+    leaver.leave()
+    node.wait(31)
+    assert node.tip == block.hash
 
 
-def test_child_of_a_future_block_is_fetched_after_it(harness: PeerHarness) -> None:
-    block = future_block(harness, 30)
-    following = forge(NETWORK, "following", block, time=harness.wall_s)
-    peer = harness.connect_chain_peer([*TRUNK, block, following], ready=False)
+def test_child_of_a_future_block_is_fetched_after_it() -> None:
+    blocks = Blocks("genesis - a1..a5")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    latest_allowed = node.wall_s + NETWORK.max_future_s
+    block = blocks.add("future", on="a5", time=latest_allowed + 30)
+    following = blocks.add("following", on="future", time=node.wall_s)
+    peer = node.connect_chain_peer(blocks.up_to("following"), ready=False)
     peer.greet(work=0)
+
+    # The child's own time is allowed, but it must wait 30 s for its parent.
     peer.announce(block, following)
-    harness.wait(31)
-    assert tip(harness) == following.hash
+    node.wait(31)
+    assert node.tip == following.hash
 
 
-def test_future_block_header_is_kept_after_its_sender_leaves(harness: PeerHarness) -> None:
-    block = future_block(harness, 30)
-    peer = harness.connect_peer()
-    peer.say("block", block.raw)
+def test_future_block_header_is_kept_after_its_sender_leaves() -> None:
+    blocks = Blocks("genesis - a1..a5")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    latest_allowed = node.wall_s + NETWORK.max_future_s
+    block = blocks.add("future", on="a5", time=latest_allowed + 30)
+    peer = node.connect_peer()
+    peer.send_block(block)
     assert peer.closed is None
+
+    # The sender leaves before the block's time comes, which is after 30 s.
     peer.leave()
-    harness.wait(31)
-    assert is_indexed(harness, block)
-    harness.connect_chain_peer([*TRUNK, block])
-    assert tip(harness) == block.hash
+    node.wait(31)
+    assert is_indexed(node, block)
+
+    node.connect_chain_peer(blocks.up_to("future"))
+    assert node.tip == block.hash
 
 
-def test_block_beyond_twice_the_future_limit_is_forgotten(harness: PeerHarness) -> None:
-    block = future_block(harness, NETWORK.max_future_s + 1)
-    peer = harness.connect_peer()
+def test_block_beyond_twice_the_future_limit_is_forgotten() -> None:
+    blocks = Blocks("genesis - a1..a5")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    block = blocks.add("future", on="a5", time=node.wall_s + 2 * NETWORK.max_future_s + 1)
+    peer = node.connect_peer()
     peer.announce(block)
-    assert misbehaviour_score(harness, peer) == 0
-    harness.wait(NETWORK.max_future_s + 10)
-    assert not is_indexed(harness, block)
+    assert peer.misbehaviour_points == 0
+
+    # By now the block's time would be allowed.
+    node.wait(NETWORK.max_future_s + 10)
+    assert not is_indexed(node, block)
 
 
-def test_held_future_blocks_are_limited_to_64(harness: PeerHarness) -> None:
-    blocks = [future_block(harness, 30, f"early {n}") for n in range(100)]
-    peer = harness.connect_peer()
-    for block in blocks:
+def test_held_future_blocks_are_limited_to_64() -> None:
+    blocks = Blocks("genesis - a1..a5")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    latest_allowed = node.wall_s + NETWORK.max_future_s
+    rivals = [forge(NETWORK, f"rival {number}", blocks["a5"], time=latest_allowed + 30) for number in range(100)]
+    peer = node.connect_peer()
+    for block in rivals:
         peer.announce(block)
     assert peer.closed is None
-    harness.wait(31)
-    assert [is_indexed(harness, block) for block in blocks] == [True] * 64 + [False] * 36
+
+    # The blocks' time comes after 30 s.
+    node.wait(31)
+    assert [is_indexed(node, block) for block in rivals] == [True] * 64 + [False] * 36
 
 
 # --- work
 
 
-def test_peer_with_an_unproven_work_claim_is_asked_once(harness: PeerHarness) -> None:
-    liar = harness.connect_chain_peer(TRUNK, ready=False)
+def test_peer_with_an_unproven_work_claim_is_asked_once() -> None:
+    blocks = Blocks("genesis - a1..a5")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    liar = node.connect_chain_peer(blocks.up_to("a5"), ready=False)
     liar.greet(work=puppet.MAX_WORK, height=10**9)
     assert len(liar.all("get_headers")) == 1
-    harness.wait(120)
+
+    # The answer had no new headers. Even in two minutes, the node does not ask again.
+    node.wait(120)
     assert len(liar.all("get_headers")) == 1
-    assert tip(harness) == TIP.hash
+    assert node.tip == blocks["a5"].hash
 
 
-def test_silent_work_claim_delays_header_sync_by_one_second(harness: PeerHarness) -> None:
-    silent = harness.connect_chain_peer(inbound=False, ready=False)
+def test_silent_work_claim_delays_header_sync_by_one_second() -> None:
+    blocks = Blocks("genesis - a1..a6")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    silent = node.connect_chain_peer(inbound=False, ready=False)
     silent.silent = {"get_headers"}
     silent.greet(work=puppet.MAX_WORK)
-    honest = harness.connect_chain_peer([*TRUNK, *forge_chain(NETWORK, TIP, 1)])
+
+    # The node asks one peer for headers at a time, and waits a second before it asks another.
+    honest = node.connect_chain_peer(blocks.up_to("a6"))
     assert not honest.all("get_headers")
-    harness.wait(0.9)
+
+    node.wait(0.9)
     assert not honest.all("get_headers")
-    harness.wait(0.2)
-    assert tip(harness) == honest.chain[-1].hash
+
+    node.wait(0.2)
+    assert node.tip == blocks["a6"].hash
 
 
-def connect_silent_liars(harness: PeerHarness, count: int) -> list[ChainPuppet]:
+def connect_silent_liars(node: NodeWithChain, *, count: int) -> list[ChainPuppet]:
     """Returns inbound peers that claim the most work and do not answer."""
-    liars = [harness.connect_chain_peer(ready=False) for _ in range(count)]
+    liars = [node.connect_chain_peer(ready=False) for _ in range(count)]
     for liar in liars:
         liar.silent = {"get_headers"}
         liar.greet(work=puppet.MAX_WORK)
     return liars
 
 
-def test_many_silent_work_claims_delay_header_sync_by_seconds(harness: PeerHarness) -> None:
-    """Twice as many peers are asked each second, so thirty liars cost five seconds."""
-    connect_silent_liars(harness, 30)
-    honest = harness.connect_chain_peer([*TRUNK, *forge_chain(NETWORK, TIP, 1)])
-    harness.wait(6)
-    assert tip(harness) == honest.chain[-1].hash
+def test_many_silent_work_claims_delay_header_sync_by_seconds() -> None:
+    blocks = Blocks("genesis - a1..a6")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    connect_silent_liars(node, count=30)
+    node.connect_chain_peer(blocks.up_to("a6"))
+
+    # Twice as many peers are asked each second, so thirty liars cost five seconds.
+    node.wait(6)
+    assert node.tip == blocks["a6"].hash
 
 
-def test_outbound_peer_is_asked_at_once_despite_inbound_liars(harness: PeerHarness) -> None:
-    connect_silent_liars(harness, 30)
-    honest = harness.connect_chain_peer([*TRUNK, *forge_chain(NETWORK, TIP, 1)], inbound=False)
-    assert tip(harness) == honest.chain[-1].hash
+def test_outbound_peer_is_asked_at_once_despite_inbound_liars() -> None:
+    blocks = Blocks("genesis - a1..a6")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    connect_silent_liars(node, count=30)
+
+    node.connect_chain_peer(blocks.up_to("a6"), inbound=False)
+    assert node.tip == blocks["a6"].hash
 
 
-def test_lighter_branch_is_indexed_but_its_bodies_are_not_fetched(harness: PeerHarness) -> None:
-    branch = forge_chain(NETWORK, ROOT, 3, "branch")
-    peer = harness.connect_peer()
-    peer.announce(*branch)
-    assert is_indexed(harness, branch[-1])
+def test_lighter_branch_is_indexed_but_its_bodies_are_not_fetched() -> None:
+    blocks = Blocks("""
+        genesis - a1..a5
+        genesis - b1..b3
+    """)
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    peer = node.connect_peer()
+
+    peer.announce(*blocks.up_to("b3"))
+    assert is_indexed(node, blocks["b3"])
     assert peer.wanted(BLOCK) == []
     assert peer.closed is None
 
 
 # --- presync: a long chain is downloaded twice, first to check its work and then to store it
+# One `headers` message holds at most 2,000 headers.
 
 
-def best_header_height(harness: PeerHarness) -> int:
-    return harness.node.queries.best_header.height
+def best_header_height(node: NodeWithChain) -> int:
+    return node.queries.best_header.height
 
 
 def test_branch_far_below_the_tip_is_not_stored() -> None:
-    """A branch needs the work of our chain without its last 144 blocks. A lighter one is ignored without a penalty."""
-    harness = PeerHarness(NETWORK)
-    harness.connect_chain_peer(forge_chain(NETWORK, ROOT, 300)).leave()
-    low, enough = forge_chain(NETWORK, ROOT, 150, "low"), forge_chain(NETWORK, ROOT, 160, "enough")
-    peer = harness.connect_peer()
-    peer.announce(*low)
-    assert misbehaviour_score(harness, peer) == 0
-    assert not is_indexed(harness, low[0])
-    peer.announce(*enough)
-    assert is_indexed(harness, enough[-1])
+    blocks = Blocks("""
+        genesis - a1..a300
+        genesis - low1..low150
+        genesis - enough1..enough160
+    """)
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a300"))
+    peer = node.connect_peer()
+
+    # A branch needs the work of our chain without its last 144 blocks, so that of 156 blocks. A lighter one is ignored
+    # without a penalty.
+    peer.announce(*blocks.up_to("low150"))
+    assert peer.misbehaviour_points == 0
+    assert not is_indexed(node, blocks["low1"])
+
+    peer.announce(*blocks.up_to("enough160"))
+    assert is_indexed(node, blocks["enough160"])
 
 
 def test_long_chain_without_its_claimed_work_is_not_stored() -> None:
-    harness = PeerHarness(NETWORK)
-    liar = harness.connect_chain_peer(forge_chain(NETWORK, ROOT, 2_100), ready=False)
+    blocks = Blocks("genesis - a1..a2100")
+    node = NodeWithChain()
+    liar = node.connect_chain_peer(blocks.up_to("a2100"), ready=False)
+
+    # The first pass takes two requests, and shows less work than claimed. No second pass follows, even in a minute.
     liar.greet(work=puppet.MAX_WORK)
-    harness.wait(60)
-    assert best_header_height(harness) == 0
+    node.wait(60)
+    assert best_header_height(node) == 0
     assert len(liar.all("get_headers")) == 2
 
 
 def test_long_chain_that_changes_between_passes_is_not_stored() -> None:
+    blocks = Blocks("""
+        genesis - a1..a2600
+        genesis - shown1..shown2500
+        genesis - lighter1..lighter2400
+    """)
+
     class ChainSwitchingPeer(ChainPuppet):
         """Shows a chain in the first pass, and one with less work in the second."""
 
         def on_message(self, received: ReceivedMessage) -> None:
             super().on_message(received)
             if received.name == "get_headers" and len(self.all("get_headers")) == 2:
-                self.follow(other)
+                self.follow(blocks.up_to("lighter2400"))
 
-    other = forge_chain(NETWORK, ROOT, 2_400, "other")
-    harness = PeerHarness(NETWORK)
-    liar = harness.connect(ChainSwitchingPeer, ready=False)
-    liar.follow(forge_chain(NETWORK, ROOT, 2_500, "shown"))
+    node = NodeWithChain()
+    liar = node.connect(ChainSwitchingPeer, ready=False)
+    liar.follow(blocks.up_to("shown2500"))
     liar.greet()
-    assert best_header_height(harness) == 0
-    honest = harness.connect_chain_peer(forge_chain(NETWORK, ROOT, 2_600, "honest"))
-    assert tip(harness) == honest.chain[-1].hash
+    assert best_header_height(node) == 0
+
+    node.connect_chain_peer(blocks.up_to("a2600"))
+    assert node.tip == blocks["a2600"].hash
 
 
 def test_body_during_presync_is_not_mistaken_for_an_earlier_block() -> None:
-    """In its second pass, a presync stores older headers than the one that arrives with the body."""
+    blocks = Blocks("genesis - a1..a10002")
 
     class BlockInterruptingPeer(ChainPuppet):
         """Sends a block in place of the last headers of the second pass, and delivers no other block."""
@@ -358,53 +457,66 @@ def test_body_during_presync_is_not_mistaken_for_an_earlier_block() -> None:
         def on_message(self, received: ReceivedMessage) -> None:
             # Each pass over 10,002 headers needs six requests.
             if received.name == "get_headers" and len(self.all("get_headers")) == 12:
-                self.say("block", chain[10_000].raw)
+                self.send_block(blocks["a10001"])
             elif received.name != "want":
                 super().on_message(received)
 
-    chain = forge_chain(NETWORK, ROOT, 10_002)
-    harness = PeerHarness(NETWORK)
-    peer = harness.connect(BlockInterruptingPeer, ready=False)
-    peer.follow(chain)
+    node = NodeWithChain()
+    peer = node.connect(BlockInterruptingPeer, ready=False)
+    peer.follow(blocks.up_to("a10002"))
     peer.greet()
-    last_stored = harness.node.queries.entry(chain[10_000 - HELD_BACK].hash)
+
+    # The second pass stores a header only once `HELD_BACK` more have arrived. So the arrival of a10001 has stored this
+    # older header, which must not get the body of a10001.
+    last_stored = node.queries.entry(blocks[f"a{10_001 - HELD_BACK}"].hash)
     assert last_stored is not None
     assert not last_stored.has_body
     assert not last_stored.invalid
 
 
 def test_stalled_presyncs_do_not_block_an_honest_peer() -> None:
-    """Each peer has its own presync, and an honest inbound peer is asked within seconds."""
-    harness = PeerHarness(NETWORK)
-    first_headers = forge_chain(NETWORK, ROOT, 2_000, "start")
-    others = [harness.connect_peer(ready=False) for _ in range(20)]
+    blocks = Blocks("""
+        genesis - a1..a2500
+        genesis - b1..b2000
+    """)
+    node = NodeWithChain()
+
+    # Twenty peers each begin a presync with one full message, and send no more.
+    others = [node.connect_peer(ready=False) for _ in range(20)]
     for other_peer in others:
         other_peer.greet(work=puppet.MAX_WORK)
-        other_peer.announce(*first_headers)
-    assert best_header_height(harness) == 0
-    honest = harness.connect_chain_peer(forge_chain(NETWORK, ROOT, 2_500, "honest"))
-    harness.wait(6)
-    assert tip(harness) == honest.chain[-1].hash
+        other_peer.announce(*blocks.up_to("b2000"))
+    assert best_header_height(node) == 0
+
+    # Each peer has its own presync. Twice as many peers are asked each second, so the honest one is reached soon.
+    node.connect_chain_peer(blocks.up_to("a2500"))
+    node.wait(6)
+    assert node.tip == blocks["a2500"].hash
 
 
 def test_new_tip_does_not_wait_behind_long_chains() -> None:
     """A header that extends a known block is checked while the long chains of other peers are still queued."""
-    harness = PeerHarness(NETWORK)
-    harness.connect_chain_peer(TRUNK).leave()
-    first_headers = forge_chain(NETWORK, ROOT, 2_000, "start")
-    honest = harness.connect_peer()
-    new_block = forge_chain(NETWORK, TIP, 1)[0]
-    others = [harness.connect_peer(ready=False) for _ in range(20)]
+    blocks = Blocks("""
+        genesis - a1..a6
+        genesis - b1..b2000
+    """)
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a5"))
+    honest = node.connect_peer()
+    new_block = blocks["a6"]
+    others = [node.connect_peer(ready=False) for _ in range(20)]
     for other_peer in others:
         other_peer.greet(work=puppet.MAX_WORK)
+
+    # After each input, note whether a6 is indexed while other headers still wait for their check (`wants_turn`).
     overtook_long_chains: list[bool] = []
-    harness.after_each_input(
-        lambda: overtook_long_chains.append(
-            is_indexed(harness, new_block) and harness.node._parts.ledger.headers.wants_turn
-        )
+    node.after_each_input(
+        lambda: overtook_long_chains.append(is_indexed(node, new_block) and node.node._parts.ledger.headers.wants_turn)
     )
-    with harness.simultaneous_inputs():
+
+    # a6 arrives last, behind 40,000 other headers.
+    with node.simultaneous_inputs():
         for other_peer in others:
-            other_peer.announce(*first_headers)
+            other_peer.announce(*blocks.up_to("b2000"))
         honest.announce(new_block)
     assert any(overtook_long_chains)

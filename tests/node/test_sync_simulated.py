@@ -10,28 +10,26 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.node.events import NewTip
 from pychain.sim.host import Host
 from pychain.sim.world import World
-from pychain.testing.chainspec.forge import Forged, genesis
-from pychain.testing.chainspec.network import Network
+from pychain.testing.chainspec.forge import Forged
 from tests.support.builder import spec_of
 from tests.support.examples import seeds
 from tests.support.networks import audit
-from tests.support.puppet import PeerHarness, forge_chain
+from tests.support.vocabulary import NETWORK, Blocks, NodeWithChain
 
-NETWORK = Network()
 LENGTH = 3_000
 
 
 @cache
-def long_chain() -> tuple[list[Forged], PeerHarness]:
+def long_chain() -> tuple[list[Forged], NodeWithChain]:
     """Returns three thousand blocks, and a node that has them."""
-    blocks = forge_chain(NETWORK, genesis(NETWORK), LENGTH)
-    harness = PeerHarness(NETWORK)
-    harness.connect_chain_peer(blocks).leave()
-    assert harness.node.queries.tip.height == LENGTH
-    return blocks, harness
+    blocks = Blocks(f"genesis - a1..a{LENGTH}").up_to(f"a{LENGTH}")
+    node = NodeWithChain()
+    node.sync(blocks)
+    assert node.height == LENGTH
+    return blocks, node
 
 
-def world_with_sources(seed: int, source_count: int) -> tuple[World, list[Host], Host]:
+def world_with_sources(*, seed: int, source_count: int) -> tuple[World, list[Host], Host]:
     """Returns hosts that have the chain, and one that joins and knows their addresses."""
     rulebook = Rulebook(spec_of(NETWORK))
     world = World(rulebook, seed, start_wall_s=NETWORK.genesis_time + 1_000_000)
@@ -50,11 +48,15 @@ def has_tip(host: Host, block: Forged) -> bool:
 def test_new_node_syncs_three_thousand_blocks() -> None:
     blocks, _ = long_chain()
     world, _, joiner = world_with_sources(seed=1, source_count=3)
+
+    # `run_until` fails if its condition is still false after the given seconds.
     world.start()
     world.run_until(lambda: has_tip(joiner, blocks[-1]), 60)
-    audit(joiner)
+    audit(joiner)  # its accounts are consistent
     committed_tips = {event.connected[-1] for event in joiner.events if isinstance(event, NewTip)}
     assert len(committed_tips) > 5, "the chain was committed in several batches"
+
+    # The node is still connected to all three sources half a minute after the sync.
     world.run_for(30)
     assert all(peer.hello is not None for peer in joiner.node.queries.peers())
     assert len(list(joiner.node.queries.peers())) == 3
@@ -62,21 +64,26 @@ def test_new_node_syncs_three_thousand_blocks() -> None:
 
 @pytest.mark.parametrize("seed", seeds(3, quick=0))
 def test_sync_survives_crashes_and_a_partition(seed: int) -> None:
-    """A crash of the joining node, then a partition from most of its sources, then a crash of one of these."""
     blocks, _ = long_chain()
-    world, sources, joiner = world_with_sources(seed, 3)
+    world, sources, joiner = world_with_sources(seed=seed, source_count=3)
+
+    # The joining node crashes early in the sync, and keeps what it had.
     world.start()
     world.run_until(lambda: joiner.node.queries.tip.height > 300, 60)
     known = joiner.node.queries.tip.height
     joiner.crash()
     joiner.start()
     assert joiner.node.queries.tip.height >= known
+
+    # It is then cut off from two sources. A second later the third source crashes, so the sync cannot finish.
     world.run_until(lambda: joiner.node.queries.tip.height > 900, 60)
     world.cut([joiner], sources[:2])
     world.run_for(1)
     sources[2].crash()
     world.run_for(5)
     assert not has_tip(joiner, blocks[-1])
+
+    # Once the partition ends, the two remaining sources are enough.
     world.heal()
     world.run_until(lambda: has_tip(joiner, blocks[-1]), 300)
     audit(joiner)
