@@ -224,6 +224,8 @@ DAMAGES: dict[str, Callable[[Path], object]] = {
     "version of LMDB": lambda state: flip_bit(state / "data.mdb", 22),
     "count of pages": lambda state: [flip_bit(state / "data.mdb", page + 141) for page in (0, mmap.PAGESIZE)],
     "pages beyond any map": lambda state: [flip_bit(state / "data.mdb", page + 143) for page in (0, mmap.PAGESIZE)],
+    "page size": lambda state: flip_bit(state / "data.mdb", 40),
+    "transaction id": lambda state: flip_bit(state / "data.mdb", 145),
     "missing": shutil.rmtree,
 }
 

@@ -110,6 +110,10 @@ class StoreCopy:
                 raise
             return _OpenFile(descriptor, size)
         self._transaction.callback(environment.close)
+        if environment.uncertain_commit is not None:  # the headers would never match the transaction
+            if not self._is_damaged:
+                raise environment.uncertain_commit
+            return _OpenFile(descriptor, size)
         read_height = (lambda: None) if self._is_damaged else height_reader(environment)
         while (head := environment.read_header_pages()) is None:
             environment.advance()

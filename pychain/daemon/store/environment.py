@@ -32,6 +32,7 @@ import lmdb
 from pychain.daemon.store.checked_table import CheckedTable, Row
 from pychain.daemon.store.deferred import DeferredRows, TableRows
 from pychain.daemon.store.errors import NO_ROOM
+from pychain.daemon.store.header_pages import has_wrong_page_size, has_wrong_transaction_id
 from pychain.ledger.store import DamagedStoreError, StoreError, StoreFullError
 
 DATA_FILE = "data.mdb"
@@ -212,15 +213,18 @@ class Environment:
 
         locks: if False, LMDB's lock file stays untouched, so no process may write meanwhile.
         extends: if False, a reader opens a short data file as it is, although reading it can then kill the process. If
-            it is clearly truncated, `truncation` has the error.
+            it is clearly truncated, `truncation` has the error. Likewise, `uncertain_commit` has the error if the
+            newest commit is unknown.
         """
         self._extends = extends
         self.truncation: DamagedStoreError | None = None
+        self.uncertain_commit: DamagedStoreError | None = None
         self._locks = locks
         self._tables: dict[str, CheckedTable] = {}
         self.directory = directory
         self.on_damage: Callable[[DamagedStoreError], None] = lambda error: None
         self._read_only = read_only
+        self._check_header_pages()
         try:
             try:
                 self._lmdb = self._open(map_bytes)
@@ -236,6 +240,14 @@ class Environment:
                 stack.pop_all()
         except lmdb.Error as error:
             raise self._convert(error) from error
+
+    def _check_header_pages(self) -> None:
+        if has_wrong_page_size(self.directory / DATA_FILE):
+            raise self.damaged("its header has a wrong page size")
+        if has_wrong_transaction_id(self.directory / DATA_FILE):
+            self.uncertain_commit = self.damaged("its header has a wrong transaction id")
+            if self._extends:
+                raise self.uncertain_commit
 
     def _open(self, map_bytes: int) -> lmdb.Environment:
         return lmdb.open(

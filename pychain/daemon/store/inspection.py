@@ -177,8 +177,8 @@ def _noting_damage(damage: list[str]) -> Iterator[None]:
 def _check(state: Path, blocks: Path, locks: bool, report: Callable[[int, int], None]) -> StoreReport:
     found = StoreReport()
     with _noting_damage(found.damage), closing(_open(state, locks)) as environment:
-        if environment.truncation is not None:
-            raise environment.truncation
+        if (error := environment.truncation or environment.uncertain_commit) is not None:
+            raise error
         found.format = read_format(environment)
         if found.format is not None:
             _Check(environment, found.format, BlockFiles(blocks), found, report).run()
@@ -254,8 +254,7 @@ class _Check:
 def _salvage(state: Path, locks: bool, headers: bool, report: Callable[[Salvage], None]) -> None:
     found = Salvage()
     with _noting_damage(found.damage), closing(_open(state, locks)) as environment:
-        if environment.truncation is not None:
-            found.damage.append(str(environment.truncation))
+        found.damage += [str(error) for error in (environment.truncation, environment.uncertain_commit) if error]
         rescue = _Rescue(environment, found)
         for stage in (rescue.read_tables, rescue.read_meta, *([rescue.read_headers] if headers else [])):
             with _noting_damage(found.damage):
@@ -278,11 +277,12 @@ class _Rescue:
                 self._tables[name] = table_opener(environment, self._version)(name)
         environment.advance()
         self._deferred: dict[str, dict[bytes, bytes]] = {}
-        self._has_all_deferred = self._version < RUNS_SCHEMA or self._read_deferred()
+        has_all_deferred = self._version < RUNS_SCHEMA or self._read_deferred()
+        self._has_last_commit = has_all_deferred and environment.uncertain_commit is None
 
     def read_tables(self) -> None:
         rows: dict[bytes, bytes] = {}
-        self._found.tables_complete = self._read_rows("tables", rows.__setitem__) and self._has_all_deferred
+        self._found.tables_complete = self._read_rows("tables", rows.__setitem__) and self._has_last_commit
         self._found.tables = {name.decode(errors="replace"): content for name, content in rows.items()}
 
     def read_meta(self) -> None:
@@ -292,8 +292,8 @@ class _Rescue:
         found.genesis = rows.get(GENESIS)
         found.closed = CLOSED in rows or self._version == OLD_CLOSED_SCHEMA
         found.pruned_below = decode_number_key(rows[PRUNED]) if PRUNED in rows else None
-        # A deferred row that is lost may have had a newer tip.
-        if self._has_all_deferred:
+        # A commit or a deferred row that is lost may have had a newer tip.
+        if self._has_last_commit:
             found.tip = rows.get(TIP) or None
             found.end = decode_end(rows[END])[0] if END in rows else None
 

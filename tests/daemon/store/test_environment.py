@@ -9,7 +9,8 @@ import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
+from itertools import product
 from pathlib import Path
 
 import lmdb
@@ -223,6 +224,26 @@ def test_file_system_without_shared_memory_gets_a_clear_error(tmp_path: Path, mo
     monkeypatch.setattr(lmdb, "open", refuse)
     with pytest.raises(StoreError, match="choose a local disk"):
         Environment(tmp_path, read_only=False, map_bytes=MIB)
+
+
+@pytest.mark.parametrize("commits", [2, 3])
+@pytest.mark.parametrize("field", [range(40, 44), range(144, 152)], ids=["page size", "transaction id"])
+def test_flipped_bit_in_a_header_is_damage_or_harmless(tmp_path: Path, field: range, commits: int) -> None:
+    with closing(Environment(tmp_path, read_only=False, map_bytes=MIB)) as environment:
+        table = environment.write(lambda transaction: environment.open_table("db", transaction=transaction))
+        for number in range(commits):
+            put(environment, table, b"k", b"%d" % (number + 1))
+    intact = (tmp_path / "data.mdb").read_bytes()
+    for page, offset, bit in product((0, mmap.PAGESIZE), field, range(8)):
+        data = bytearray(intact)
+        data[page + offset] ^= 1 << bit
+        if (offset, data[page + offset], intact[page + offset]) == (144, commits - 1, commits + 1):
+            continue  # the newest id is 2 lower, so the ids are still consecutive
+        (tmp_path / "data.mdb").write_bytes(data)
+        with suppress(DamagedStoreError), closing(Environment(tmp_path, read_only=False, map_bytes=MIB)) as environment:
+            table = environment.open_table("db")
+            environment.advance()
+            assert environment.pinned.get(table, b"k") == b"%d" % commits, (page, offset, bit)
 
 
 def test_read_after_close_raises_store_error(tmp_path: Path) -> None:

@@ -1,0 +1,70 @@
+"""Checks the two header pages of an LMDB file, which have no checksum, before LMDB believes them.
+
+Each commit overwrites the older header, and LMDB uses the one with the higher transaction id. So a flipped bit in an id
+can bring back the previous commit without an error, and a wrong page size looks like an unsuitable file system.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from pathlib import Path
+from typing import NamedTuple
+
+_MAGIC = 0xBEEFC0DE
+_PAGE_SIZES = [1 << bits for bits in range(9, 17)]
+_LAYOUT = struct.Struct("@NHHI" + "IIPN" + 2 * "IHH5N" + "NN")
+"""LMDB's page header, then the magic, version, address and map size, two trees, the last page and the transaction id.
+
+The first field of the first tree is the page size.
+"""
+
+
+class _Header(NamedTuple):
+    page_size: int
+    transaction_id: int
+
+
+def has_wrong_page_size(file: Path) -> bool:
+    """Returns True if the page size that LMDB would use is damaged."""
+    first, second = _read_headers(file)
+    if first is None:
+        return False
+    if first.page_size not in _PAGE_SIZES:
+        return True
+    return second is not None and second.transaction_id > first.transaction_id and second.page_size != first.page_size
+
+
+def has_wrong_transaction_id(file: Path) -> bool:
+    """Returns True if the headers are not those of two consecutive commits, so that the later one is unknown.
+
+    This misses one flip, which lowers the later id by 2.
+    """
+    first, second = _read_headers(file)
+    if first is None or second is None or first.transaction_id == second.transaction_id == 0:
+        return False
+    return abs(first.transaction_id - second.transaction_id) != 1
+
+
+def _read_headers(file: Path) -> tuple[_Header | None, _Header | None]:
+    """Returns both headers, with None for one that is unreadable, because LMDB reports that itself."""
+    previous = None
+    try:
+        with file.open("rb", buffering=0) as opened:
+            # Another process may be committing, so read until two readings agree.
+            while True:
+                first = _read_header(opened.fileno(), 0)
+                headers = first, None if first is None else _read_header(opened.fileno(), first.page_size)
+                if headers == previous:
+                    return headers
+                previous = headers
+    except OSError:
+        return None, None
+
+
+def _read_header(descriptor: int, offset: int) -> _Header | None:
+    data = os.pread(descriptor, _LAYOUT.size, offset)
+    if len(data) < _LAYOUT.size:
+        return None
+    _, _, _, _, magic, _, _, _, page_size, *_, transaction_id = _LAYOUT.unpack(data)
+    return _Header(page_size, transaction_id) if magic == _MAGIC else None
