@@ -16,6 +16,7 @@ from pychain.cli.payments import FeeChoice, require_same_chain
 from pychain.cli.recipients import complete_recipients, parse_recipient
 from pychain.cli.sending import RETRY_S, Outgoing, Sent, key_option, warn_if_not_relayed
 from pychain.client import Client
+from pychain.client.confirmations import fetch_status
 from pychain.client.orders import new_automatic_key
 from pychain.client.outages import ChainState
 from pychain.client.waiting import WAIT_S, BlockingScheduler, Deadline
@@ -56,11 +57,14 @@ def command(context: Context, recipient: str, amount: int, key: str | None) -> N
     if has_key:
         signer = read_faucet_key(key_file)
         outgoing = Outgoing(context, signer.public_key, Payment(to, amount), key)
-        paid = outgoing.find_earlier() or context.query_node(lambda node: _pay(node, outgoing, signer))
-        sent = {"txid": paid.txid, "mined": False}
+        earlier = outgoing.find_earlier()
+        txid = (earlier or context.query_node(lambda node: _pay(node, outgoing, signer))).txid
+        status = "pending" if earlier is None else context.query_node(lambda node: fetch_status(node, txid)).status
+        sent = {"txid": txid, "mined": status == "mined"}
     else:
         sent = context.query_node(lambda node: _fund(node, encode_address(context.spec.hrp, to), amount, key))
-    summary = f"sent {coins(amount)} coins" + ("" if sent["mined"] else ", which the next block will confirm")
+        status = "mined" if sent["mined"] else "pending"
+    summary = f"sent {coins(amount)} coins" + (", which the next block will confirm" if status == "pending" else "")
     print_result(
         context, {"txid": sent["txid"], "amount": amount, "mined": sent["mined"]}, f"{summary}: {sent['txid']}"
     )

@@ -75,6 +75,11 @@ def test_faucet_pays_many_recipients_without_waiting_for_a_block(shell: Shell, o
     assert faucet in (office.datadir / "spec.toml").read_text()
     assert faucet in shell.ok("network", "show", "--network", "office").out
 
+    keyed = ("faucet", recipients[0], "1", "--idempotency-key", "gift", "--network", "office")
+    office.rpc("droptransaction", shell.ok(*keyed, "--json").json["txid"])
+    repeated = shell(*keyed)
+    assert (repeated.code, "next block" in repeated.out) == (0, False)
+
     (office.datadir / "faucet.key").unlink()
     assert "wallet send" in shell.fails(EXIT_USAGE, "faucet", recipients[0], "--network", "office")
 
