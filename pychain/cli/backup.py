@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
-from pychain.base.errors import PychainError
+from pychain.base.errors import ConfigError, PychainError
 from pychain.base.text import escape_controls
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import print_json, progress
+from pychain.cli.output import print_json, progress, warn
 from pychain.system.changes import uninterruptible
 from pychain.system.files import STANDARD, is_standard_output
+from pychain.system.networks import locate_despite_config
+
+if TYPE_CHECKING:
+    from pychain.daemon.settings import Settings
 
 
 @click.command("backup")
@@ -32,22 +37,23 @@ def command(context: Context, file: Path) -> None:
         pychain backup /mnt/usb/office.tar --network office
         pychain backup - | age --passphrase > office.tar.age
     """
+    from pychain.daemon.backup.contents import list_contents
     from pychain.daemon.backup.saving import save_backup
 
-    settings = context.settings
-    if not settings.datadir.is_dir() or not any(settings.datadir.iterdir()):
+    config = context.options.get("config") or os.environ.get("PYCHAIN_CONFIG")
+    settings = _load_settings(context, config)
+    if not settings.datadir.is_dir() or not list_contents(settings.datadir).names:
         advice = context.network_advice() or "select the node with --network or --datadir"
         raise PychainError(f"there is nothing to back up in {settings.datadir}; {advice}")
-    config = context.options.get("config") or os.environ.get("PYCHAIN_CONFIG")
     is_output = is_standard_output(file)
     saved = save_backup(settings, Path(config) if config else None, file, progress)
     about = saved.description
     name = "standard output" if file == STANDARD else str(saved.file)
     if about.damage:
-        more = f" (and {len(about.damage) - 1} more)" if about.damage[1:] else ""
+        more = f" This is the first of {len(about.damage)} faults." if about.damage[1:] else ""
         kept = "" if saved.file == file else f", and not to {file}"
         raise PychainError(
-            f"{about.damage[0]}{more}. The backup has the keys and all else that could be read. It was written to "
+            f"{about.damage[0]}.{more} The backup has the keys and all else that could be read. It was written to "
             f"{name}{kept}"
         )
     if context.json:
@@ -61,6 +67,24 @@ def command(context: Context, file: Path) -> None:
         *describe_outside(about.outside),
     ]
     click.echo("\n".join(map(escape_controls, lines)), err=is_output)
+
+
+def _load_settings(context: Context, config: str | None) -> Settings:
+    """Returns the node's settings, or the defaults if they are invalid, because a typo must not stop the backups."""
+    from pychain.daemon.settings import Options, resolve
+
+    try:
+        return context.settings
+    except ConfigError as error:
+        network, datadir = context.options.get("network"), context.options.get("datadir")
+        try:
+            location = locate_despite_config(network, datadir, config)
+            settings = resolve(Options(network=location.name), location)
+        except ConfigError:
+            advice = ". Correct that, or select the node with --datadir" if config and not datadir else ""
+            raise ConfigError(f"{error}{advice}") from None
+        warn(f"{error}. Correct that before the node starts. Outside paths in the settings are not listed")
+        return settings
 
 
 def describe_outside(paths: list[str]) -> list[str]:

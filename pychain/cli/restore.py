@@ -115,8 +115,8 @@ def _describe(about: Description, datadir: Path, copies: list[Path], *, is_chose
         lines.append("Unless a peer has the later blocks, later payments are gone.")
     if holds_network_key(datadir):
         lines.append(
-            "So let the node meet a member before it mines or signs. Otherwise revoke again, and give later cards "
-            "their names with `pychain network name`."
+            "So if there are members, add --no-mine-alone, and sign nothing until the node has met one. Otherwise "
+            "revoke again, and give later cards their names with `pychain network name`."
         )
     lines += describe_outside(about.outside)
     lines += [f"The node has its own copy of '{copy.name}': --app {shell_path(str(copy))}" for copy in copies]

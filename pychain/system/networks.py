@@ -39,6 +39,10 @@ class UnnamedSpecError(ConfigError):
         self.text = text
 
 
+class OtherDatadirError(ConfigError):
+    """The configuration file in a data directory selects another data directory."""
+
+
 class Location(NamedTuple):
     """The location of a network on this machine.
 
@@ -79,10 +83,30 @@ def locate(
     selection = _selection_in(directory / CONFIG_FILE, required=False) | chosen
     found = first if first and selection == chosen else find_network(**selection)
     if found.datadir != directory:
-        raise ConfigError(
+        raise OtherDatadirError(
             f"{directory / CONFIG_FILE} sets another data directory, {found.datadir}: use --datadir to select it"
         )
     return found._replace(is_chosen=bool(selection), has_config=os.path.isfile(directory / CONFIG_FILE))
+
+
+def locate_despite_config(
+    network: str | None, datadir: str | None, config: str | None, environ: Mapping[str, str] = os.environ
+) -> Location:
+    """Like `locate`, for a configuration file that may be invalid. It is ignored if it cannot select a network.
+
+    Raises ConfigError if the data directory is in doubt, because the mistake may be in the setting `datadir`.
+    """
+    chosen = _selection_from(environ, network=network, datadir=datadir, config=config)
+    if "config" in chosen and "datadir" not in chosen and chosen_datadir(None, config, environ) is None:
+        raise ConfigError(f"{chosen['config']} names no data directory")
+    try:
+        return locate(network, datadir, config, environ)
+    except OtherDatadirError:
+        raise
+    except ConfigError:
+        if "config" in chosen and "datadir" not in chosen:
+            raise
+        return find_network(chosen.get("network"), chosen.get("datadir"))
 
 
 def chosen_datadir(datadir: str | None, config: str | None, environ: Mapping[str, str] = os.environ) -> str | None:
@@ -120,7 +144,7 @@ def find_network(network: str | None = None, datadir: str | None = None) -> Loca
     raise ConfigError(
         f"network '{network}' is unknown; there are {', '.join(known)}, or a file's path"
         + (did_you_mean(network, known) or ".")
-        + " To add a network, use 'pychain network create' or 'pychain network join'"
+        + " To add a network, use 'pychain network create', 'pychain network join' or 'pychain restore'"
     )
 
 

@@ -25,9 +25,10 @@ from pychain.base.errors import PychainError
 from pychain.daemon.backup.archive import ArchiveError, ArchiveReader, Description, small_file, write_archive
 from pychain.daemon.backup.store_copy import StoreCopy
 from pychain.daemon.datadir import DataDirectory
+from pychain.daemon.store import LmdbStore
 from pychain.daemon.store.inspection import check_store
-from tests.cli.run import EXIT_FAILURE, Shell
-from tests.cli.stopped_node import HEIGHT, MINER, answers, copy_stopped_node, find_order, flip_bit, pay
+from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
+from tests.cli.stopped_node import HEIGHT, MINER, SPEC, answers, copy_stopped_node, find_order, flip_bit, pay
 from tests.daemon.process import TIMEOUT_S, Daemon
 from tests.support.applications import FIRST, write_office_spec
 from tests.support.kills import Tree, read_tree, states_after_each_write, states_after_real_kills
@@ -196,6 +197,50 @@ def test_chain_on_a_missing_disk_does_not_replace_the_last_backup(shell: Shell) 
     assert Path("b.tar").read_bytes() == good
 
 
+def test_directory_without_a_chain_does_not_replace_a_backup_that_has_one(shell: Shell) -> None:
+    copy_stopped_node(Path("node"))
+    shell.ok("backup", "b.tar", *DEV)
+    good = Path("b.tar").read_bytes()
+    for name in ("state", "blocks"):  # as two mount points without their disks
+        shutil.rmtree(Path("node", name))
+        Path("node", name).mkdir()
+    assert "mount it" in shell.fails(EXIT_FAILURE, "backup", "b.tar", *DEV)
+    LmdbStore(Path("node"), SPEC.genesis_hash).close()  # a node has started there
+    assert f"height {HEIGHT}" in shell.fails(EXIT_FAILURE, "backup", "b.tar", *DEV)
+    assert Path("b.tar").read_bytes() == good
+    shell.ok("backup", "other.tar", *DEV)
+
+
+def test_empty_file_system_is_not_backed_up(shell: Shell) -> None:
+    write_files("node", "lost+found/12", ".lock", "node.log")
+    assert "nothing to back up" in shell.fails(EXIT_FAILURE, "backup", "b.tar", *DEV)
+
+
+@pytest.mark.parametrize("settings", [b"mine = ", b"\xff\xfe\xfd", b"cache = 1", b'mine = "me"', b"network = 7"])
+def test_invalid_settings_are_saved_with_a_warning(shell: Shell, settings: bytes) -> None:
+    write_files("node", "node.key")
+    Path("node/pychain.toml").write_bytes(settings)
+    code, _, warning = shell("backup", "b.tar", *DEV)
+    assert code == 0
+    assert warning.startswith("warning: ")
+    shell.ok("restore", "b.tar", "--datadir", "new")
+    assert read_tree(Path("new")) == read_tree(Path("node"))
+
+
+def test_invalid_settings_never_select_another_directory(shell: Shell) -> None:
+    usual = Path(os.environ["XDG_DATA_HOME"], "pychain", "main")
+    write_files(str(usual), "node.key")
+    write_files("node", "node.key")
+    for text in ('datdir = "node"', 'datadir = "node'):
+        Path("own.toml").write_text(text)
+        assert "--datadir" in shell.fails(EXIT_USAGE, "backup", "b.tar", "--config", "own.toml")
+        assert shell("backup", "b.tar", "--config", "own.toml", "--datadir", "node").code == 0
+    Path("own.toml").write_text('datadir = "node"\nnetwork = "dev"\ncache = 1')
+    assert shell("backup", "dev.tar", "--config", "own.toml", "--json").json["network"] == "dev"
+    (usual / "pychain.toml").write_text('datadir = "node"')
+    assert "another data directory" in shell.fails(EXIT_USAGE, "backup", "b.tar")
+
+
 # --- a running node
 
 
@@ -277,8 +322,9 @@ def test_closed_network_of_one_node_comes_back_with_its_cards_and_applications(s
         assert last_backup().endswith(" s ago")
     shutil.rmtree(datadir)
     shown = shell.ok("restore", "b.tar").out
-    for part in ("s ago", "must stay off", "paid twice", "admitted again", f"--app {datadir / 'apps' / 'registry'}"):
+    for part in ("s ago", "must stay off", "paid twice", "admitted again", "--no-mine-alone"):
         assert part in shown
+    assert f"--app {datadir / 'apps' / 'registry'}" in shown
     with Daemon(datadir, apps=[str(datadir / "apps" / "registry")]).wait_ready() as node:
         assert node.rpc("listnames") == names != []
         assert last_backup().endswith(" ago")

@@ -22,8 +22,8 @@ def is_stream(path: Path) -> bool:
     return is_standard_output(path) or path.is_fifo() or path.is_char_device()
 
 
-def check_destination(path: Path, datadir: Path, contents: Contents, genesis: str) -> None:
-    """Raises PychainError if a backup of the chain `genesis` may not be written to `path`."""
+def check_destination(path: Path, datadir: Path, contents: Contents, genesis: str, height: int | None = None) -> None:
+    """Raises PychainError if a backup of the chain `genesis` may not be written to `path`. `height` is its tip's."""
     is_output = is_standard_output(path)
     if is_output and os.isatty(1):
         raise PychainError("a backup holds secret keys and is not text; give a file, or send it into a pipe")
@@ -48,6 +48,12 @@ def check_destination(path: Path, datadir: Path, contents: Contents, genesis: st
         raise PychainError(f"{path} is not replaced, because {error}; {_OTHER_NAME}") from None
     if earlier.genesis != genesis:
         raise PychainError(f"{path} is a backup of another chain, that of '{earlier.network}'; {_OTHER_NAME}")
+    # Without its disk the node looks as if it had never run.
+    if height == 0 and earlier.height:
+        raise PychainError(
+            f"{path} is not replaced, because it has the chain up to height {earlier.height:,}, and {datadir} has no "
+            f"blocks. If their disk is missing, mount it. Otherwise {_OTHER_NAME}"
+        )
 
 
 def _is_output_among(datadir: Path, contents: Contents) -> bool:

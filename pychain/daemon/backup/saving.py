@@ -66,12 +66,13 @@ def save_backup(settings: Settings, config: Path | None, file: Path, progress: P
         contents = list_contents(datadir)
         if damage and not is_stream(file):
             file = file.with_name(file.name + DAMAGED_SUFFIX)
-        check_destination(file, datadir, contents, genesis)
+        height = checked.height if damage else store.height or 0
+        check_destination(file, datadir, contents, genesis, height)
         description = Description(
             network=settings.spec.name,
             genesis=genesis,
             created=created,
-            height=checked.height if damage else store.height or 0,
+            height=height,
             outside=_outside_paths(settings, config, contents),
             damage=damage,
         )
@@ -100,7 +101,6 @@ def _check(settings: Settings, progress: Progress) -> StoreReport:
     except StoreRefusedError as error:  # an unknown format may be a damaged row, so the keys must still be saved
         checked = StoreReport(damage=[str(error)])
     require_own_chain(settings, checked.genesis)
-    # Without its disk the node looks as if it had never run, and its empty backup would replace a good one.
     missing = [path for path in (datadir / "state", datadir / "blocks") if path.is_symlink() and not path.exists()]
     checked.damage[:0] = [f"{path} is a link to a missing directory, so mount its disk" for path in missing]
     return checked
