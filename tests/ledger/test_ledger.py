@@ -1,12 +1,16 @@
-"""The ledger without peers: it receives blocks, returns jobs, and reports why a block is invalid."""
+"""The ledger without peers: it receives blocks, returns jobs, and reports why a block is invalid.
+
+A block's body is its transactions. The ledger keeps the latest bodies in memory, and reads the others from its store.
+"""
 
 from __future__ import annotations
+
+from typing import Any
 
 import pytest
 
 from pychain.base.time import Now
 from pychain.chain.block import decode_block
-from pychain.chain.header import HEADER_BYTES
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.semantic import verify_blocks
 from pychain.ledger import Ledger
@@ -15,10 +19,8 @@ from pychain.ledger.events import BlockRefused, NewTip
 from pychain.ledger.jobs import BlocksRead, BlocksVerified, Commit, CommitDone, Publish, ReadBlocks, VerifyBlocks
 from pychain.ledger.memory_store import MemoryStore
 from pychain.sim.entropy import SeededEntropy
-from pychain.testing.chainspec.forge import genesis
-from tests.node.test_libp2p_peers import NETWORK
 from tests.support.builder import spec_of
-from tests.support.puppet import forge_chain
+from tests.support.vocabulary import NETWORK, Blocks
 
 RULEBOOK = Rulebook(spec_of(NETWORK))
 
@@ -44,49 +46,55 @@ def submit_and_run(ledger: Ledger, raws: list[bytes]) -> list[object]:
 
 
 def test_submitted_chain_is_connected_and_stored() -> None:
-    raws = [block.raw for block in forge_chain(NETWORK, genesis(NETWORK), 250)]
+    raws = [block.raw for block in Blocks("genesis - a1..a250").up_to("a250")]
     store = MemoryStore()
     ledger = Ledger(RULEBOOK, store, SeededEntropy(1, "ledger"))
+
     events = submit_and_run(ledger, raws)
     assert isinstance(events[-1], NewTip)
     assert (ledger.tip.height, store.tip()) == (250, ledger.tip.hash)
+
     restarted = Ledger(RULEBOOK, store, SeededEntropy(2, "ledger"))
     assert restarted.tip.hash == ledger.tip.hash
 
 
-@pytest.mark.parametrize(("offset", "code"), [(HEADER_BYTES - 1, "high-hash"), (-1, "bad-txnmrklroot")])
-def test_invalid_block_is_reported_and_earlier_blocks_stay(offset: int, code: str) -> None:
-    """One bit of the fifth block is flipped, either in its nonce or in its last transaction."""
-    raws = [bytearray(block.raw) for block in forge_chain(NETWORK, genesis(NETWORK), 5)]
-    raws[4][offset] ^= 1
+@pytest.mark.parametrize(
+    ("defect", "code"), [({"solved": False}, "high-hash"), ({"root": bytes(32)}, "bad-txnmrklroot")]
+)
+def test_invalid_block_is_reported_and_earlier_blocks_stay(defect: dict[str, Any], code: str) -> None:
+    blocks = Blocks("genesis - a1..a4")
+    blocks.add("invalid5", on="a4", **defect)
     ledger = Ledger(RULEBOOK, MemoryStore(), SeededEntropy(1, "ledger"))
-    refused = [event for event in submit_and_run(ledger, list(map(bytes, raws))) if isinstance(event, BlockRefused)]
-    assert [event.code for event in refused] == [code]
+
+    events = submit_and_run(ledger, [block.raw for block in blocks.up_to("invalid5")])
+    assert [event.code for event in events if isinstance(event, BlockRefused)] == [code]
     assert ledger.tip.height == 4
 
 
 def test_damaged_body_is_readable_after_it_is_fetched_again() -> None:
-    blocks = forge_chain(NETWORK, genesis(NETWORK), 3)
-    store = MemoryStore()
-    submit_and_run(Ledger(RULEBOOK, store, SeededEntropy(1, "ledger")), [block.raw for block in blocks])
+    blocks, store = Blocks("genesis - a1..a3"), MemoryStore()
+    submit_and_run(Ledger(RULEBOOK, store, SeededEntropy(1, "ledger")), [block.raw for block in blocks.up_to("a3")])
     ledger = Ledger(RULEBOOK, store, SeededEntropy(2, "ledger"))  # a restarted ledger has no body in memory
-    entry, bodies = ledger.tip, ledger.bodies
-    # The first read finds the body damaged (None), and the second read succeeds.
-    for read_result in (None, decode_block(blocks[-1].raw)):
-        assert bodies.get_cached(entry.hash) is None
-        bodies.prefetch([entry])
+    bodies, a3 = ledger.bodies, ledger.tip
+
+    # The first read finds the body damaged, which a result of None stands for. The second read succeeds.
+    for read_result, is_damaged in ((None, True), (decode_block(blocks["a3"].raw), False)):
+        assert bodies.get_cached(a3.hash) is None
+        bodies.prefetch([a3])
         (job,) = ledger.outbox.pop_effects()
         assert isinstance(job, ReadBlocks)
         assert bodies.on_read(BlocksRead(job.job, (read_result,)))
-        assert bodies.is_damaged(entry) == (read_result is None)
-        bodies.forget_damage(entry)
-    assert bodies.get_cached(entry.hash) is not None
+        assert bodies.is_damaged(a3) == is_damaged
+        bodies.forget_damage(a3)
+    assert bodies.get_cached(a3.hash) is not None
 
 
 def test_only_the_latest_blocks_stay_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    blocks = forge_chain(NETWORK, genesis(NETWORK), 8)
+    blocks = Blocks("genesis - a1..a8").up_to("a8")
     monkeypatch.setattr("pychain.ledger.bodies.RECENT_BYTES", 3 * (len(blocks[-1].raw) + DECODED_BYTES))
     ledger = Ledger(RULEBOOK, MemoryStore(), SeededEntropy(1, "ledger"))
+
+    # The limit has room for three blocks.
     for block in blocks:
         submit_and_run(ledger, [block.raw])
     assert [ledger.bodies.get_cached(block.hash) is not None for block in blocks] == [False] * 5 + [True] * 3

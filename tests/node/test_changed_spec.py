@@ -1,4 +1,11 @@
-"""A node that starts with another chain spec refuses to start, or ends on a chain that this spec accepts."""
+"""A node that starts with another chain spec refuses to start, or ends on a chain that this spec accepts.
+
+The first block of an upgrade must have a mark in its coinbase, so a block that was mined at that height without the
+upgrade is invalid with it. Below that height, `Blocks` makes the same blocks for both specs.
+
+A node notices a changed spec because its store has an upgrade table. The table lists the rules under which the stored
+blocks were validated, and why some of them are invalid.
+"""
 
 from __future__ import annotations
 
@@ -8,292 +15,392 @@ import pytest
 from pychain.base.errors import ConfigError
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import decode_header
+from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch
 from pychain.ledger.template import BlockTemplate
 from pychain.ledger.upgrade_record import TABLE
 from pychain.node.effects import Commit, ReadBlocks
-from pychain.node.events import BlockRefused
-from pychain.node.inputs import Stop
 from pychain.node.requests import GetTemplate, InvalidateBlock, ReconsiderBlock, SubmitBlock, SubmitHeader
-from pychain.testing.chainspec.forge import Forged, forge
 from pychain.testing.chainspec.network import Network
-from tests.support.puppet import PeerHarness, forge_chain
-from tests.support.upgrades import (
-    PAYER,
-    PLAIN,
-    ROOT,
-    SHARED_FROM_THE_START,
-    funding_block,
-    logged_warnings,
-    restarted,
-    shared_payment,
-    submit,
-    tip,
-    upgraded,
-    warnings,
-)
+from tests.support.upgrades import PLAIN, SHARED_FROM_THE_START, shared_funding, shared_payment, upgraded
+from tests.support.vocabulary import ACCEPTED, SHOP, Account, Blocks, NodeWithChain
 
 UPGRADE_AT_5 = upgraded({"height": 5, "max_block_bytes": 100_000})
 UPGRADE_AT_500 = upgraded({"height": 500, "max_block_bytes": 100_000})
-TRUNK = forge_chain(PLAIN, ROOT, 4)
-"""Blocks 1 to 4, which are valid with and without the upgrade."""
-UNMARKED = forge_chain(PLAIN, TRUNK[-1], 6, "unmarked")
-"""Blocks 5 to 10 under the old rules. Block 5 lacks the mark that an upgrade requires in its first coinbase."""
-MARKED = forge_chain(UPGRADE_AT_5, TRUNK[-1], 3, "marked")
-"""Blocks 5 to 7 under the upgraded rules."""
+WITH_SHARED_ACCOUNTS = upgraded(SHARED_FROM_THE_START)
+PAYER = Account("payer")
+"""The account that has coins in `PLAIN`, the spec without upgrades."""
 HARDER_BITS = 0x2000FFFF
+"""A higher difficulty than that of the blocks in a diagram."""
 
 
-def retarget_at(height: int, rule: str = "fixed", bits: int = HARDER_BITS) -> Network:
+def with_retarget_rule(*, height: int, rule: str, bits: int) -> Network:
+    """Returns the spec with an upgrade that changes how the difficulty is set."""
     return upgraded({"height": height, "retarget": {"bits": bits, "half_life_s": 7200, "params": {}, "rule": rule}})
 
 
-def node_with(network: Network, *blocks: Forged) -> PeerHarness:
-    return submit(PeerHarness(network), blocks)
+def write_upgrade_table(store: MemoryStore, content: bytes | None) -> None:
+    assert content is not None
+    store.commit(Batch(tables={TABLE: content}))
+    store.advance()  # makes the commit visible to reads
 
 
-def as_written_by_0_3(harness: PeerHarness) -> PeerHarness:
-    """Drop the fields of the stored table that version 0.3 did not have."""
-    version, rules, *_ = msgspec.msgpack.decode(harness.store.table(TABLE) or b"")
-    harness.store.commit(Batch(tables={TABLE: msgspec.msgpack.encode([version, rules])}))
-    harness.store.advance()
-    return harness
+def downgrade_upgrade_table_to_0_3(store: MemoryStore) -> None:
+    """Keep only the fields that version 0.3 wrote. They do not say why a block is invalid."""
+    version, rules, *_ = msgspec.msgpack.decode(store.table(TABLE) or b"")
+    write_upgrade_table(store, msgspec.msgpack.encode([version, rules]))
 
 
 # --- the spec has a new upgrade
 
 
 def test_warning_reports_how_many_blocks_were_disconnected_and_why() -> None:
-    harness = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), UPGRADE_AT_5)
-    assert tip(harness) == TRUNK[-1].hash
-    (warning,) = warnings(harness)
+    node, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a10", PLAIN)
+    node.submit_blocks(blocks.up_to("a10"))
+
+    # Block a5 lacks the upgrade's mark.
+    node.restart(after="crash", network=UPGRADE_AT_5)
+    assert node.tip == blocks["a4"].hash
+    (warning,) = node.queries.warnings()
     assert "disconnected 6 blocks (5 to 10)" in warning
     assert "upgrade at block 5 (max_block_bytes)" in warning
-    assert logged_warnings(harness) == [warning]
-    assert warnings(restarted(harness, UPGRADE_AT_5)) == [], "the next start disconnects nothing"
+    assert node.logged_warnings() == [warning]
+
+    node.restart(after="crash")
+    assert node.queries.warnings() == [], "the next start disconnects nothing"
 
 
 def test_future_upgrade_disconnects_nothing() -> None:
-    harness = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), UPGRADE_AT_500)
-    assert (tip(harness), warnings(harness)) == (UNMARKED[-1].hash, [])
+    node, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a10", PLAIN)
+    node.submit_blocks(blocks.up_to("a10"))
+
+    node.restart(after="crash", network=UPGRADE_AT_500)
+    assert node.tip == blocks["a10"].hash
+    assert node.queries.warnings() == []
 
 
 def test_warning_survives_a_crash_before_the_disconnection() -> None:
-    store = node_with(PLAIN, *TRUNK, *UNMARKED).store
-    # The node cannot disconnect blocks while its reads are held back.
-    crashed = PeerHarness(UPGRADE_AT_5, store=store, held_back=(ReadBlocks,))
-    assert tip(crashed) == UNMARKED[-1].hash
-    harness = restarted(crashed, UPGRADE_AT_5)
-    assert tip(harness) == TRUNK[-1].hash
-    assert "disconnected 6 blocks" in warnings(harness)[0]
+    before_upgrade, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a10", PLAIN)
+    before_upgrade.submit_blocks(blocks.up_to("a10"))
+
+    # Block a5 lacks the upgrade's mark, but the node cannot disconnect blocks until it has read them.
+    node = NodeWithChain(UPGRADE_AT_5, store=before_upgrade.store, held_back=(ReadBlocks,))
+    assert node.tip == blocks["a10"].hash
+
+    node.restart(after="crash")
+    assert node.tip == blocks["a4"].hash
+    assert "disconnected 6 blocks" in node.queries.warnings()[0]
 
 
 def test_template_waits_until_invalid_blocks_are_disconnected() -> None:
-    harness = PeerHarness(UPGRADE_AT_5, store=node_with(PLAIN, *TRUNK, *UNMARKED).store, held_back=(ReadBlocks,))
-    request = harness.start_request(GetTemplate())
-    harness.wait(5)
-    assert request not in harness.answers
-    harness.release()
-    template = harness.answers[request]
+    before_upgrade, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a10", PLAIN)
+    before_upgrade.submit_blocks(blocks.up_to("a10"))
+
+    # Block a5 lacks the upgrade's mark, but the node cannot disconnect blocks until it has read them.
+    node = NodeWithChain(UPGRADE_AT_5, store=before_upgrade.store, held_back=(ReadBlocks,))
+    request = node.start_request(GetTemplate())
+    node.wait(5)  # time alone brings no answer
+    assert request not in node.answers
+
+    node.release()
+    template = node.answers[request]
     assert isinstance(template, BlockTemplate)
     assert template.height == 5
 
 
-@pytest.mark.parametrize("is_table_of_0_3", [False, True])
-def test_corrected_upgrade_height_restores_the_disconnected_blocks(is_table_of_0_3: bool) -> None:
-    mistyped = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), UPGRADE_AT_5)
-    harness = restarted(as_written_by_0_3(mistyped) if is_table_of_0_3 else mistyped, UPGRADE_AT_500)
-    assert (tip(harness), warnings(harness)) == (UNMARKED[-1].hash, [])
+@pytest.mark.parametrize("table_written_by", ["this version", "0.3"])
+def test_corrected_upgrade_height_restores_the_disconnected_blocks(table_written_by: str) -> None:
+    node, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a10", PLAIN)
+    node.submit_blocks(blocks.up_to("a10"))
+
+    # The operator types 5 for 500, so the node disconnects a5 to a10.
+    node.restart(after="crash", network=UPGRADE_AT_5)
+    if table_written_by == "0.3":
+        downgrade_upgrade_table_to_0_3(node.store)
+
+    node.restart(after="crash", network=UPGRADE_AT_500)
+    assert node.tip == blocks["a10"].hash
+    assert node.queries.warnings() == []
 
 
 def test_mistyped_height_is_revertible_after_mining_by_invalidateblock() -> None:
-    mistyped = submit(restarted(node_with(PLAIN, *TRUNK, *UNMARKED), UPGRADE_AT_5), MARKED)
-    with pytest.raises(ConfigError, match=f"invalidateblock {hash_hex(MARKED[0].hash)}"):
-        restarted(mistyped, UPGRADE_AT_500)
-    assert mistyped.request(InvalidateBlock(MARKED[0].hash)) is None
-    assert tip(restarted(mistyped, UPGRADE_AT_500)) == UNMARKED[-1].hash
+    old = Blocks("genesis - a1..a10", PLAIN)
+    new = Blocks("genesis - a1..a4 - marked5..marked7", UPGRADE_AT_5)
+    node = NodeWithChain(PLAIN)
+    node.submit_blocks(old.up_to("a10"))
+
+    # The operator types 5 for 500, and mines under that spec.
+    node.restart(after="crash", network=UPGRADE_AT_5)
+    node.submit_blocks(new.up_to("marked7", after="a4"))
+
+    # The corrected spec would lose the mined blocks, so the operator must give them up first.
+    with pytest.raises(ConfigError, match=f"invalidateblock {hash_hex(new['marked5'].hash)}"):
+        NodeWithChain(UPGRADE_AT_500, store=node.store.copy())
+    assert node.request(InvalidateBlock(new["marked5"].hash)) is ACCEPTED
+
+    node.restart(after="crash", network=UPGRADE_AT_500)
+    assert node.tip == old["a10"].hash
 
 
-@pytest.mark.parametrize("is_table_of_0_3", [False, True])
-def test_reconsiderblock_cannot_restore_a_chain_that_the_spec_refuses(is_table_of_0_3: bool) -> None:
-    harness = restarted(node_with(PLAIN, *TRUNK, *UNMARKED), UPGRADE_AT_5)
-    harness = restarted(as_written_by_0_3(harness) if is_table_of_0_3 else harness, UPGRADE_AT_5)
-    assert harness.request(ReconsiderBlock(UNMARKED[-1].hash)) is None
-    assert tip(harness) == TRUNK[-1].hash
+@pytest.mark.parametrize("table_written_by", ["this version", "0.3"])
+def test_reconsiderblock_cannot_restore_a_chain_that_the_spec_refuses(table_written_by: str) -> None:
+    node, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a10", PLAIN)
+    node.submit_blocks(blocks.up_to("a10"))
+    node.restart(after="crash", network=UPGRADE_AT_5)
+    if table_written_by == "0.3":
+        downgrade_upgrade_table_to_0_3(node.store)
+    node.restart(after="crash")
+
+    # Block a5 still lacks the upgrade's mark.
+    assert node.request(ReconsiderBlock(blocks["a10"].hash)) is ACCEPTED
+    assert node.tip == blocks["a4"].hash
 
 
 def test_stored_side_branch_block_is_refused_by_the_new_spec() -> None:
-    other = forge(PLAIN, "other", TRUNK[-1])
-    harness = restarted(node_with(PLAIN, *TRUNK, *UNMARKED, other), UPGRADE_AT_5)
-    assert tip(harness) == harness.node.queries.best_header.hash == TRUNK[-1].hash
-    assert [event for event in harness.events if isinstance(event, BlockRefused)] == [], (
-        "the node did not try to connect the block"
-    )
+    node, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a10", PLAIN)
+    side_block = blocks.add("b5", on="a4")
+    node.submit_blocks([*blocks.up_to("a10"), side_block])
+
+    # Both a5 and b5 lack the upgrade's mark.
+    node.restart(after="crash", network=UPGRADE_AT_5)
+    assert node.tip == node.queries.best_header.hash == blocks["a4"].hash
+    assert node.refused_blocks() == [], "the node did not try to connect b5"
 
 
 def test_pruned_node_that_cannot_rewind_refuses_to_start() -> None:
-    harness = node_with(PLAIN, *TRUNK, *UNMARKED)
-    assert harness.store.prune(below=7, keep_bytes=0)
+    node, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a10", PLAIN)
+    node.submit_blocks(blocks.up_to("a10"))
+
+    # The upgrade requires the node to disconnect a5 and a6, which it cannot do without their bodies.
+    assert node.store.prune(below=7, keep_bytes=0)
     with pytest.raises(ConfigError, match=r"rules change at block 5, but the blocks since then are pruned"):
-        restarted(harness, UPGRADE_AT_5)
+        node.restart(after="crash", network=UPGRADE_AT_5)
 
 
 def test_unmarked_blocks_from_an_older_version_are_disconnected() -> None:
-    """Version 0.2 ignores the stored table, so the table is no proof that the block has the mark."""
-    table = node_with(UPGRADE_AT_5, *TRUNK).store.table(TABLE)
-    harness = node_with(PLAIN, *TRUNK, *UNMARKED)
-    harness.store.commit(Batch(tables={TABLE: table or b""}))
-    harness.store.advance()
-    assert tip(restarted(harness, UPGRADE_AT_5)) == TRUNK[-1].hash
+    blocks = Blocks("genesis - a1..a10", PLAIN)
+    upgraded_node, node = NodeWithChain(UPGRADE_AT_5), NodeWithChain(PLAIN)
+    upgraded_node.submit_blocks(blocks.up_to("a4"))
+    node.submit_blocks(blocks.up_to("a10"))
+
+    # Version 0.2 ignores the upgrade table. So the table can list the upgrade although a5 lacks the mark.
+    write_upgrade_table(node.store, upgraded_node.store.table(TABLE))
+    node.restart(after="crash", network=UPGRADE_AT_5)
+    assert node.tip == blocks["a4"].hash
 
 
 # --- headers
 
 
 def test_retarget_rule_from_block_1_refuses_the_whole_chain() -> None:
-    harness = restarted(node_with(PLAIN, *TRUNK), retarget_at(1))
-    assert tip(harness) == ROOT.hash
-    assert "disconnected 4 blocks (1 to 4)" in warnings(harness)[0]
-    assert harness.request(ReconsiderBlock(TRUNK[0].hash)) is None
-    assert tip(harness) == ROOT.hash
-    assert tip(restarted(harness, PLAIN)) == TRUNK[-1].hash
+    node, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a4", PLAIN)
+    node.submit_blocks(blocks.up_to("a4"))
+
+    # No stored block has the harder bits.
+    node.restart(after="crash", network=with_retarget_rule(height=1, rule="fixed", bits=HARDER_BITS))
+    assert node.tip == blocks["genesis"].hash
+    assert "disconnected 4 blocks (1 to 4)" in node.queries.warnings()[0]
+    assert node.request(ReconsiderBlock(blocks["a1"].hash)) is ACCEPTED
+    assert node.tip == blocks["genesis"].hash
+
+    node.restart(after="crash", network=PLAIN)
+    assert node.tip == blocks["a4"].hash
 
 
 def test_retarget_rule_adopted_unchecked_by_0_3_is_checked() -> None:
-    harness = node_with(PLAIN, *TRUNK)
-    harness.store.commit(Batch(tables={TABLE: PeerHarness(retarget_at(1)).store.table(TABLE) or b""}))
-    harness.store.advance()
-    assert tip(restarted(as_written_by_0_3(harness), retarget_at(1))) == ROOT.hash
+    harder = with_retarget_rule(height=1, rule="fixed", bits=HARDER_BITS)
+    node, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a4", PLAIN)
+    node.submit_blocks(blocks.up_to("a4"))
+
+    # Version 0.3 wrote the new rule into the upgrade table without checking the bits of the stored blocks.
+    write_upgrade_table(node.store, NodeWithChain(harder).store.table(TABLE))
+    downgrade_upgrade_table_to_0_3(node.store)
+
+    node.restart(after="crash", network=harder)
+    assert node.tip == blocks["genesis"].hash
 
 
 def test_new_retarget_rule_may_refuse_only_a_later_header() -> None:
-    """Under asert the bits stay the same while the blocks come on time."""
-    early = forge(PLAIN, "early", TRUNK[-1], time=TRUNK[-1].time + 1)
-    harness = restarted(
-        node_with(PLAIN, *TRUNK, early, *forge_chain(PLAIN, early, 2)), retarget_at(height=1, rule="asert", bits=0)
-    )
-    assert tip(harness) == early.hash
-    assert "block 6 does not follow its upgrade at block 1 (retarget)" in warnings(harness)[0]
+    node, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a4", PLAIN)
+    blocks.add("early5", on="a4", time=blocks["a4"].time + 1)
+    blocks.extend("early5 - a6 - a7")
+    node.submit_blocks(blocks.up_to("a7"))
+
+    # Under asert the bits stay the same while the blocks come on time. After the early block, a6 must be harder.
+    node.restart(after="crash", network=with_retarget_rule(height=1, rule="asert", bits=0))
+    assert node.tip == blocks["early5"].hash
+    assert "block 6 does not follow its upgrade at block 1 (retarget)" in node.queries.warnings()[0]
 
 
 def test_headers_without_bodies_are_rechecked_under_a_new_retarget_rule() -> None:
-    """The blocks have the new mark and the old bits, so only their headers show that they are invalid."""
-    new = retarget_at(5)
-    wrong = forge_chain(new, TRUNK[-1], 3, "old bits")
-    harness = node_with(PLAIN, *TRUNK)
-    harness.connect_peer().announce(*wrong)
-    assert harness.node.queries.best_header.hash == wrong[-1].hash
-    harness = restarted(harness, new)
-    assert harness.request(SubmitBlock(wrong[0].raw)) == "duplicate-invalid"
-    assert harness.node.queries.best_header.hash == TRUNK[-1].hash
-    submit(harness, [forge(new, "new bits", TRUNK[-1], bits=HARDER_BITS)])
-    assert harness.node.queries.tip.height == 5
+    harder_from_5 = with_retarget_rule(height=5, rule="fixed", bits=HARDER_BITS)
+    node, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a4 - easy5..easy7", harder_from_5)
+    node.submit_blocks(blocks.up_to("a4"))
+    node.connect_peer().announce(*blocks.up_to("easy7", after="a4"))
+    assert node.queries.best_header.hash == blocks["easy7"].hash
+
+    # Block easy5 has the upgrade's mark and the old bits, so only its header shows that it is invalid.
+    node.restart(after="crash", network=harder_from_5)
+    assert node.request(SubmitBlock(blocks["easy5"].raw)) == "duplicate-invalid"
+    assert node.queries.best_header.hash == blocks["a4"].hash
+
+    node.submit_blocks([blocks.add("hard5", on="a4", bits=HARDER_BITS)])
+    assert node.height == 5
 
 
 def test_headers_are_rechecked_when_a_retarget_rule_is_removed() -> None:
-    harness = node_with(retarget_at(5), *TRUNK)
-    harder = forge(PLAIN, "new bits and no mark", TRUNK[-1], bits=HARDER_BITS)
-    assert harness.request(SubmitHeader(decode_header(harder.header))) is None
-    assert harness.node.queries.best_header.hash == harder.hash
-    assert restarted(harness, PLAIN).request(SubmitBlock(harder.raw)) == "duplicate-invalid"
+    blocks = Blocks("genesis - a1..a4", PLAIN)
+    hard_block = blocks.add("hard5", on="a4", bits=HARDER_BITS)
+    node = NodeWithChain(with_retarget_rule(height=5, rule="fixed", bits=HARDER_BITS))
+    node.submit_blocks(blocks.up_to("a4"))
+    assert node.request(SubmitHeader(decode_header(hard_block.header))) is ACCEPTED
+    assert node.queries.best_header.hash == hard_block.hash
+
+    # The block has no mark, so only its bits are wrong for the spec without the upgrade.
+    node.restart(after="crash", network=PLAIN)
+    assert node.request(SubmitBlock(hard_block.raw)) == "duplicate-invalid"
 
 
 # --- block sizes and shared accounts from block 1
 
 
 def test_smaller_size_limit_refuses_the_first_oversized_block() -> None:
-    large = forge(
-        PLAIN, "large", TRUNK[-1], [PAYER.transfer(PLAIN.genesis_hash, 0, ROOT.hash, amount=1, fee=0, memo=bytes(500))]
-    )
-    harness = node_with(PLAIN, *TRUNK, large, *forge_chain(PLAIN, large, 1))
-    assert restarted(harness, upgraded({"height": 1, "max_block_bytes": len(large.raw)})).node.queries.tip.height == 6
-    smaller = upgraded({"height": 1, "max_block_bytes": len(large.raw) - 1})
-    assert tip(restarted(harness, smaller)) == TRUNK[-1].hash
-    harness.store.prune(below=3, keep_bytes=0)
+    node, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a4", PLAIN)
+    large = blocks.add("large5", on="a4", transfers=[PAYER.pay(SHOP, memo=bytes(500), network=PLAIN)])
+    blocks.extend("large5 - a6")
+    node.submit_blocks(blocks.up_to("a6"))
+
+    exact_limit = upgraded({"height": 1, "max_block_bytes": len(large.raw)})
+    one_byte_less = upgraded({"height": 1, "max_block_bytes": len(large.raw) - 1})
+    assert NodeWithChain(exact_limit, store=node.store.copy()).height == 6
+    assert NodeWithChain(one_byte_less, store=node.store.copy()).tip == blocks["a4"].hash
+
+    # Without a block's body, the node cannot know its size.
+    node.store.prune(below=3, keep_bytes=0)
     with pytest.raises(ConfigError, match="cannot check block 1, because it is pruned"):
-        restarted(harness, smaller)
+        node.restart(after="crash", network=one_byte_less)
 
 
-SHARED = upgraded(SHARED_FROM_THE_START)
-FUNDING = funding_block()
-PAID = forge(SHARED, "paid", FUNDING, [shared_payment()])
+@pytest.mark.parametrize("stricter", [PLAIN, upgraded({"height": 3, "shared_accounts": True})])
+def test_shared_accounts_cannot_be_disabled_after_a_payment(stricter: Network) -> None:
+    node = NodeWithChain(WITH_SHARED_ACCOUNTS)
+    node.mine(shared_funding())
+    node.mine(shared_payment())
 
-
-@pytest.mark.parametrize("network", [PLAIN, upgraded({"height": 3, "shared_accounts": True})])
-def test_shared_accounts_cannot_be_disabled_after_a_payment(network: Network) -> None:
-    harness = node_with(SHARED, FUNDING, PAID)
+    # Neither spec allows the payment in block 2.
     with pytest.raises(ConfigError, match=r"a shared account has paid in block 2 .* `shared_accounts = 1`"):
-        restarted(harness, network)
-    harness.store.prune(below=3, keep_bytes=0)
+        NodeWithChain(stricter, store=node.store.copy())
+
+    # A node that cannot search its blocks for such a payment does not start either.
+    node.store.prune(below=3, keep_bytes=0)
     with pytest.raises(ConfigError, match="block 1 is pruned"):
-        restarted(harness, network)
+        node.restart(after="crash", network=stricter)
 
 
 def test_shared_payment_on_a_side_branch_is_refused_on_connection() -> None:
-    empty = forge_chain(PLAIN, FUNDING, 2, "empty")
-    harness = restarted(node_with(SHARED, FUNDING, PAID, *empty), PLAIN)
-    assert harness.request(InvalidateBlock(empty[0].hash)) is None
-    assert tip(harness) == FUNDING.hash
-    assert tip(restarted(harness, SHARED)) == PAID.hash
+    node, blocks = NodeWithChain(WITH_SHARED_ACCOUNTS), Blocks("genesis", WITH_SHARED_ACCOUNTS)
+    blocks.add("funding1", on="genesis", transfers=[shared_funding()])
+    blocks.add("paid2", on="funding1", transfers=[shared_payment()])
+    blocks.extend("funding1 - empty2 - empty3")
+    node.submit_blocks(blocks.up_to("paid2"))
+    node.submit_blocks(blocks.up_to("empty3", after="funding1"))
+
+    # The node starts without shared accounts, because the payment is on a side branch. It cannot return to that branch.
+    node.restart(after="crash", network=PLAIN)
+    assert node.request(InvalidateBlock(blocks["empty2"].hash)) is ACCEPTED
+    assert node.tip == blocks["funding1"].hash
+
+    node.restart(after="crash", network=WITH_SHARED_ACCOUNTS)
+    assert node.tip == blocks["paid2"].hash
 
 
 # --- the spec lacks an upgrade
 
 
 def test_passed_upgrade_cannot_be_removed_from_the_spec() -> None:
-    assert tip(restarted(node_with(UPGRADE_AT_5, *TRUNK), PLAIN)) == TRUNK[-1].hash
+    node, blocks = NodeWithChain(UPGRADE_AT_5), Blocks("genesis - a1..a4 - marked5", UPGRADE_AT_5)
+    node.submit_blocks(blocks.up_to("a4"))
+    assert NodeWithChain(PLAIN, store=node.store.copy()).tip == blocks["a4"].hash
+
+    node.submit_blocks([blocks["marked5"]])
     with pytest.raises(ConfigError, match="changed its rules at block 5"):
-        restarted(node_with(UPGRADE_AT_5, *TRUNK, MARKED[0]), PLAIN)
+        node.restart(after="crash", network=PLAIN)
 
 
 def test_marked_side_branch_is_refused_on_connection() -> None:
-    longer = forge_chain(PLAIN, TRUNK[1], 2, "longer")
-    harness = node_with(UPGRADE_AT_5, *TRUNK, *MARKED)
-    assert harness.request(InvalidateBlock(TRUNK[2].hash)) is None
-    harness = restarted(submit(harness, longer), PLAIN)
-    assert harness.request(ReconsiderBlock(TRUNK[2].hash)) is None
-    assert harness.node.queries.tip.height == 4
+    node, blocks = NodeWithChain(UPGRADE_AT_5), Blocks("genesis - a1..a4 - marked5..marked7", UPGRADE_AT_5)
+    blocks.extend("a2 - b3 - b4")
+    node.submit_blocks(blocks.up_to("marked7"))
+    assert node.request(InvalidateBlock(blocks["a3"].hash)) is ACCEPTED
+    node.submit_blocks(blocks.up_to("b4", after="a2"))
+
+    # Without the upgrade, the longer branch is valid only up to a4.
+    node.restart(after="crash", network=PLAIN)
+    assert node.request(ReconsiderBlock(blocks["a3"].hash)) is ACCEPTED
+    assert node.height == 4
 
 
 def test_unmarked_block_becomes_valid_when_the_upgrade_is_postponed() -> None:
-    harness = node_with(UPGRADE_AT_5, *TRUNK)
-    assert harness.request(SubmitBlock(UNMARKED[0].raw)) == "bad-cb-mark"
-    assert restarted(harness, UPGRADE_AT_500).request(SubmitBlock(UNMARKED[0].raw)) is None
+    node, blocks = NodeWithChain(UPGRADE_AT_5), Blocks("genesis - a1..a4 - unmarked5", PLAIN)
+    node.submit_blocks(blocks.up_to("a4"))
+    assert node.request(SubmitBlock(blocks["unmarked5"].raw)) == "bad-cb-mark"
+
+    node.restart(after="crash", network=UPGRADE_AT_500)
+    assert node.request(SubmitBlock(blocks["unmarked5"].raw)) is ACCEPTED
 
 
 # --- invalidateblock
 
 
-@pytest.mark.parametrize("is_table_of_0_3", [False, True])
-def test_upgrade_is_reverted_by_invalidateblock_and_the_earlier_spec(is_table_of_0_3: bool) -> None:
-    harness = node_with(UPGRADE_AT_5, *TRUNK, *MARKED)
-    assert harness.request(InvalidateBlock(MARKED[0].hash)) is None
-    harness = restarted(as_written_by_0_3(harness) if is_table_of_0_3 else harness, PLAIN)
-    assert (tip(harness), warnings(harness)) == (TRUNK[-1].hash, [])
+@pytest.mark.parametrize("table_written_by", ["this version", "0.3"])
+def test_upgrade_is_reverted_by_invalidateblock_and_the_earlier_spec(table_written_by: str) -> None:
+    node, blocks = NodeWithChain(UPGRADE_AT_5), Blocks("genesis - a1..a4 - marked5..marked7", UPGRADE_AT_5)
+    node.submit_blocks(blocks.up_to("marked7"))
+    assert node.request(InvalidateBlock(blocks["marked5"].hash)) is ACCEPTED
+    if table_written_by == "0.3":
+        downgrade_upgrade_table_to_0_3(node.store)
+
+    node.restart(after="crash", network=PLAIN)
+    assert node.tip == blocks["a4"].hash
+    assert node.queries.warnings() == []
 
 
-@pytest.mark.parametrize("height", [2, 5, 8])
-@pytest.mark.parametrize("has_bodies", [True, False])
-def test_invalidateblock_survives_any_change_of_the_spec(height: int, has_bodies: bool) -> None:
-    chain = [*TRUNK, *UNMARKED]
-    harness = node_with(PLAIN, *chain[: 10 if has_bodies else 1])
-    harness.connect_peer().announce(*chain)
-    assert harness.request(InvalidateBlock(chain[height - 1].hash)) is None
-    for network in (SHARED, UPGRADE_AT_5, UPGRADE_AT_500, retarget_at(1), PLAIN):
-        harness = restarted(harness, network)
-    assert harness.node.queries.best_header.height == height - 1
-    assert harness.request(ReconsiderBlock(chain[height - 1].hash)) is None
-    assert harness.node.queries.best_header.height == 10
+@pytest.mark.parametrize("invalidated_height", [2, 5, 8])
+@pytest.mark.parametrize("last_with_body", ["a10", "a1"])
+def test_invalidateblock_survives_any_change_of_the_spec(invalidated_height: int, last_with_body: str) -> None:
+    node, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a10", PLAIN)
+    node.submit_blocks(blocks.up_to(last_with_body))
+    node.connect_peer().announce(*blocks.up_to("a10"))
+    invalidated = blocks[f"a{invalidated_height}"]
+    assert node.request(InvalidateBlock(invalidated.hash)) is ACCEPTED
+
+    # Some of these specs refuse blocks that the next spec restores. None may restore the invalidated block.
+    harder = with_retarget_rule(height=1, rule="fixed", bits=HARDER_BITS)
+    for network in (WITH_SHARED_ACCOUNTS, UPGRADE_AT_5, UPGRADE_AT_500, harder, PLAIN):
+        node.restart(after="crash", network=network)
+    assert node.queries.best_header.height == invalidated_height - 1
+
+    assert node.request(ReconsiderBlock(invalidated.hash)) is ACCEPTED
+    assert node.queries.best_header.height == 10
 
 
 def test_start_with_an_unchanged_spec_writes_nothing() -> None:
-    harness = node_with(UPGRADE_AT_5, *TRUNK, *MARKED)
-    assert PeerHarness(UPGRADE_AT_5, store=harness.store, held_back=(Commit,)).held == []
+    first_run, blocks = NodeWithChain(UPGRADE_AT_5), Blocks("genesis - a1..a7", UPGRADE_AT_5)
+    first_run.submit_blocks(blocks.up_to("a7"))
+
+    # A commit of the second run would wait in `held`.
+    second_run = NodeWithChain(UPGRADE_AT_5, store=first_run.store, held_back=(Commit,))
+    assert second_run.held == []
 
 
 def test_waiting_template_request_is_answered_at_a_stop() -> None:
-    harness = PeerHarness(UPGRADE_AT_5, store=node_with(PLAIN, *TRUNK, *UNMARKED).store, held_back=(ReadBlocks,))
-    request = harness.start_request(GetTemplate())
-    harness.feed(Stop())
-    harness.release()
-    assert request in harness.answers
+    before_upgrade, blocks = NodeWithChain(PLAIN), Blocks("genesis - a1..a10", PLAIN)
+    before_upgrade.submit_blocks(blocks.up_to("a10"))
+
+    # The template waits until the node has read and disconnected a5 to a10, which the upgrade makes invalid.
+    node = NodeWithChain(UPGRADE_AT_5, store=before_upgrade.store, held_back=(ReadBlocks,))
+    request = node.start_request(GetTemplate())
+
+    node.stop()
+    node.release()
+    assert request in node.answers

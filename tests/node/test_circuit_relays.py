@@ -7,6 +7,8 @@ from __future__ import annotations
 import pytest
 
 from pychain.base.time import NS
+from pychain.chain.spec import packaged_spec
+from pychain.consensus.rulebook import Rulebook
 from pychain.libp2p.autonat import PROTOCOL as AUTONAT
 from pychain.libp2p.autonat import AutonatLink, DialTried
 from pychain.libp2p.autonat_v2 import BACK as DIAL_BACK
@@ -38,16 +40,18 @@ from pychain.p2p.secure_channel import channels, libp2p_channels
 from pychain.sim.world import World
 from tests.libp2p import relayed as relayed_world
 from tests.libp2p.pair import connection, identity
-from tests.node.test_custom_channel import RULEBOOK
-from tests.node.test_libp2p_peers import NETWORK, Libp2pClient, RawPuppet
-from tests.support.puppet import PeerHarness, hello
+from tests.node.libp2p_client import Libp2pClient, RawPuppet
+from tests.support.puppet import hello
+from tests.support.vocabulary import ACCEPTED, NETWORK, NodeWithChain
 
+RULEBOOK = Rulebook(packaged_spec("dev"))
 RELAY, TARGET, CALLER = 1, 2, 3
+"""The numbers of the identities. The caller wants to reach the target, which has a reservation at the relay."""
 PROTOCOLS = (PEERS, DHT, STOP, AUTONAT)
 
 
-def start_world(*, relay: bool = True) -> World:
-    """Returns a world with a relay, a target that is reachable through it, and a caller."""
+def start_world(*, target_reserves: bool) -> World:
+    """Returns a world with a relay, a target and a caller. With `target_reserves`, the target uses the relay."""
     world = World(RULEBOOK, seed=5)
     relay_endpoint = Endpoint(world.address_of("relay"), identity(RELAY).peer_id)
     for number, name in enumerate(("relay", "target", "caller"), 1):
@@ -56,8 +60,8 @@ def start_world(*, relay: bool = True) -> World:
             agent="test/1", protocols=(*PROTOCOLS, HOP) if number == RELAY else PROTOCOLS, addresses=addresses
         )
         libp2p_channel = libp2p_channels(identity(number), about)
-        relays = (relay_endpoint,) if number == TARGET and relay else ()
-        libp2p = Libp2pConfig(identity(number), addresses, (), relays, serves_relay=number == RELAY)
+        relays = (relay_endpoint,) if number == TARGET and target_reserves else ()
+        libp2p = Libp2pConfig(identity(number), addresses, relays=relays, serves_relay=number == RELAY)
         channel = channels(identity(number), libp2p=libp2p_channel)
         world.add(name, config=NodeConfig(RULEBOOK, channel=channel, other_channel=libp2p_channel, libp2p=libp2p))
     world.start()
@@ -71,20 +75,24 @@ def relayed_endpoint(world: World) -> RelayedEndpoint:
 
 
 def peer_ids(world: World, name: str) -> set[PeerId | None]:
+    """Returns the identities of the peers that have sent this host a hello. That needs a direct connection."""
     return {peer.identity for peer in world.hosts[name].node.queries.peers() if peer.hello is not None}
 
 
 def test_relayed_connection_is_upgraded_to_a_direct_one() -> None:
-    world = start_world()
+    world = start_world(target_reserves=True)
     caller, target = world.hosts["caller"], world.hosts["target"]
     world.run_until(lambda: bool(target.node.queries.relayed_addresses()), 10)
     assert [str(each) for each in target.node.queries.relayed_addresses()] == [str(relayed_endpoint(world))]
+
     caller.ask(ReachPeer(relayed_endpoint(world), wanted=True))
     world.run_until(lambda: identity(TARGET).peer_id in peer_ids(world, "caller"), 60)
     assert identity(RELAY).peer_id not in peer_ids(world, "caller"), (
         "the relay connection does not use the peer protocol"
     )
     assert [peer.manual for peer in caller.node.queries.peers() if peer.hello is not None] == [True]
+
+    # The caller also reconnects after the target has restarted.
     target.crash()
     target.start()
     world.run_until(lambda: identity(TARGET).peer_id not in peer_ids(world, "caller"), 60)
@@ -92,10 +100,12 @@ def test_relayed_connection_is_upgraded_to_a_direct_one() -> None:
 
 
 def test_reservation_is_renewed_and_ends_with_the_relay() -> None:
-    world = start_world()
+    world = start_world(target_reserves=True)
     queries = world.hosts["target"].node.queries
+
     world.run_for(RESERVATION_S * 2)
     assert queries.relayed_addresses()
+
     world.hosts["relay"].crash()
     world.run_until(lambda: not queries.relayed_addresses(), 60)
     world.hosts["relay"].start()
@@ -108,33 +118,37 @@ def test_mutual_relays_do_not_exchange_address_updates_forever() -> None:
     endpoints = {
         number: Endpoint(world.address_of(name), identity(number).peer_id) for number, name in ((1, "a"), (2, "b"))
     }
-    for number, name in ((1, "a"), (2, "b")):
+    for number, name, other_number in ((1, "a", 2), (2, "b", 1)):
         about = About(protocols=(*PROTOCOLS, HOP))
         libp2p_channel = libp2p_channels(identity(number), about)
-        libp2p = Libp2pConfig(identity(number), relays=(endpoints[3 - number],), serves_relay=True)
+        libp2p = Libp2pConfig(identity(number), relays=(endpoints[other_number],), serves_relay=True)
         channel = channels(identity(number), libp2p=libp2p_channel)
         world.add(name, config=NodeConfig(RULEBOOK, channel=channel, other_channel=libp2p_channel, libp2p=libp2p))
     world.start()
-    world.run_for(5)
+    world.run_for(5)  # enough for both reservations
     a, b = [host.node.queries for host in world.hosts.values()]
     assert a.relayed_addresses()
     assert b.relayed_addresses()
+
+    # Once the addresses are known, the connection falls silent.
     before = a.received().bytes
     world.run_for(5)
     assert a.received().bytes == before
 
 
 def test_reach_peer_refuses_a_duplicate_addition_and_an_unknown_removal() -> None:
-    world = start_world(relay=False)
+    world = start_world(target_reserves=False)
     caller, endpoint = world.hosts["caller"], relayed_endpoint(world)
     answers = []
+
     # Remove an unknown peer, add it, add it again, and remove it.
     for is_wanted in (False, True, True, False):
         request_id = caller.ask(ReachPeer(endpoint, is_wanted))
-        world.run_for(1)
+        world.run_for(1)  # for the answer, and for the attempt to connect
         answer = caller.answers[request_id]
         answers.append(answer.code if isinstance(answer, Refused) else answer)
-    assert answers == ["not-found", None, "already-added", None]
+    assert answers == ["not-found", ACCEPTED, "already-added", ACCEPTED]
+
     notices = [event.text for event in caller.events if isinstance(event, Notice)]
     assert any("no reservation" in text for text in notices)
 
@@ -142,41 +156,48 @@ def test_reach_peer_refuses_a_duplicate_addition_and_an_unknown_removal() -> Non
 class AutonatClient(Libp2pClient):
     """A libp2p peer that asks the node whether it can be dialled.
 
-    `answers` has True for a successful dial-back, False for a failed one, and None for a refused request.
+    `answers` has "reached" for a successful dial-back, "failed" for a failed one, and "refused" if none was tried.
     """
 
-    def __init__(self, harness: PeerHarness, number: int = 3) -> None:
+    def __init__(self, node: NodeWithChain, *, number: int = 3) -> None:
         self.link: AutonatLink | None = None
-        self.answers: list[bool | None] = []
-        super().__init__(harness, number, About(protocols=(AUTONAT,)))
+        self.answers: list[str] = []
+        super().__init__(node, number=number, about=About(protocols=(AUTONAT,)))
 
     def on_event(self, event: Event) -> None:
         if self.link is None:
             self.link = AutonatLink(self.connection)
-        self.answers += [result.reached for result in self.link.take(event) or () if isinstance(result, DialTried)]
+        for result in self.link.take(event) or ():
+            if isinstance(result, DialTried):
+                self.answers.append({True: "reached", False: "failed", None: "refused"}[result.reached])
 
     def request_dial_back(self, *addresses: str) -> list[Dial]:
         """Request a dial-back. Returns the dials that the node makes for it."""
         assert self.link is not None
-        before = len(self.harness.effects)
+        before = len(self.node.effects)
         self.link.ask(self.connection.remote or PeerId(""), map(Multiaddr.parse, addresses))
         self.exchange()
-        return [effect for effect in self.harness.effects[before:] if isinstance(effect, Dial)]
+        return [effect for effect in self.node.effects[before:] if isinstance(effect, Dial)]
 
 
-def autonat_node() -> PeerHarness:
+def autonat_node() -> NodeWithChain:
+    """Returns a node that dials its peers back when they ask."""
     about = About(protocols=(PEERS, AUTONAT))
     channel = channels(identity(1), libp2p=libp2p_channels(identity(1), about))
     libp2p = Libp2pConfig(identity(1))
-    return PeerHarness(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=channel, libp2p=libp2p))
+    return NodeWithChain(channel=channel, libp2p=libp2p)
 
 
 def test_dial_back_goes_only_to_the_requesting_host() -> None:
-    client = AutonatClient(autonat_node())
+    node = autonat_node()
+    client = AutonatClient(node)
     own_host = f"/ip4/{client.wire.address.host}/tcp"
+
     # Another host, a DNS name and a privileged port are all refused.
     assert not client.request_dial_back("/ip4/198.51.100.1/tcp/4001", "/dns4/victim.example/tcp/4001", f"{own_host}/22")
-    assert client.answers == [None]
+    assert client.answers == ["refused"]
+
+    # Of a foreign address and twenty of its own, the node dials only a few of the client's own.
     dials = client.request_dial_back(
         "/ip4/198.51.100.1/tcp/4001", *[f"{own_host}/{4001 + number}" for number in range(20)]
     )
@@ -184,26 +205,32 @@ def test_dial_back_goes_only_to_the_requesting_host() -> None:
     assert len(dials) == MAX_DIALLED_BACK
     for dial in dials:
         assert not dial.from_listener, "a dial from the listening port could pass a NAT by accident"
-        client.harness.deliver(DialFailed(dial.endpoint, "refused"))
+        node.deliver(DialFailed(dial.endpoint, "refused"))
     client.exchange()
-    assert client.answers == [None, False]
+    assert client.answers == ["refused", "failed"]
 
 
 def test_dial_back_requests_are_rate_limited() -> None:
-    client = AutonatClient(autonat_node())
+    node = autonat_node()
+    client = AutonatClient(node)
+
     dialled = 0
     for number in range(DIAL_BACK_RATE.burst + 5):
         dials = client.request_dial_back(f"/ip4/{client.wire.address.host}/tcp/{4001 + number}")
         dialled += len(dials)
         for dial in dials:
-            client.harness.deliver(DialFailed(dial.endpoint, "refused"))
+            node.deliver(DialFailed(dial.endpoint, "refused"))
     assert dialled == DIAL_BACK_RATE.burst
-    client.harness.wait(DIAL_BACK_RATE.period_ns / NS + 1)
+
+    node.wait(DIAL_BACK_RATE.period_ns / NS + 1)
     assert client.request_dial_back(f"/ip4/{client.wire.address.host}/tcp/5001"), "one period refills one token"
 
 
-@pytest.mark.parametrize("is_reachable", [True, False])
-def test_node_reserves_a_relay_only_while_it_is_unreachable(is_reachable: bool) -> None:
+@pytest.mark.parametrize(
+    ("inputs", "has_reservation"),
+    [pytest.param([], False, id="reachable"), pytest.param([PortMapped(9999)], True, id="advertises a closed port")],
+)
+def test_node_reserves_a_relay_only_while_it_is_unreachable(inputs: list[PortMapped], has_reservation: bool) -> None:
     """The relay is a bootstrap peer that also tries to dial the node."""
     world = World(RULEBOOK, seed=5)
     relay_endpoint = Endpoint(world.address_of("relay"), identity(RELAY).peer_id)
@@ -211,18 +238,20 @@ def test_node_reserves_a_relay_only_while_it_is_unreachable(is_reachable: bool) 
         addresses = (Multiaddr.parse(str(world.address_of(name))),)
         about = About(protocols=(*PROTOCOLS, HOP), addresses=addresses)
         libp2p_channel = libp2p_channels(identity(number), about)
-        libp2p = Libp2pConfig(
-            identity(number), addresses, (relay_endpoint,) if number == TARGET else (), (), number == RELAY
-        )
+        bootstrap = (relay_endpoint,) if number == TARGET else ()
+        libp2p = Libp2pConfig(identity(number), addresses, bootstrap=bootstrap, serves_relay=number == RELAY)
         channel = channels(identity(number), libp2p=libp2p_channel)
         config = NodeConfig(RULEBOOK, channel=channel, other_channel=libp2p_channel, libp2p=libp2p)
         world.add(name, config=config)
     world.start()
-    if not is_reachable:
-        world.hosts["target"].feed(PortMapped(9999))  # nothing listens on this port
-    world.run_for(300)
     target = world.hosts["target"]
-    assert bool(target.node.queries.relayed_addresses()) is not is_reachable
+
+    for each in inputs:
+        target.feed(each)
+    world.run_for(300)  # enough for AutoNAT to reach a verdict
+    assert bool(target.node.queries.relayed_addresses()) == has_reservation
+
+    # A change of the network makes the node check again, and it is reachable now.
     target.feed(PortMapped(target.address.port))
     target.feed(Moved((target.address,)))
     world.run_until(lambda: not target.node.queries.relayed_addresses(), 200)  # without waiting 15 minutes
@@ -232,7 +261,7 @@ def test_every_stream_is_served_or_reset_on_each_connection() -> None:
     protocols = (*PROTOCOLS, *GOSSIPSUB, HOP, DIAL_BACK)
     channel = channels(identity(1), libp2p=libp2p_channels(identity(1), About(protocols=protocols)))
     libp2p = Libp2pConfig(identity(1), serves_relay=True)
-    harness = PeerHarness(NETWORK, config=lambda rulebook: NodeConfig(rulebook, channel=channel, libp2p=libp2p))
+    node = NodeWithChain(channel=channel, libp2p=libp2p)
     requests = {
         PEERS: hello(NETWORK.genesis_hash, nonce=77),
         HOP: add_length_prefix(HopMessage(HopKind.RESERVE).encode()),
@@ -241,7 +270,9 @@ def test_every_stream_is_served_or_reset_on_each_connection() -> None:
         AUTONAT: add_length_prefix(b""),
         DIAL_BACK: add_length_prefix(b""),
     }
-    clients = [Libp2pClient(harness) for _ in range(3)]
+
+    # Three connections have the same identity, and each gets an answer or a reset on every stream.
+    clients = [Libp2pClient(node) for _ in range(3)]
     for client in clients:
         for protocol, message in requests.items():
             stream = client.connection.open(protocol)
@@ -253,19 +284,19 @@ def test_every_stream_is_served_or_reset_on_each_connection() -> None:
 
 
 class RelayedNode:
-    """A node that has a reservation at a relay, and a third-party peer that calls it through the relay."""
+    """A node that has a reservation at a relay, and a third-party peer that calls it through the relay.
+
+    Bytes move between the three only in `exchange`.
+    """
 
     def __init__(self) -> None:
         host = Endpoint(NetAddress("203.0.0.1", 30700), identity(relayed_world.RELAY).peer_id)
         libp2p_channel = libp2p_channels(identity(TARGET), About(protocols=PROTOCOLS))
         libp2p = Libp2pConfig(identity(TARGET), relays=(host,))
-        self.harness = PeerHarness(
-            NETWORK,
-            config=lambda rulebook: NodeConfig(rulebook, other_channel=libp2p_channel, libp2p=libp2p, listen_port=1),
-        )
+        self.node = NodeWithChain(other_channel=libp2p_channel, libp2p=libp2p, listen_port=1)
         self.relay = relayed_world.Relay()
         self.caller = self.relay.add(7)
-        self.wire = self.harness.connect(RawPuppet, inbound=False, ready=False)
+        self.wire = self.node.connect(RawPuppet, inbound=False, ready=False)
         assert self.wire.address == host.address
         self.relay_connection = connection(relayed_world.RELAY, False, HOP)
         """The relay's end of its connection with the node."""
@@ -282,60 +313,73 @@ class RelayedNode:
             self.relay.deliver_all()
 
     def open_circuit(self) -> None:
+        """The caller opens a relayed connection to the node."""
         self.caller.client.connect(identity(TARGET).peer_id)
         self.exchange()
 
 
 def test_relayed_connection_carries_no_other_protocols() -> None:
-    node = RelayedNode()
-    node.open_circuit()
-    ((end),) = relayed_world.relayed_connections(node.caller)
-    assert end.about.protocols == (*SERVICES, DCUTR)
-    refused = [end.open(protocol) for protocol in (PEERS, GOSSIPSUB[0], DHT, HOP, STOP, AUTONAT)]
-    node.caller.client.flush()
-    node.exchange()
-    events = [event for each in node.caller.events_of(Relayed) for event in each.events]
+    relayed = RelayedNode()
+    relayed.open_circuit()
+    (callers_end,) = relayed_world.relayed_connections(relayed.caller)
+    assert callers_end.about.protocols == (*SERVICES, DCUTR)
+
+    refused = [callers_end.open(protocol) for protocol in (PEERS, GOSSIPSUB[0], DHT, HOP, STOP, AUTONAT)]
+    relayed.caller.client.flush()
+    relayed.exchange()
+    events = [event for each in relayed.caller.events_of(Relayed) for event in each.events]
     assert [event.stream for event in events if isinstance(event, Reset)] == refused
 
 
 def test_relayed_connections_are_limited_in_number_and_time() -> None:
-    node = RelayedNode()
+    relayed = RelayedNode()
     for _ in range(MAX_CIRCUITS_OF_RELAYS + 2):
-        node.open_circuit()
-    assert len(node.caller.client.circuits) == MAX_CIRCUITS_OF_RELAYS
+        relayed.open_circuit()
+    assert len(relayed.caller.client.circuits) == MAX_CIRCUITS_OF_RELAYS
+
+    # Time passes in steps, so that the relay can answer the node, until the circuits have expired.
     for _ in range(CIRCUIT_S // 10 + 1):
-        node.harness.wait(10)
-        node.exchange()
-    assert not node.caller.client.circuits, "the node closes expired circuits even if the relay does not"
+        relayed.node.wait(10)
+        relayed.exchange()
+    assert not relayed.caller.client.circuits, "the node closes expired circuits even if the relay does not"
 
 
 def test_hole_punching_dials_are_rate_limited() -> None:
     """Each relayed peer names a public address, which may belong to a third party."""
-    node = RelayedNode()
+    relayed = RelayedNode()
+
+    # Each circuit names another port, and is closed before the next one.
     for number in range(PUNCH_RATE.burst + 2):
-        node.caller.listen_address = Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{4001 + number}")
-        node.open_circuit()
-        (circuit,) = node.caller.client.circuits.values()
-        node.caller.client.part(circuit)
-        node.exchange()
-    dials = [effect.endpoint.address.port for effect in node.harness.effects if isinstance(effect, Dial)]
+        relayed.caller.listen_address = Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{4001 + number}")
+        relayed.open_circuit()
+        (circuit,) = relayed.caller.client.circuits.values()
+        relayed.caller.client.part(circuit)
+        relayed.exchange()
+
+    dials = [effect.endpoint.address.port for effect in relayed.node.effects if isinstance(effect, Dial)]
     # Port 30700 is the relay's.
     assert [port for port in dials if port < 30700] == list(range(4001, 4001 + PUNCH_RATE.burst))
 
 
 def test_hole_punching_dials_few_addresses_per_peer() -> None:
-    node = RelayedNode()
-    node.open_circuit()
-    (end,) = relayed_world.relayed_connections(node.caller)
-    puncher = HolePuncher(end, [Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{port}") for port in (22, *range(4001, 4100))])
-    for event in [event for each in node.caller.events_of(Relayed) for event in each.events]:
+    relayed = RelayedNode()
+    relayed.open_circuit()
+    (callers_end,) = relayed_world.relayed_connections(relayed.caller)
+
+    # The caller names a privileged port and 99 others, and completes the hole punching exchange.
+    puncher = HolePuncher(
+        callers_end, [Multiaddr.parse(f"/ip4/198.51.100.1/tcp/{port}") for port in (22, *range(4001, 4100))]
+    )
+    for event in [event for each in relayed.caller.events_of(Relayed) for event in each.events]:
         puncher.take(event, 0)
     for _ in range(4):
-        node.caller.events.clear()
-        node.caller.client.flush()
-        node.exchange()
-        for event in [event for each in node.caller.events_of(Relayed) for event in each.events]:
+        relayed.caller.events.clear()
+        relayed.caller.client.flush()
+        relayed.exchange()
+        for event in [event for each in relayed.caller.events_of(Relayed) for event in each.events]:
             puncher.take(event, 0)
-    node.harness.wait(1)
-    dials = [effect for effect in node.harness.effects if isinstance(effect, Dial) and effect.as_listener]
+
+    # The node dials shortly after the exchange.
+    relayed.node.wait(1)
+    dials = [effect for effect in relayed.node.effects if isinstance(effect, Dial) and effect.as_listener]
     assert [dial.endpoint.address.port for dial in dials] == list(range(4001, 4001 + MAX_PUNCHED_ADDRESSES))

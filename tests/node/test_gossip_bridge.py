@@ -2,59 +2,59 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import pytest
 
 from pychain.base.entropy import Random
-from pychain.base.time import seconds
 from pychain.chain.block import decode_block
 from pychain.chain.header import decode_header
 from pychain.libp2p.connection import Event
 from pychain.libp2p.gossip_link import GossipLink
 from pychain.libp2p.gossipsub import PROTOCOLS, Arrived, Gossipsub, Verdict
 from pychain.libp2p.identify import About
-from pychain.node.config import Libp2pConfig, NodeConfig
+from pychain.node.config import Libp2pConfig
 from pychain.node.inputs import BlockMined
 from pychain.node.libp2p.gossip_bridge import block_message, message_id, topics
 from pychain.p2p.buckets import Buckets
 from pychain.p2p.libp2p_channel import PROTOCOL
 from pychain.p2p.libp2p_peers import MAX_CONNECTIONS_PER_GUEST, MAX_GUESTS
-from pychain.p2p.limits import CHANNEL_TIMEOUT_NS
 from pychain.p2p.messages import STANDARD, CompactBlock, Prefilled
 from pychain.p2p.secure_channel import channels, libp2p_channels
-from pychain.testing.chainspec.forge import Forged, genesis
+from pychain.testing.chainspec.forge import Forged
 from tests.libp2p.pair import identity
-from tests.node.test_libp2p_peers import NETWORK, Libp2pClient
-from tests.support.puppet import PeerHarness, forge_chain
+from tests.node.libp2p_client import Libp2pClient
+from tests.support.vocabulary import NETWORK, Blocks, NodeWithChain
 
 BLOCKS_TOPIC, TXS_TOPIC = topics(NETWORK.genesis_hash)
 
 
-def bridge_node() -> PeerHarness:
+def bridge_node() -> NodeWithChain:
+    """Returns a node with `identity(1)` that supports gossipsub."""
     libp2p_channel = libp2p_channels(identity(1), About(agent="test/1", protocols=(PROTOCOL, *PROTOCOLS)))
-    return PeerHarness(
-        NETWORK,
-        config=lambda rulebook: NodeConfig(
-            rulebook, channel=channels(identity(1), libp2p=libp2p_channel), libp2p=Libp2pConfig(identity(1))
-        ),
-    )
+    return NodeWithChain(channel=channels(identity(1), libp2p=libp2p_channel), libp2p=Libp2pConfig(identity(1)))
 
 
 class GossipGuest(Libp2pClient):
-    """A libp2p peer that supports gossipsub but not the peer protocol."""
+    """A libp2p peer that supports gossipsub but not the peer protocol. The node calls such a peer a guest.
 
-    def __init__(self, harness: PeerHarness, number: int = 3, settling_s: int = 3) -> None:
+    It subscribes to both topics, and then lets `settling_s` seconds pass, so that the node adds it to its mesh.
+    `arrived` lists the messages that it has received. A message takes up to two seconds of the guest's `wait`.
+    """
+
+    def __init__(self, node: NodeWithChain, *, number: int = 3, settling_s: int = 3) -> None:
         self.router = Gossipsub(identity(number), Random(number), message_id)
         self.link: GossipLink | None = None
         self.arrived: list[Arrived] = []
-        super().__init__(harness, number, About(agent="guest", protocols=PROTOCOLS))
+        super().__init__(node, number=number, about=About(agent="guest", protocols=PROTOCOLS))
         for topic in (BLOCKS_TOPIC, TXS_TOPIC):
-            self.router.subscribe(topic, harness.mono_ns)
+            self.router.subscribe(topic, node.mono_ns)
         self.wait(settling_s)
 
     def on_event(self, event: Event) -> None:
         if self.link is None:
             self.link = GossipLink(self.connection, self.router, "host", outbound=True)
-        for result in self.link.take(event, self.harness.mono_ns) or ():
+        for result in self.link.take(event, self.node.mono_ns) or ():
             if isinstance(result, Arrived):
                 self.arrived.append(result)
                 self.router.judge(result.identifier, Verdict.ACCEPT)
@@ -62,9 +62,9 @@ class GossipGuest(Libp2pClient):
     def wait(self, duration_s: int) -> None:
         """Let time pass for the node and for the guest."""
         for _ in range(duration_s):
-            self.router.poll(self.harness.mono_ns)
+            self.router.poll(self.node.mono_ns)
             self.exchange()
-            self.harness.wait(1)
+            self.node.wait(1)
         self.exchange()
 
     def exchange(self) -> None:
@@ -76,21 +76,25 @@ class GossipGuest(Libp2pClient):
             super().exchange()
 
     def publish(self, topic: str, data: bytes) -> None:
-        self.router.publish(topic, data, self.harness.mono_ns)
+        self.router.publish(topic, data, self.node.mono_ns)
         self.exchange()
 
 
 def gossip_message(block: Forged) -> bytes:
+    """Returns the block's 80-byte header, followed by its compact block."""
     return block_message(decode_block(block.raw))
 
 
 def test_guest_stays_connected_and_receives_new_blocks() -> None:
-    harness = bridge_node()
-    guest = GossipGuest(harness)
-    guest.wait(CHANNEL_TIMEOUT_NS // seconds(1) + 5)
+    node = bridge_node()
+    guest = GossipGuest(node)
+
+    # Other connections are closed if they do not open the peer protocol within ten seconds.
+    guest.wait(15)
     assert guest.wire.closed is None
-    (block,) = forge_chain(NETWORK, genesis(NETWORK), 1)
-    harness.deliver(BlockMined(block.raw))
+
+    block = Blocks("genesis - a1")["a1"]
+    node.deliver(BlockMined(block.raw))
     guest.wait(2)
     assert [(each.topic, each.data) for each in guest.arrived] == [(BLOCKS_TOPIC, gossip_message(block))]
     assert decode_header(guest.arrived[0].data[:80]).hash == block.hash
@@ -100,31 +104,36 @@ def test_reconnected_guest_receives_blocks_whichever_connection_dies() -> None:
     """The guest's link dies without a close, and it reconnects as a new process with the same identity. The node cannot
     know which connection is dead until that connection times out.
     """
-    harness = bridge_node()
-    blocks = iter(forge_chain(NETWORK, genesis(NETWORK), 3))
+    node = bridge_node()
+    blocks = Blocks("genesis - a1..a3")
 
-    def receives_next_block(guest: GossipGuest) -> bool:
+    def receives_when_mined(guest: GossipGuest, block: Forged) -> bool:
         guest.arrived.clear()
-        harness.deliver(BlockMined(next(blocks).raw))
+        node.deliver(BlockMined(block.raw))
         guest.wait(2)
         return len(guest.arrived) == 1
 
-    silent, reconnected = GossipGuest(harness), GossipGuest(harness)
+    silent, reconnected = GossipGuest(node, number=3), GossipGuest(node, number=3)
     assert silent.wire.closed is None
-    assert receives_next_block(reconnected)
-    harness.closed(silent.wire, "nobody answers")
-    assert receives_next_block(reconnected)
-    third = GossipGuest(harness)
-    harness.closed(third.wire, "it leaves")
-    assert receives_next_block(reconnected), "the node falls back to the older connection"
+    assert receives_when_mined(reconnected, blocks["a1"])
+
+    node.closed(silent.wire, "nobody answers")
+    assert receives_when_mined(reconnected, blocks["a2"])
+
+    third = GossipGuest(node, number=3)
+    node.closed(third.wire, "it leaves")
+    assert receives_when_mined(reconnected, blocks["a3"]), "the node falls back to the older connection"
 
 
 def test_published_block_is_connected_and_forwarded_once() -> None:
-    harness = bridge_node()
-    publisher, other = GossipGuest(harness, 3), GossipGuest(harness, 4)
-    (block,) = forge_chain(NETWORK, genesis(NETWORK), 1)
+    node = bridge_node()
+    publisher, other = GossipGuest(node, number=3), GossipGuest(node, number=4)
+    block = Blocks("genesis - a1")["a1"]
+
     publisher.publish(BLOCKS_TOPIC, gossip_message(block))
-    assert harness.node.queries.tip.hash == block.hash
+    assert node.tip == block.hash
+
+    # Both guests take turns, so that each would receive what the node sends it.
     for _ in range(3):
         publisher.wait(1)
         other.wait(1)
@@ -132,57 +141,68 @@ def test_published_block_is_connected_and_forwarded_once() -> None:
     assert publisher.arrived == [], "the block is not sent back to its publisher"
 
 
-@pytest.mark.parametrize("invalid_part", ["header", "compact block", "garbage"])
-def test_invalid_message_is_not_forwarded_and_lowers_the_score(invalid_part: str) -> None:
-    harness = bridge_node()
-    publisher, other = GossipGuest(harness, 3), GossipGuest(harness, 4)
-    (block,) = forge_chain(NETWORK, genesis(NETWORK), 1)
-    valid = gossip_message(block)
-    publisher.publish(
-        BLOCKS_TOPIC, {"header": valid[:68] + bytes(12), "compact block": valid[:-9], "garbage": b"x"}[invalid_part]
-    )
+@pytest.mark.parametrize(
+    "spoil",
+    [
+        pytest.param(lambda valid: valid[:68] + bytes(12), id="header with zero time, bits and nonce"),
+        pytest.param(lambda valid: valid[:-9], id="truncated compact block"),
+        pytest.param(lambda valid: b"x", id="garbage"),
+    ],
+)
+def test_invalid_message_is_not_forwarded_and_lowers_the_score(spoil: Callable[[bytes], bytes]) -> None:
+    node = bridge_node()
+    publisher, other = GossipGuest(node, number=3), GossipGuest(node, number=4)
+    block = Blocks("genesis - a1")["a1"]
+
+    publisher.publish(BLOCKS_TOPIC, spoil(gossip_message(block)))
     other.wait(2)
     assert other.arrived == []
-    bridge = harness.node._parts.bridge
+
+    bridge = node.node._parts.bridge
     assert bridge is not None
     assert bridge._router.scores.score(identity(3).peer_id) < 0
 
 
 @pytest.mark.parametrize("lie", ["wrong body", "no body"])
 def test_wrong_or_missing_body_does_not_hide_the_right_one(lie: str) -> None:
-    harness = bridge_node()
-    liar, honest = GossipGuest(harness, 3), GossipGuest(harness, 4)
-    (block,) = forge_chain(NETWORK, genesis(NETWORK), 1)
+    node = bridge_node()
+    liar, honest = GossipGuest(node, number=3), GossipGuest(node, number=4)
+    block = Blocks("genesis - a1")["a1"]
+
+    # The liar is first, and its message has the same header as the honest one.
     wrong = STANDARD.encode(CompactBlock(block.header, 0, b"", (Prefilled(0, b"wrong"),)))
     liar.publish(BLOCKS_TOPIC, block.header + (wrong if lie == "wrong body" else b""))
     honest.publish(BLOCKS_TOPIC, gossip_message(block))
-    assert harness.node.queries.tip.hash == block.hash
+    assert node.tip == block.hash
     assert block.header + wrong not in [each.data for each in honest.arrived]
 
 
 def test_rate_limited_message_is_still_accepted_from_another_guest(monkeypatch: pytest.MonkeyPatch) -> None:
-    harness = bridge_node()
-    flooder, honest = GossipGuest(harness, 3), GossipGuest(harness, 4)
-    (block,) = forge_chain(NETWORK, genesis(NETWORK), 1)
+    node = bridge_node()
+    flooder, honest = GossipGuest(node, number=3), GossipGuest(node, number=4)
+    block = Blocks("genesis - a1")["a1"]
+
+    # The flooder's message arrives while every rate limit is used up.
     with monkeypatch.context() as patch:
         patch.setattr(Buckets, "allow", lambda *_: False)
         flooder.publish(BLOCKS_TOPIC, gossip_message(block))
-    assert harness.node.queries.tip.height == 0
+    assert node.height == 0
+
     honest.publish(BLOCKS_TOPIC, gossip_message(block))
-    assert harness.node.queries.tip.hash == block.hash
+    assert node.tip == block.hash
 
 
 def test_reconnecting_guest_cannot_use_up_the_guest_slots() -> None:
     """All connections have the same identity, so only the newest ones stay open."""
-    harness = bridge_node()
-    guests = [GossipGuest(harness, settling_s=0) for _ in range(MAX_GUESTS + 1)]
-    assert [guest.wire.closed is None for guest in guests] == [
-        guest in guests[-MAX_CONNECTIONS_PER_GUEST:] for guest in guests
-    ]
-    assert GossipGuest(harness, 4).wire.closed is None
+    node = bridge_node()
+
+    guests = [GossipGuest(node, number=3, settling_s=0) for _ in range(MAX_GUESTS + 1)]
+    assert [guest for guest in guests if guest.wire.closed is None] == guests[-MAX_CONNECTIONS_PER_GUEST:]
+    assert GossipGuest(node, number=4).wire.closed is None
 
 
 def test_number_of_guests_is_limited() -> None:
-    harness = bridge_node()
-    guests = [GossipGuest(harness, 10 + number, settling_s=0) for number in range(MAX_GUESTS + 1)]
+    node = bridge_node()
+
+    guests = [GossipGuest(node, number=10 + number, settling_s=0) for number in range(MAX_GUESTS + 1)]
     assert [guest.wire.closed is None for guest in guests] == [True] * MAX_GUESTS + [False]

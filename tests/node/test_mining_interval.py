@@ -1,4 +1,7 @@
-"""Development networks mine one block a second, whoever mines, unless the operator sets another interval."""
+"""Development networks mine one block a second, whoever mines, unless the operator sets another interval.
+
+A paced block is one that the node delays until the interval is over.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,7 @@ from itertools import pairwise
 import pytest
 
 from pychain import native
+from pychain.base.time import NS
 from pychain.chain.address import encode_address
 from pychain.chain.spec import ChainSpec, packaged_spec
 from pychain.consensus.rulebook import Rulebook
@@ -18,6 +22,7 @@ from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.wallet.keys import dev_key
 from tests.support.networks import quick_spec
+from tests.support.vocabulary import ACCEPTED
 
 DEV = packaged_spec("dev")
 MINER = dev_key(9).public_key
@@ -26,43 +31,61 @@ HASH_RATE = 200
 """Hashes a second. At the difficulty of the dev network, this would give a hundred blocks a second."""
 
 
-def single_node(
-    spec: ChainSpec = DEV, interval_s: float | None = None, *, mine: bool = True, seed: int = 1
+def start_node(
+    *, spec: ChainSpec = DEV, mine_to: bytes | None = None, interval_s: float | None = None, seed: int = 1
 ) -> tuple[World, Host]:
+    """Returns a simulated world and its only node. With `mine_to`, the node's built-in miner runs."""
     world = World(Rulebook(spec), seed)
     config = NodeConfig(world.rulebook, mine_interval_s=interval_s)
-    host = world.add("lone", config=config, mine_to=MINER if mine else None, hash_rate=HASH_RATE)
+    host = world.add("lone", config=config, mine_to=mine_to, hash_rate=HASH_RATE)
     world.start()
     return world, host
+
+
+def mine_externally(world: World, host: Host, *, extra_nonce: int = 0) -> bytes:
+    """Returns a raw block on the node's tip, without submitting it. Each `extra_nonce` gives another block.
+
+    The template does not come from the API's `getblocktemplate`, so the API does not know of this miner.
+    """
+    answers: list[Answer] = []
+    host.ask(GetTemplate(), answers.append)
+    world.run_until(lambda: bool(answers), 10)
+    (template,) = answers
+    assert isinstance(template, BlockTemplate)
+    coinbase = template.coinbase(MINER, extra_nonce.to_bytes(32, "big"))
+    nonce, _ = native.search(template.header_prefix(coinbase, template.time), template.target, 0, 2**32)
+    assert nonce is not None
+    return template.block(coinbase, template.time, nonce).raw
 
 
 def height(host: Host) -> int:
     return host.node.queries.tip.height
 
 
-def solve(host: Host, template: Answer, extra: int = 0) -> bytes:
-    assert isinstance(template, BlockTemplate)
-    coinbase = template.coinbase(MINER, extra.to_bytes(32, "big"))
-    nonce, _ = native.search(template.header_prefix(coinbase, template.time), template.target, 0, 2**32)
-    assert nonce is not None
-    return template.block(coinbase, template.time, nonce).raw
-
-
 # --- the built-in miner
 
 
 @pytest.mark.parametrize(
-    ("interval_s", "min_height", "max_height"), [(None, 90, 110), (1, 70, 130), (5, 8, 35), (0, 1_000, 20_000)]
+    ("interval_s", "reported_interval", "duration_s", "min_height", "max_height"),
+    [
+        pytest.param(None, 1, 100, 90, 110, id="default"),
+        pytest.param(1, 1, 100, 70, 130, id="one second"),
+        pytest.param(5, 5, 100, 8, 35, id="five seconds"),
+        pytest.param(0, None, 20, 1_000, 20_000, id="no interval"),
+    ],
 )
-def test_built_in_miner_keeps_the_interval(interval_s: float | None, min_height: int, max_height: int) -> None:
-    world, host = single_node(interval_s=interval_s)
-    world.run_for(100 if interval_s != 0 else 20)
+def test_built_in_miner_keeps_the_interval(
+    interval_s: float | None, reported_interval: float | None, duration_s: int, min_height: int, max_height: int
+) -> None:
+    world, host = start_node(mine_to=MINER, interval_s=interval_s)
+
+    world.run_for(duration_s)
     assert min_height <= height(host) <= max_height
-    assert host.api.call("getmininginfo")["interval"] == (1 if interval_s is None else interval_s or None)
+    assert host.api.call("getmininginfo")["interval"] == reported_interval
 
 
 def test_retargeting_network_has_no_mining_interval() -> None:
-    _, host = single_node(quick_spec())
+    _, host = start_node(spec=quick_spec(), mine_to=MINER)
     assert host.api.call("getmininginfo")["interval"] is None
 
 
@@ -75,6 +98,8 @@ def test_several_miners_share_the_interval_and_rarely_fork() -> None:
         world.add(name, names[:index], mine_to=MINER, hash_rate=HASH_RATE, config=config)
         for index, name in enumerate(names)
     ]
+
+    # All five miners together make about one block a second.
     world.start()
     world.run_for(100)
     assert 85 <= height(hosts[0]) <= 117
@@ -85,17 +110,22 @@ def test_several_miners_share_the_interval_and_rarely_fork() -> None:
 def test_paced_mining_is_reproducible_from_the_seed() -> None:
     tips = []
     for _ in range(2):
-        world, host = single_node(seed=7)
+        world, host = start_node(mine_to=MINER, seed=7)
         world.run_for(20)
         tips.append(host.node.queries.tip.hash)
+
     assert tips[0] == tips[1]
 
 
 def test_generated_blocks_are_not_paced() -> None:
-    world, host = single_node(mine=False)
+    world, host = start_node()
+
+    # A hundred blocks take less than a second.
     before_ns = world.heap.now_ns
     assert len(host.api.call("generatetoaddress", 100, ADDRESS)) == 100
-    assert world.heap.now_ns - before_ns < 10**9
+    assert world.heap.now_ns - before_ns < NS
+
+    # Automatic mining keeps its own interval: ten seconds add about a hundred blocks.
     host.api.call("dev_automine", 0.1)
     world.run_for(10)
     assert height(host) > 180
@@ -105,67 +135,79 @@ def test_generated_blocks_are_not_paced() -> None:
 
 
 def test_external_miner_is_slowed_to_the_interval() -> None:
-    world, host = single_node(mine=False)
-    times = []
+    world, host = start_node()
+
+    # The call of `getblocktemplate` makes the API treat the next block as a miner's, and pace it.
+    accepted_at_s = []
     for _ in range(20):
         template = host.api.call("getblocktemplate")
         assert template["height"] == height(host) + 1
-        raw_block = solve(host, ask_and_wait(world, host, GetTemplate()))
-        assert host.api.call("submitblock", raw_block.hex()) is None
-        times.append(world.heap.now_ns / 1e9)
-    gaps = [after - before for before, after in pairwise(times)]
-    assert min(gaps) >= 0.9
-    assert sum(gaps) / len(gaps) < 1.3
+        raw_block = mine_externally(world, host)
+        assert host.api.call("submitblock", raw_block.hex()) is ACCEPTED
+        accepted_at_s.append(world.heap.now_ns / NS)
 
-
-def ask_and_wait(world: World, host: Host, request: GetTemplate | SubmitBlock) -> Answer:
-    answers: list[Answer] = []
-    host.ask(request, answers.append)
-    world.run_until(lambda: bool(answers), 10)
-    return answers[0]
+    gaps_s = [after - before for before, after in pairwise(accepted_at_s)]
+    assert min(gaps_s) >= 0.9
+    assert sum(gaps_s) / len(gaps_s) < 1.3
 
 
 def test_blocks_submitted_without_getblocktemplate_are_not_paced() -> None:
     """This is how programs submit a chain of their own."""
-    world, host = single_node(mine=False)
+    world, host = start_node()
+
+    # Twenty blocks take less than a second.
     before_ns = world.heap.now_ns
     for _ in range(20):
-        assert host.api.call("submitblock", solve(host, ask_and_wait(world, host, GetTemplate())).hex()) is None
-    assert world.heap.now_ns - before_ns < 10**9
+        assert host.api.call("submitblock", mine_externally(world, host).hex()) is ACCEPTED
+    assert world.heap.now_ns - before_ns < NS
 
 
 def test_only_the_first_block_on_a_parent_is_delayed() -> None:
-    world, host = single_node(mine=False)
-    template = ask_and_wait(world, host, GetTemplate())
-    first, second = solve(host, template, 1), solve(host, template, 2)
+    world, host = start_node()
+    first, second = mine_externally(world, host, extra_nonce=1), mine_externally(world, host, extra_nonce=2)
+
+    # While the first block waits for the end of the interval, the node answers the others at once.
     answers: dict[str, Answer] = {}
     host.ask(SubmitBlock(first, is_paced=True), lambda answer: answers.update(first=answer))
     host.ask(SubmitBlock(first, is_paced=True), lambda answer: answers.update(again=answer))
     host.ask(SubmitBlock(second, is_paced=True), lambda answer: answers.update(second=answer))
     assert answers == {"again": "duplicate-inconclusive", "second": "inconclusive"}
-    world.run_for(3)
-    assert answers["first"] is None
+
+    world.run_for(3)  # longer than the interval
+    assert answers["first"] is ACCEPTED
     assert height(host) == 1
 
 
 def test_delayed_block_is_answered_when_the_tip_changes() -> None:
-    world, host = single_node(mine=False)
+    world, host = start_node()
     answers: list[Answer] = []
-    host.ask(SubmitBlock(solve(host, ask_and_wait(world, host, GetTemplate())), is_paced=True), answers.append)
+    host.ask(SubmitBlock(mine_externally(world, host), is_paced=True), answers.append)
+
+    # Another block takes the delayed block's place on the parent.
     host.api.call("generatetoaddress", 1, ADDRESS)
-    world.run_for(0.5)
+    world.run_for(0.5)  # shorter than the interval
     assert answers == ["inconclusive"]
 
 
-@pytest.mark.parametrize("end", ["stop", "invalid"])
-def test_delayed_block_is_answered_at_a_stop_or_when_it_is_invalid(end: str) -> None:
-    world, host = single_node(mine=False)
-    raw = solve(host, ask_and_wait(world, host, GetTemplate()))
+def test_delayed_block_is_answered_at_a_stop() -> None:
+    world, host = start_node()
     answers: list[Answer] = []
-    host.ask(SubmitBlock(raw[:-1] if end == "invalid" else raw, is_paced=True), answers.append)
+    host.ask(SubmitBlock(mine_externally(world, host), is_paced=True), answers.append)
     assert answers == []
-    if end == "stop":
-        host.stop()
-    world.run_for(3)
+
+    host.stop()
+    world.run_for(3)  # longer than the interval
     assert len(answers) == 1
-    assert answers[0] is not None
+    assert answers[0] is not ACCEPTED
+
+
+def test_delayed_block_is_answered_when_it_is_invalid() -> None:
+    world, host = start_node()
+    truncated_block = mine_externally(world, host)[:-1]
+    answers: list[Answer] = []
+    host.ask(SubmitBlock(truncated_block, is_paced=True), answers.append)
+    assert answers == []
+
+    world.run_for(3)  # longer than the interval
+    assert len(answers) == 1
+    assert answers[0] is not ACCEPTED

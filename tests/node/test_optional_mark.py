@@ -1,4 +1,9 @@
-"""Networks with `shared_accounts_mark`: the stored chains of 0.2 and 0.3, and peers that run these versions."""
+"""Networks with `shared_accounts_mark`: the stored chains of 0.2 and 0.3, and peers that run these versions.
+
+Version 0.2 has no shared accounts. Version 0.3 activates them at block 5, whose coinbase must have a mark that 0.2
+refuses. Today they are active from block 1, and the mark is optional. Below block 5, `Blocks` makes the same blocks
+under all three rules.
+"""
 
 from __future__ import annotations
 
@@ -8,155 +13,201 @@ from pychain.base.errors import ConfigError
 from pychain.chain.hashes import hash_hex
 from pychain.ledger.template import BlockTemplate
 from pychain.node.requests import GetTemplate, InvalidateBlock, ReconsiderBlock, SubmitBlock
-from pychain.testing.chainspec.forge import Forged, forge
-from tests.support.puppet import PeerHarness, Puppet, forge_chain
-from tests.support.upgrades import (
-    PLAIN,
-    SHARED_FROM_THE_START,
-    funding_block,
-    restarted,
-    shared_payment,
-    submit,
-    tip,
-    upgraded,
-    warnings,
-)
+from tests.support.puppet import Puppet
+from tests.support.upgrades import PLAIN, SHARED_FROM_THE_START, shared_funding, shared_payment, upgraded
+from tests.support.vocabulary import ACCEPTED, Blocks, NodeWithChain
 
 SHARED_ACCOUNTS_AT_5 = {"height": 5, "shared_accounts": True}
-RULES_OF_0_2, RULES_OF_0_3, CURRENT_RULES = (
-    PLAIN,
-    upgraded(SHARED_ACCOUNTS_AT_5),
-    upgraded(SHARED_FROM_THE_START, SHARED_ACCOUNTS_AT_5),
-)
-"""Version 0.2 has no shared accounts. Version 0.3 activates them at block 5, whose coinbase must have a mark. Today
-they are active from block 1, and the mark is optional.
-"""
-TRUNK = [funding_block(), *forge_chain(PLAIN, funding_block(), 3)]
-BLOCKS_WITHOUT_MARK = forge_chain(RULES_OF_0_2, TRUNK[-1], 6, "0.2")
-MARKED = forge_chain(RULES_OF_0_3, TRUNK[-1], 8, "0.3")
-EARLY_PAYMENT = forge(CURRENT_RULES, "paid", TRUNK[1], [shared_payment()])
-"""Block 3, with a payment from a shared account. Version 0.3 allows such a payment only from block 5 on."""
-HELLO_VALUES_OF_0_3 = {"upgrades": [[5, RULES_OF_0_3.rules_at(5).mark]]}
+RULES_OF_0_2 = PLAIN
+RULES_OF_0_3 = upgraded(SHARED_ACCOUNTS_AT_5)
+CURRENT_RULES = upgraded(SHARED_FROM_THE_START, SHARED_ACCOUNTS_AT_5)
+MARK = RULES_OF_0_3.rules_at(5).mark
 
 
-def node_truncated_by_0_3(*mined_since: Forged) -> PeerHarness:
-    """Returns a node of 0.3 that has disconnected the blocks of 0.2, because they lack the upgrade's mark."""
-    harness = restarted(submit(PeerHarness(RULES_OF_0_2), [*TRUNK, *BLOCKS_WITHOUT_MARK]), RULES_OF_0_3)
-    assert tip(harness) == TRUNK[-1].hash
-    return submit(harness, mined_since)
+def connect_peer_of_0_2(node: NodeWithChain) -> Puppet:
+    """Connect a peer whose hello lists no upgrade."""
+    return node.connect_peer()
 
 
-def peer_of_0_3(harness: PeerHarness) -> Puppet:
-    peer = harness.connect_peer(ready=False)
-    peer.greet(named=HELLO_VALUES_OF_0_3)
+def connect_peer_of_0_3(node: NodeWithChain) -> Puppet:
+    """Connect a peer whose hello lists the upgrade at block 5, but not that its mark is optional."""
+    peer = node.connect_peer(ready=False)
+    peer.greet(named={"upgrades": [[5, MARK]]})
     return peer
 
 
 def test_new_nodes_write_the_mark_and_list_it() -> None:
-    harness = submit(PeerHarness(CURRENT_RULES), TRUNK)
-    template = harness.request(GetTemplate())
+    node = NodeWithChain(CURRENT_RULES)
+    node.submit_blocks(Blocks("genesis - a1..a4", CURRENT_RULES).up_to("a4"))
+
+    template = node.request(GetTemplate())
     assert isinstance(template, BlockTemplate)
-    assert template.mark == RULES_OF_0_3.rules_at(5).mark
-    named = harness.connect_peer().all("hello")[0][-1]
-    assert (named["upgrades"], named["shared_accounts_mark"]) == (HELLO_VALUES_OF_0_3["upgrades"], 5)
+    assert template.mark == MARK
+
+    *_, named_values = node.connect_peer().all("hello")[0]
+    assert named_values["upgrades"] == [[5, MARK]]
+    assert named_values["shared_accounts_mark"] == 5
 
 
-@pytest.mark.parametrize("is_pruned", [False, True])
-def test_stored_chains_of_both_versions_open_unchanged(is_pruned: bool) -> None:
-    for network, branch in ((RULES_OF_0_2, BLOCKS_WITHOUT_MARK), (RULES_OF_0_3, MARKED)):
-        old = submit(PeerHarness(network), [*TRUNK, *branch])
-        old.store.prune(below=8 if is_pruned else 0, keep_bytes=0)
-        harness = restarted(restarted(old, CURRENT_RULES), CURRENT_RULES)
-        assert (tip(harness), warnings(harness)) == (branch[-1].hash, [])
-        peer_of_0_3(harness)
-        assert bool(warnings(harness)) == (network is RULES_OF_0_2), "a node of 0.3 cannot follow the unmarked chain"
+@pytest.mark.parametrize("pruned_below", [0, 8])
+def test_stored_chains_of_both_versions_open_unchanged(pruned_below: int) -> None:
+    # A peer of 0.3 cannot follow the chain of 0.2, which lacks the mark.
+    for old_rules, warns_about_peer_of_0_3 in ((RULES_OF_0_2, True), (RULES_OF_0_3, False)):
+        node, blocks = NodeWithChain(old_rules), Blocks("genesis - a1..a10", old_rules)
+        node.submit_blocks(blocks.up_to("a10"))
+        node.store.prune(below=pruned_below, keep_bytes=0)
+
+        # The second start reads what the first one has stored about the mark.
+        node.restart(after="crash", network=CURRENT_RULES)
+        node.restart(after="crash")
+        assert node.tip == blocks["a10"].hash
+        assert node.queries.warnings() == []
+
+        connect_peer_of_0_3(node)
+        assert bool(node.queries.warnings()) == warns_about_peer_of_0_3
 
 
 def test_chain_truncated_by_0_3_is_restored() -> None:
-    harness = restarted(node_truncated_by_0_3(), CURRENT_RULES)
-    assert (tip(harness), warnings(harness)) == (BLOCKS_WITHOUT_MARK[-1].hash, [])
+    node, blocks = NodeWithChain(RULES_OF_0_2), Blocks("genesis - a1..a4 - unmarked5..unmarked10", RULES_OF_0_2)
+    node.submit_blocks(blocks.up_to("unmarked10"))
+    node.restart(after="crash", network=RULES_OF_0_3)
+    assert node.tip == blocks["a4"].hash
+
+    node.restart(after="crash", network=CURRENT_RULES)
+    assert node.tip == blocks["unmarked10"].hash
+    assert node.queries.warnings() == []
 
 
 def test_truncated_chain_is_not_restored_over_newer_blocks() -> None:
-    harness = node_truncated_by_0_3(*MARKED[:2])
+    of_0_2 = Blocks("genesis - a1..a4 - unmarked5..unmarked10", RULES_OF_0_2)
+    of_0_3 = Blocks("genesis - a1..a4 - marked5 - marked6", RULES_OF_0_3)
+    node = NodeWithChain(RULES_OF_0_2)
+    node.submit_blocks(of_0_2.up_to("unmarked10"))
+    node.restart(after="crash", network=RULES_OF_0_3)
+    assert node.tip == of_0_2["a4"].hash
+    node.submit_blocks(of_0_3.up_to("marked6", after="a4"))
+
+    # Restoring the longer chain would lose the blocks mined since. So each start leaves the choice to the operator.
     for _ in range(2):
-        harness = restarted(harness, CURRENT_RULES)
-        assert tip(harness) == MARKED[1].hash
-        (warning,) = warnings(harness)
+        node.restart(after="crash", network=CURRENT_RULES)
+        assert node.tip == of_0_3["marked6"].hash
+        (warning,) = node.queries.warnings()
         assert "pychain 0.3 disconnected 6 blocks (5 to 10)" in warning
-        assert f"reconsiderblock {hash_hex(BLOCKS_WITHOUT_MARK[0].hash)}" in warning
-    assert harness.request(ReconsiderBlock(BLOCKS_WITHOUT_MARK[0].hash)) is None
-    assert (tip(harness), warnings(harness)) == (BLOCKS_WITHOUT_MARK[-1].hash, [])
+        assert f"reconsiderblock {hash_hex(of_0_2['unmarked5'].hash)}" in warning
+
+    assert node.request(ReconsiderBlock(of_0_2["unmarked5"].hash)) is ACCEPTED
+    assert node.tip == of_0_2["unmarked10"].hash
+    assert node.queries.warnings() == []
 
 
 def test_lighter_truncated_chain_causes_only_one_warning() -> None:
-    harness = restarted(node_truncated_by_0_3(*MARKED), CURRENT_RULES)
-    assert tip(harness) == MARKED[-1].hash
-    assert "keeps its tip" in warnings(harness)[0]
-    harness = restarted(harness, CURRENT_RULES)
-    assert warnings(harness) == []
-    more = forge_chain(CURRENT_RULES, BLOCKS_WITHOUT_MARK[-1], 3)
-    assert tip(submit(harness, more)) == more[-1].hash
+    of_0_2 = Blocks("genesis - a1..a4 - unmarked5..unmarked13", RULES_OF_0_2)
+    of_0_3 = Blocks("genesis - a1..a4 - marked5..marked12", RULES_OF_0_3)
+    node = NodeWithChain(RULES_OF_0_2)
+    node.submit_blocks(of_0_2.up_to("unmarked10"))
+    node.restart(after="crash", network=RULES_OF_0_3)
+    assert node.tip == of_0_2["a4"].hash
+    node.submit_blocks(of_0_3.up_to("marked12", after="a4"))
+
+    # The unmarked chain is the shorter one, so the node can make it valid again without moving its tip.
+    node.restart(after="crash", network=CURRENT_RULES)
+    assert node.tip == of_0_3["marked12"].hash
+    assert "keeps its tip" in node.queries.warnings()[0]
+    node.restart(after="crash")
+    assert node.queries.warnings() == []
+
+    node.submit_blocks(of_0_2.up_to("unmarked13", after="unmarked10"))
+    assert node.tip == of_0_2["unmarked13"].hash
 
 
 def test_unmarked_block_refused_by_0_3_is_valid_now() -> None:
-    old = submit(PeerHarness(RULES_OF_0_3), TRUNK)
-    assert old.request(SubmitBlock(BLOCKS_WITHOUT_MARK[0].raw)) == "bad-cb-mark"
-    assert restarted(old, CURRENT_RULES).request(SubmitBlock(BLOCKS_WITHOUT_MARK[0].raw)) is None
+    node, blocks = NodeWithChain(RULES_OF_0_3), Blocks("genesis - a1..a4 - unmarked5", RULES_OF_0_2)
+    node.submit_blocks(blocks.up_to("a4"))
+    assert node.request(SubmitBlock(blocks["unmarked5"].raw)) == "bad-cb-mark"
+
+    node.restart(after="crash", network=CURRENT_RULES)
+    assert node.request(SubmitBlock(blocks["unmarked5"].raw)) is ACCEPTED
 
 
 def test_custom_activation_height_keeps_its_meaning() -> None:
-    assert (
-        tip(restarted(submit(PeerHarness(CURRENT_RULES), [*TRUNK, *BLOCKS_WITHOUT_MARK]), RULES_OF_0_3))
-        == TRUNK[-1].hash
-    )
+    # A spec that activates shared accounts only at block 5 still requires the mark there.
+    node, blocks = NodeWithChain(CURRENT_RULES), Blocks("genesis - a1..a4 - unmarked5..unmarked10", RULES_OF_0_2)
+    node.submit_blocks(blocks.up_to("unmarked10"))
+    node.restart(after="crash", network=RULES_OF_0_3)
+    assert node.tip == blocks["a4"].hash
+
+    # It also forbids payments from shared accounts before that block.
+    other_node = NodeWithChain(CURRENT_RULES)
+    other_node.mine(shared_funding())
+    other_node.mine()
+    other_node.mine(shared_payment())
     with pytest.raises(ConfigError, match="a shared account has paid in block 3"):
-        restarted(submit(PeerHarness(CURRENT_RULES), [*TRUNK[:2], EARLY_PAYMENT]), RULES_OF_0_3)
+        other_node.restart(after="crash", network=RULES_OF_0_3)
 
 
 def test_mark_does_not_disconnect_old_peers() -> None:
-    harness = PeerHarness(CURRENT_RULES)
-    peers = [harness.connect_peer(), peer_of_0_3(harness)]
-    submit(harness, [*TRUNK, *MARKED])
-    assert [(peer.farewell, peer.closed) for peer in peers] == [(None, None)] * 2
-    (warning,) = warnings(harness)
+    node, blocks = NodeWithChain(CURRENT_RULES), Blocks("genesis - a1..a4 - marked5..marked12", RULES_OF_0_3)
+    old_peers = [connect_peer_of_0_2(node), connect_peer_of_0_3(node)]
+
+    node.submit_blocks(blocks.up_to("marked12"))
+    assert [(peer.farewell, peer.closed) for peer in old_peers] == [(None, None)] * 2
+    (warning,) = node.queries.warnings()
     assert warning.startswith("peers with the rules of pychain 0.2 or older cannot follow this chain from block 5 on")
 
 
 def test_peers_of_0_2_follow_an_unmarked_chain_until_a_shared_account_pays() -> None:
-    harness = submit(PeerHarness(CURRENT_RULES), [*TRUNK, *BLOCKS_WITHOUT_MARK])
-    harness.connect_peer()
-    assert warnings(harness) == []
-    submit(harness, [forge(CURRENT_RULES, "paid", BLOCKS_WITHOUT_MARK[-1], [shared_payment()])])
-    assert "0.2 or older cannot follow this chain from block 11 on, which has a payment" in warnings(harness)[0]
+    node, blocks = NodeWithChain(CURRENT_RULES), Blocks("genesis", RULES_OF_0_2)
+    blocks.add("funding1", on="genesis", transfers=[shared_funding()])
+    blocks.extend("funding1 - a2..a4 - unmarked5..unmarked10")
+    node.submit_blocks(blocks.up_to("unmarked10"))
+    connect_peer_of_0_2(node)
+    assert node.queries.warnings() == []
+
+    node.submit_blocks([blocks.add("paid11", on="unmarked10", transfers=[shared_payment()])])
+    assert "0.2 or older cannot follow this chain from block 11 on, which has a payment" in node.queries.warnings()[0]
 
 
 def test_early_payment_triggers_a_warning_about_0_3_peers() -> None:
-    harness = submit(PeerHarness(CURRENT_RULES), TRUNK[:2])
-    peer_of_0_3(harness)
-    harness.connect_peer(ready=False).greet(named={**HELLO_VALUES_OF_0_3, "shared_accounts_mark": 5})
-    assert warnings(harness) == []
-    submit(harness, [EARLY_PAYMENT])
+    node = NodeWithChain(CURRENT_RULES)
+    node.mine(shared_funding())
+    node.mine()
+    connect_peer_of_0_3(node)
+    current_peer = node.connect_peer(ready=False)
+    current_peer.greet(named={"upgrades": [[5, MARK]], "shared_accounts_mark": 5})
+    assert node.queries.warnings() == []
+
+    # Version 0.3 allows such a payment only from block 5 on. The current peer does not count.
+    block_3 = node.mine(shared_payment())
     expected = (
         "peers with the rules of pychain 0.3 cannot follow this chain from block 3 on, which has a payment from a "
         "shared account: 1. Update them"
     )
-    assert warnings(harness) == [expected]
-    harness = restarted(harness, CURRENT_RULES)
-    peer_of_0_3(harness)
-    assert warnings(harness) == [expected]
-    assert harness.request(InvalidateBlock(EARLY_PAYMENT.hash)) is None
-    assert warnings(harness) == []
+    assert node.queries.warnings() == [expected]
+
+    node.restart(after="crash")
+    connect_peer_of_0_3(node)
+    assert node.queries.warnings() == [expected]
+
+    assert node.request(InvalidateBlock(block_3.hash)) is ACCEPTED
+    assert node.queries.warnings() == []
 
 
 def test_payment_at_the_activation_height_triggers_no_warning() -> None:
-    harness = submit(PeerHarness(CURRENT_RULES), [*TRUNK, forge(CURRENT_RULES, "paid", TRUNK[-1], [shared_payment()])])
-    peer_of_0_3(harness)
-    assert warnings(harness) == []
+    node, blocks = NodeWithChain(CURRENT_RULES), Blocks("genesis", CURRENT_RULES)
+    blocks.add("funding1", on="genesis", transfers=[shared_funding()])
+    blocks.extend("funding1 - a2..a4")
+    blocks.add("paid5", on="a4", transfers=[shared_payment()])
+    node.submit_blocks(blocks.up_to("paid5"))
+
+    connect_peer_of_0_3(node)
+    assert node.queries.warnings() == []
 
 
 def test_later_upgrade_disconnects_old_peers_at_its_own_height() -> None:
-    later = upgraded(SHARED_FROM_THE_START, SHARED_ACCOUNTS_AT_5, {"height": 2000, "max_block_bytes": 100_000})
-    harness = submit(PeerHarness(later), [*TRUNK, *MARKED])
-    assert harness.connect_peer().closed is None
-    assert "peers that do not follow the new rules from block 2000 on: 1" in warnings(harness)
+    network = upgraded(SHARED_FROM_THE_START, SHARED_ACCOUNTS_AT_5, {"height": 2000, "max_block_bytes": 100_000})
+    node, blocks = NodeWithChain(network), Blocks("genesis - a1..a4 - marked5..marked12", RULES_OF_0_3)
+    node.submit_blocks(blocks.up_to("marked12"))
+
+    # The peer lacks both upgrades, but only the one at block 2000 is a reason to disconnect it.
+    assert connect_peer_of_0_2(node).closed is None
+    assert "peers that do not follow the new rules from block 2000 on: 1" in node.queries.warnings()

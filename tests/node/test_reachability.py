@@ -19,7 +19,7 @@ OUR_ADDRESS = Multiaddr.parse("/ip4/5.1.0.1/tcp/30700")
 class Server:
     """An AutoNAT server in its own network group. It answers each request with `status`, or never if that is None."""
 
-    def __init__(self, number: int, status: Status | None) -> None:
+    def __init__(self, *, number: int, status: Status | None) -> None:
         self._status = status
         self._pair = Pair.supporting(PROTOCOL)
         self._link = AutonatLink(self._pair.other)
@@ -43,7 +43,7 @@ class Server:
         ([Status.OK, Status.DIAL_REFUSED], Reachability.PUBLIC),
         ([Status.DIAL_ERROR, Status.DIAL_REFUSED], Reachability.PRIVATE),
         ([Status.DIAL_REFUSED, Status.DIAL_REFUSED], Reachability.UNKNOWN),
-        ([Status.DIAL_ERROR, None], Reachability.UNKNOWN),
+        ([Status.DIAL_ERROR, None], Reachability.UNKNOWN),  # the second server never answers
     ],
 )
 def test_verdict_waits_for_every_server_that_has_not_refused(
@@ -54,7 +54,9 @@ def test_verdict_waits_for_every_server_that_has_not_refused(
     probe = ReachabilityProbe(
         config, hello, peers=Mock(), libp2p_peers=Mock(), outbox=Mock(), entropy=CountedEntropy(), on_verdict=Mock()
     )
-    servers = [Server(number, status) for number, status in enumerate(statuses)]
+    servers = [Server(number=number, status=status) for number, status in enumerate(statuses)]
+
+    # The probe asks at intervals of ASK_NS. Five rounds are enough to ask both servers.
     for round_number in range(5):
         time_s = round_number * ASK_NS / 1e9
         probe.poll(at(time_s))

@@ -27,6 +27,7 @@ def test_documented_run_loop_drives_a_node() -> None:
             store.advance()
             feed(CommitDone(effect.job))
 
+    # The loop runs until the node has committed its genesis block.
     node = Node(NodeConfig(Rulebook(spec)), store, SeededEntropy(1, "loop"))
     namespace["run"](node, execute_effect, lambda: store.tip() is not None)
     assert store.tip() == spec.genesis_hash

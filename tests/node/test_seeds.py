@@ -1,93 +1,110 @@
-"""When a node asks the network's seeds for addresses."""
+"""When a node asks the network's seeds for addresses. It does so once a minute, for as long as it has no peer."""
 
 from __future__ import annotations
 
-from dataclasses import replace
+from typing import Any
 
 import pytest
 
-from pychain.consensus.rulebook import Rulebook
-from pychain.node.config import NodeConfig
 from pychain.node.effects import Dial, Resolve
 from pychain.node.inputs import DialFailed, NameResolved
 from pychain.node.requests import SetNetworking
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
-from pychain.testing.chainspec.network import Network
-from tests.support.networks import quick_spec
-from tests.support.node_driver import LoneNode
-from tests.support.puppet import PeerHarness
+from tests.support.vocabulary import NodeWithChain
 
-NETWORK = Network()
-RULEBOOK = Rulebook(quick_spec())
-START_S = RULEBOOK.spec.start_time + 60
 SEEDS = (NetAddress("seed.test", 30700), NetAddress("other.test", 30701))
 SEED_LOOKUPS = [Resolve("seed.test", 30700), Resolve("other.test", 30701)]
-CONFIG = NodeConfig(RULEBOOK, seeds=SEEDS)
 
 
-def lookups_after(node: LoneNode, seconds: int = 0) -> list[Resolve]:
-    """Advance the clock by `seconds`. Returns the DNS lookups that the node starts then."""
-    node.effects.clear()
-    node.move_clock(node.wall_s + seconds)
+def lookups(node: NodeWithChain) -> list[Resolve]:
+    """Returns all DNS lookups of the node since its start."""
     return [effect for effect in node.effects if isinstance(effect, Resolve)]
 
 
 def test_node_without_addresses_resolves_seeds_at_once_and_each_minute() -> None:
-    node = LoneNode(RULEBOOK, START_S, config=CONFIG)
+    node = NodeWithChain(seeds=SEEDS)
     assert node.effects == SEED_LOOKUPS
-    assert lookups_after(node, 59) == []
-    assert lookups_after(node, 1) == SEED_LOOKUPS
-    assert lookups_after(node, 60) == SEED_LOOKUPS
+
+    node.wait(59)
+    assert lookups(node) == SEED_LOOKUPS
+    node.wait(1)
+    assert lookups(node) == SEED_LOOKUPS * 2
+    node.wait(60)
+    assert lookups(node) == SEED_LOOKUPS * 3
 
 
 def test_proxied_node_dials_seeds_by_name_without_resolving() -> None:
-    node = LoneNode(RULEBOOK, START_S, config=replace(CONFIG, proxied=True))
-    dialled = [Dial(Endpoint(seed)) for seed in SEEDS]
-    assert node.effects == dialled
+    node = NodeWithChain(seeds=SEEDS, proxied=True)
+    seed_dials = [Dial(Endpoint(seed)) for seed in SEEDS]
+    assert node.effects == seed_dials
+
+    # Both dials fail, so the node tries again after a minute.
     for seed in SEEDS:
-        node.feed(DialFailed(Endpoint(seed), "the proxy did not connect"))
-    node.effects.clear()
-    node.move_clock(node.wall_s + 60)
-    assert [effect for effect in node.effects if isinstance(effect, Dial | Resolve)] == dialled
+        node.deliver(DialFailed(Endpoint(seed), "the proxy did not connect"))
+    node.wait(60)
+    assert [effect for effect in node.effects if isinstance(effect, Dial | Resolve)] == seed_dials * 2
 
 
 def test_node_with_known_addresses_waits_a_minute_before_resolving() -> None:
-    first = LoneNode(RULEBOOK, START_S, config=CONFIG)
-    first.feed(NameResolved("seed.test", (NetAddress("198.51.100.7", 30700),)))
-    lookups_after(first, 60)  # its tables are saved
-    node = LoneNode(RULEBOOK, first.wall_s, store=first.store, config=CONFIG)
-    assert not any(isinstance(effect, Resolve) for effect in node.effects)
-    assert lookups_after(node, 59) == []
-    assert lookups_after(node, 1) == SEED_LOOKUPS
+    node = NodeWithChain(seeds=SEEDS)
+    node.deliver(NameResolved("seed.test", (NetAddress("198.51.100.7", 30700),)))
+    node.wait_until_saved()
+
+    # The next run tries the saved address first.
+    node.restart(after="crash")
+    assert lookups(node) == []
+    node.wait(59)
+    assert lookups(node) == []
+    node.wait(1)
+    assert lookups(node) == SEED_LOOKUPS
 
 
 @pytest.mark.parametrize(
-    "settings", [{"connect": (Endpoint(NetAddress("198.51.100.7", 30700)),)}, {"connect_only": True}, {"seeds": ()}]
+    "settings",
+    [
+        {"seeds": SEEDS, "connect": (Endpoint(NetAddress("198.51.100.7", 30700)),)},
+        {"seeds": SEEDS, "connect_only": True},
+        {"seeds": ()},
+    ],
 )
-def test_node_with_manual_peers_or_no_seeds_resolves_nothing(settings: dict[str, object]) -> None:
-    node = LoneNode(RULEBOOK, START_S, config=replace(CONFIG, **settings))  # type: ignore[arg-type]
-    assert not any(isinstance(effect, Resolve) for effect in node.effects)
-    assert lookups_after(node, 600) == []
+def test_node_with_manual_peers_or_no_seeds_resolves_nothing(settings: dict[str, Any]) -> None:
+    node = NodeWithChain(**settings)
+
+    node.wait(10 * 60)
+    assert lookups(node) == []
 
 
 def test_node_with_networking_off_resolves_no_seeds() -> None:
-    node = LoneNode(RULEBOOK, START_S, config=CONFIG)
+    node = NodeWithChain(seeds=SEEDS)
+
     node.request(SetNetworking(False))
-    assert lookups_after(node, 60) == []
+    node.wait(60)
+    assert lookups(node) == SEED_LOOKUPS, "only those of the start"
+
     node.request(SetNetworking(True))
-    assert lookups_after(node, 60) == SEED_LOOKUPS
+    node.wait(60)
+    assert lookups(node) == SEED_LOOKUPS * 2
 
 
 def test_seeds_are_resolved_only_after_the_last_peer_is_lost() -> None:
-    harness = PeerHarness(NETWORK, config=lambda rulebook: NodeConfig(rulebook, seeds=SEEDS))
-    puppet = harness.connect_peer()
-    assert lookups_after(harness, 60) == []
-    harness.closed(puppet, "gone")
-    assert lookups_after(harness, 60) == SEED_LOOKUPS
+    node = NodeWithChain(seeds=SEEDS)
+
+    peer = node.connect_peer()
+    node.wait(60)
+    assert lookups(node) == SEED_LOOKUPS, "only those of the start"
+
+    peer.leave()
+    node.wait(60)
+    assert lookups(node) == SEED_LOOKUPS * 2
 
 
 def test_connection_without_hello_does_not_count_as_a_peer() -> None:
-    harness = PeerHarness(NETWORK, config=lambda rulebook: NodeConfig(rulebook, seeds=SEEDS))
-    harness.connect_peer(ready=False)
-    assert lookups_after(harness, 60) == SEED_LOOKUPS
+    node = NodeWithChain(seeds=SEEDS)
+
+    # The connection is still open when the minute ends, because it has ten seconds for its hello.
+    node.wait(55)
+    silent = node.connect_peer(ready=False)
+    node.wait(5)
+    assert silent.closed is None
+    assert lookups(node) == SEED_LOOKUPS * 2

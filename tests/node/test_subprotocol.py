@@ -34,7 +34,6 @@ from tests.conftest import Run
 
 RULEBOOK = Rulebook(packaged_spec("dev"))
 LOOPBACK = "127.0.0.1"
-TEXT = "hello there"
 
 
 class Greeting(Fields, frozen=True):
@@ -44,7 +43,7 @@ class Greeting(Fields, frozen=True):
 
 
 class Greeter(Manager):
-    """Greets each peer once, and remembers who greeted it."""
+    """Sends each peer "hello there" once, and keeps the greetings that it receives."""
 
     messages: ClassVar[Mapping[int, type[Fields]]] = {FIRST_PRIVATE_TYPE: Greeting}
 
@@ -57,7 +56,7 @@ class Greeter(Manager):
         return {Greeting: self._on_greeting}
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
-        self._wire.send(peer.peer_id, Greeting(TEXT))
+        self._wire.send(peer.peer_id, Greeting("hello there"))
 
     def _on_greeting(self, peer: Peer, greeting: Greeting, now: Now) -> None:
         self.greetings.append(greeting.text)
@@ -81,9 +80,10 @@ def test_subprotocol_runs_between_two_simulated_nodes() -> None:
     config = NodeConfig(RULEBOOK, managers=(factory,))
     world.add("a", config=config)
     world.add("b", ["a"], config=config)
+
     world.start()
-    world.run_for(5)
-    assert [greeter.greetings for greeter in factory.greeters] == [[TEXT], [TEXT]]
+    world.run_for(5)  # enough to connect and to greet
+    assert [greeter.greetings for greeter in factory.greeters] == [["hello there"], ["hello there"]]
 
 
 def test_node_without_the_subprotocol_ignores_its_messages() -> None:
@@ -91,8 +91,9 @@ def test_node_without_the_subprotocol_ignores_its_messages() -> None:
     world = World(RULEBOOK, seed=1)
     world.add("a", config=NodeConfig(RULEBOOK, managers=(factory,)))
     plain_node = world.add("b", ["a"])
+
     world.start()
-    world.run_for(5)
+    world.run_for(5)  # enough to connect and to greet
     assert factory.greeters[0].greetings == []
     (peer,) = plain_node.node.queries.peers()
     assert peer.is_open
@@ -129,27 +130,28 @@ class RealNode:
 
 def test_subprotocol_runs_between_two_real_nodes(run: Run[None], tmp_path: Path) -> None:
     factory = GreeterFactory()
+    (tmp_path / "a").mkdir()
+    (tmp_path / "b").mkdir()
 
     async def scenario() -> None:
         async with AsyncExitStack() as stack:
             (listener,) = bind_listeners((LOOPBACK,), 0)
-            endpoint = Endpoint(NetAddress(LOOPBACK, listener.getsockname()[1]))
-            events: dict[Greeter, asyncio.Event] = {}
-            for name, connect in (("a", ()), ("b", (endpoint,))):
-                (tmp_path / name).mkdir()
-                config = NodeConfig(RULEBOOK, connect=connect, managers=(factory,))
-                node = RealNode(tmp_path / name, config, stack)
-                if not connect:
-                    await node.transport.serve([listener])
-                events[factory.greeters[-1]] = received = asyncio.Event()
-                factory.greeters[-1].on_received = received.set
-                node.engine.driver.feed(Start())
-            for greeter, received in events.items():
-                if not greeter.greetings:
-                    await received.wait()
+            endpoint_of_a = Endpoint(NetAddress(LOOPBACK, listener.getsockname()[1]))
+            a = RealNode(tmp_path / "a", NodeConfig(RULEBOOK, managers=(factory,)), stack)
+            b = RealNode(tmp_path / "b", NodeConfig(RULEBOOK, connect=(endpoint_of_a,), managers=(factory,)), stack)
+            greeted: asyncio.Queue[None] = asyncio.Queue()
+            for greeter in factory.greeters:
+                greeter.on_received = lambda: greeted.put_nowait(None)
+
+            # Node b dials node a, and each greets the other.
+            await a.transport.serve([listener])
+            a.engine.driver.feed(Start())
+            b.engine.driver.feed(Start())
+            await greeted.get()
+            await greeted.get()
 
     run(scenario())
-    assert [greeter.greetings for greeter in factory.greeters] == [[TEXT], [TEXT]]
+    assert [greeter.greetings for greeter in factory.greeters] == [["hello there"], ["hello there"]]
 
 
 @pytest.mark.parametrize("number", [0, FIRST_PRIVATE_TYPE - 1, 256])
@@ -159,6 +161,7 @@ def test_type_number_outside_the_private_range_is_refused(number: int) -> None:
 
     world = World(RULEBOOK, seed=1)
     world.add("a", config=NodeConfig(RULEBOOK, managers=(Clash,)))
+
     with pytest.raises(ConfigError, match=f"message type {number} of Greeting is not in 128 to 255"):
         world.start()
 
@@ -172,5 +175,7 @@ def test_second_handler_for_a_message_is_refused() -> None:
 
     world = World(RULEBOOK, seed=1)
     world.add("a", config=NodeConfig(RULEBOOK, managers=(Pinger,)))
+
+    # The node has a handler for pings already.
     with pytest.raises(ConfigError, match="Ping has two handlers"):
         world.start()

@@ -1,4 +1,9 @@
-"""Hard forks: nodes that upgrade early, late or never, and the warnings and goodbyes that each of them gets."""
+"""Hard forks: nodes that upgrade early, late or never, and the warnings and goodbyes that each of them gets.
+
+The first block of an upgrade has a mark in its coinbase, so the old and the new rules refuse each other's block 5.
+Below that height, `Blocks` makes the same blocks under both rules. A peer lists its upgrades in its hello, and a peer
+from `connect_peer` lists none.
+"""
 
 from __future__ import annotations
 
@@ -9,180 +14,193 @@ import pytest
 
 from pychain.base.errors import ConfigError
 from pychain.ledger.template import BlockTemplate
-from pychain.node.events import Notice
 from pychain.node.requests import GetTemplate, SubmitBlock
-from pychain.testing.chainspec.forge import genesis
 from pychain.testing.chainspec.network import Network
-from tests.support.puppet import PeerHarness, Puppet, forge_chain
+from tests.support.puppet import Puppet
+from tests.support.vocabulary import ACCEPTED, HOUR_S, Blocks, NodeWithChain
 
-ACTIVATION_HEIGHT = 5
-OLD = Network(max_block_bytes=50_000)
-NEW = replace(OLD, upgrades=({"height": ACTIVATION_HEIGHT, "max_block_bytes": 100_000},))
-ROOT = genesis(OLD)
-TRUNK = forge_chain(OLD, ROOT, ACTIVATION_HEIGHT - 1)
-OLD_BRANCH = forge_chain(OLD, TRUNK[-1], 500, "old")
-NEW_BRANCH = forge_chain(NEW, TRUNK[-1], 3, "new")
-UPGRADE_HELLO = {"upgrades": [[ACTIVATION_HEIGHT, NEW.rules_at(ACTIVATION_HEIGHT).mark]]}
+OLD_RULES = Network(max_block_bytes=50_000)
+UPGRADE_AT_5 = replace(OLD_RULES, upgrades=({"height": 5, "max_block_bytes": 100_000},))
+UPGRADED_HELLO = {"upgrades": [[5, UPGRADE_AT_5.rules_at(5).mark]]}
 
 
-def logged_warnings(harness: PeerHarness) -> list[str]:
-    return [event.text for event in harness.events if isinstance(event, Notice) and event.level == "warning"]
-
-
-def upgraded_peer(harness: PeerHarness) -> Puppet:
-    """Connect a peer that has the upgrade."""
-    peer = harness.connect_peer(ready=False)
-    peer.greet(named=UPGRADE_HELLO)
+def connect_upgraded_peer(node: NodeWithChain, *, host: str | None = None) -> Puppet:
+    """Connect a peer that has the upgrade at block 5."""
+    peer = node.connect_peer(host, ready=False)
+    peer.greet(named=UPGRADED_HELLO)
     return peer
 
 
 def test_late_upgrader_returns_to_the_upgraded_chain() -> None:
-    """The node has the old branch, which has more work, and has refused the new branch."""
-    late = PeerHarness(OLD)
-    late.connect_chain_peer([*TRUNK, *OLD_BRANCH]).leave()
-    late.connect_chain_peer([*TRUNK, *NEW_BRANCH])
-    assert late.node.queries.tip.hash == OLD_BRANCH[-1].hash
-    upgraded = PeerHarness(NEW, store=late.store)
-    assert upgraded.node.queries.tip.hash == TRUNK[-1].hash, "the node has disconnected the old branch"
-    peer = upgraded.connect_chain_peer(ready=False)
-    peer.follow([*TRUNK, *NEW_BRANCH])
-    peer.greet(named=UPGRADE_HELLO, work=2**250)
-    upgraded.wait(5)
-    assert upgraded.node.queries.tip.hash == NEW_BRANCH[-1].hash
-    assert not set(peer.served) & {block.hash for block in TRUNK}, "stored blocks are not fetched again"
-    restarted = PeerHarness(NEW, store=upgraded.store)
-    assert restarted.node.queries.tip.hash == NEW_BRANCH[-1].hash
+    old = Blocks("genesis - a1..a4 - old5..old504", OLD_RULES)
+    new = Blocks("genesis - a1..a4 - new5..new7", UPGRADE_AT_5)
+    node = NodeWithChain(OLD_RULES)
+    node.sync(old.up_to("old504"))
+    node.connect_chain_peer(new.up_to("new7"))
+    assert node.tip == old["old504"].hash
+
+    # The old branch has far more work, but is invalid under the new rules.
+    node.restart(after="crash", network=UPGRADE_AT_5)
+    assert node.tip == old["a4"].hash
+
+    peer = node.connect_chain_peer(new.up_to("new7"), ready=False)
+    peer.greet(named=UPGRADED_HELLO, work=2**250)
+    node.wait(5)  # for the download
+    assert node.tip == new["new7"].hash
+    assert not set(peer.served) & {block.hash for block in new.up_to("a4")}, "stored blocks are not fetched again"
+
+    node.restart(after="crash")
+    assert node.tip == new["new7"].hash
 
 
 def test_spec_without_a_passed_upgrade_is_refused() -> None:
-    upgraded = PeerHarness(NEW)
-    upgraded.connect_chain_peer(ready=False).greet(named=UPGRADE_HELLO)
-    for block in [*TRUNK, *NEW_BRANCH]:
-        assert upgraded.request(SubmitBlock(block.raw)) is None
+    node, blocks = NodeWithChain(UPGRADE_AT_5), Blocks("genesis - a1..a7", UPGRADE_AT_5)
+    node.connect_chain_peer(ready=False).greet(named=UPGRADED_HELLO)
+    node.submit_blocks(blocks.up_to("a7"))
+    assert node.height == 7
+
     with pytest.raises(ConfigError, match=r"changed its rules at block 5, .* it is an older file"):
-        PeerHarness(OLD, store=upgraded.store)
+        node.restart(after="crash", network=OLD_RULES)
 
 
 def test_shared_accounts_from_block_1_keep_the_stored_chain() -> None:
     """The nodes of a development network have shared accounts as soon as they are updated."""
-    shared = replace(NEW, upgrades=({"height": 1, "shared_accounts": True}, *NEW.upgrades))
-    assert shared.rules_at(ACTIVATION_HEIGHT).mark == NEW.rules_at(ACTIVATION_HEIGHT).mark
-    harness = PeerHarness(NEW)
-    for block in [*TRUNK, *NEW_BRANCH]:
-        assert harness.request(SubmitBlock(block.raw)) is None
-    for network in (shared, NEW):
-        harness = PeerHarness(network, store=harness.store)
-        assert harness.node.queries.tip.hash == NEW_BRANCH[-1].hash
+    node, blocks = NodeWithChain(UPGRADE_AT_5), Blocks("genesis - a1..a7", UPGRADE_AT_5)
+    node.submit_blocks(blocks.up_to("a7"))
+
+    # Shared accounts from block 1 do not change the mark of a later upgrade, so they can be added and removed.
+    shared = replace(UPGRADE_AT_5, upgrades=({"height": 1, "shared_accounts": True}, *UPGRADE_AT_5.upgrades))
+    assert shared.rules_at(5).mark == UPGRADE_AT_5.rules_at(5).mark
+    for network in (shared, UPGRADE_AT_5):
+        node.restart(after="crash", network=network)
+        assert node.tip == blocks["a7"].hash
 
 
 def test_upgraded_node_disconnects_old_peers_just_before_activation() -> None:
-    harness = PeerHarness(NEW)
-    for block in TRUNK[:-1]:
-        assert harness.request(SubmitBlock(block.raw)) is None
-    harness.wait(10)
-    old, new = harness.connect_peer(), upgraded_peer(harness)
+    node, blocks = NodeWithChain(UPGRADE_AT_5), Blocks("genesis - a1..a5", UPGRADE_AT_5)
+    node.submit_blocks(blocks.up_to("a3"))
+    node.wait(10)
+
+    # Shortly before the activation, an old peer gets a goodbye as a notice, and may return.
+    old_peer, upgraded_peer = node.connect_peer("203.0.113.9"), connect_upgraded_peer(node)
     reason = "the rules of this network change at block 5, in 2 blocks: get its new chain spec, and update"
-    assert old.farewell == ("other_rules", reason)
-    returning = harness.connect_peer(old.address.host)
+    assert old_peer.farewell == ("other_rules", reason)
+    returning = node.connect_peer("203.0.113.9")
     assert returning.farewell is None, "a host gets this goodbye once a day"
-    assert harness.node.queries.warnings() == ["peers that do not follow the new rules from block 5 on: 1"]
-    assert harness.request(SubmitBlock(TRUNK[-1].raw)) is None
+    assert node.queries.warnings() == ["peers that do not follow the new rules from block 5 on: 1"]
+
+    # After a4, the next block follows the new rules.
+    assert node.request(SubmitBlock(blocks["a4"].raw)) is ACCEPTED
     assert returning.farewell is not None
     assert returning.farewell[1].startswith("the rules of this network changed at block 5")
-    assert harness.request(SubmitBlock(NEW_BRANCH[0].raw)) is None
-    assert new.farewell is None
-    assert new.closed is None
-    assert harness.node.queries.warnings() == ["peers that do not follow the new rules from block 5 on: 1"]
+
+    assert node.request(SubmitBlock(blocks["a5"].raw)) is ACCEPTED
+    assert upgraded_peer.farewell is None
+    assert upgraded_peer.closed is None
+    assert node.queries.warnings() == ["peers that do not follow the new rules from block 5 on: 1"]
 
 
 def test_node_without_the_upgrade_warns_before_activation() -> None:
-    harness = PeerHarness(OLD)
-    peer = upgraded_peer(harness)
-    (warning,) = harness.node.queries.warnings()
-    assert warning == "peers have new rules from block 5 on, which this node lacks: get the network's new chain spec"
-    assert warning in logged_warnings(harness)
+    node = NodeWithChain(OLD_RULES)
+
+    peer = connect_upgraded_peer(node)
+    warning = "peers have new rules from block 5 on, which this node lacks: get the network's new chain spec"
+    assert node.queries.warnings() == [warning]
+    assert warning in node.logged_warnings()
     assert peer.farewell is None
+
     peer.leave()
-    assert harness.node.queries.warnings() == [warning], "the warning stays after the peer has left"
+    assert node.queries.warnings() == [warning], "the warning stays after the peer has left"
 
 
 def test_template_at_the_activation_height_has_the_mark() -> None:
-    harness = PeerHarness(NEW)
-    for block in TRUNK:
-        assert harness.request(SubmitBlock(block.raw)) is None
-    template = harness.request(GetTemplate())
+    node = NodeWithChain(UPGRADE_AT_5)
+    node.submit_blocks(Blocks("genesis - a1..a4", UPGRADE_AT_5).up_to("a4"))
+
+    template = node.request(GetTemplate())
     assert isinstance(template, BlockTemplate)
-    coinbase = template.coinbase(bytes(32), b"x" * 32)
-    solved = next(
-        block
-        for nonce in range(1000)
-        if int.from_bytes((block := template.block(coinbase, template.time, nonce)).hash, "little") <= template.target
-    )
-    assert harness.request(SubmitBlock(solved.raw)) is None
+    miner, extra_data = bytes(32), b"x" * 32
+    attempts = (template.block(template.coinbase(miner, extra_data), template.time, nonce) for nonce in range(1000))
+    solved = next(block for block in attempts if int.from_bytes(block.hash, "little") <= template.target)
+
+    assert node.request(SubmitBlock(solved.raw)) is ACCEPTED
     assert solved.is_marked
 
 
 def test_node_without_the_upgrade_keeps_its_upgraded_peers() -> None:
-    """The upgraded peers decide when to disconnect. Until then, the node can fetch the earlier blocks from them."""
-    harness = PeerHarness(OLD)
-    peer = upgraded_peer(harness)
-    for block in [*TRUNK, *OLD_BRANCH[:2]]:
-        assert harness.request(SubmitBlock(block.raw)) is None
+    node = NodeWithChain(OLD_RULES)
+    peer = connect_upgraded_peer(node)
+
+    # The upgraded peer decides when to disconnect. Until then, the node can fetch the earlier blocks from it.
+    node.submit_blocks(Blocks("genesis - a1..a6", OLD_RULES).up_to("a6"))
+    assert node.height == 6
     assert (peer.farewell, peer.closed) == (None, None)
 
 
 @pytest.mark.parametrize(
-    ("network", "theirs", "ours"), [(OLD, UPGRADE_HELLO, None), (NEW, None, UPGRADE_HELLO)], ids=["ahead", "behind"]
+    ("our_rules", "other_hello", "matching_hello"),
+    [(OLD_RULES, UPGRADED_HELLO, None), (UPGRADE_AT_5, None, UPGRADED_HELLO)],
+    ids=["ahead", "behind"],
 )
-def test_warning_ends_when_the_peer_returns_with_our_rules(network: Network, theirs: Any, ours: Any) -> None:
-    harness = PeerHarness(network)
-    peer = harness.connect_peer(ready=False)
-    peer.greet(named=theirs, listen_port=4000)
+def test_warning_ends_when_the_peer_returns_with_our_rules(
+    our_rules: Network, other_hello: Any, matching_hello: Any
+) -> None:
+    node = NodeWithChain(our_rules)
+    peer = node.connect_peer("203.0.113.9", ready=False)
+    peer.greet(named=other_hello, listen_port=4000)
     peer.leave()
-    harness.connect_peer(ready=False).greet(named=ours, listen_port=4000)
-    harness.connect_peer(peer.address.host, ready=False).greet(named=ours, listen_port=4001)
-    assert len(harness.node.queries.warnings()) == 1, "peers with another host or port do not end the warning"
-    harness.connect_peer(peer.address.host, ready=False).greet(named=ours, listen_port=4000)
-    assert harness.node.queries.warnings() == []
+
+    # The node recognises the peer by its host and its listening port. These two differ in one of them.
+    node.connect_peer("203.0.113.10", ready=False).greet(named=matching_hello, listen_port=4000)
+    node.connect_peer("203.0.113.9", ready=False).greet(named=matching_hello, listen_port=4001)
+    assert len(node.queries.warnings()) == 1
+
+    node.connect_peer("203.0.113.9", ready=False).greet(named=matching_hello, listen_port=4000)
+    assert node.queries.warnings() == []
 
 
 def test_warning_ends_if_the_peer_reconnects_before_disconnecting() -> None:
-    harness = PeerHarness(OLD)
-    stale = upgraded_peer(harness)
-    harness.connect_peer(stale.address.host)
-    stale.leave()
-    assert harness.node.queries.warnings() == []
+    node = NodeWithChain(OLD_RULES)
+    stale_connection = connect_upgraded_peer(node, host="203.0.113.9")
+
+    # The peer returns with the old rules while its first connection is still open.
+    node.connect_peer("203.0.113.9")
+    stale_connection.leave()
+    assert node.queries.warnings() == []
 
 
 def test_warning_ends_a_day_after_the_peer_was_last_seen() -> None:
-    harness = PeerHarness(OLD)
-    first = upgraded_peer(harness)
-    first.leave()
-    harness.move_clock(harness.wall_s + 23 * 3600)
-    returning = harness.connect_peer(first.address.host, ready=False)
-    returning.greet(named=UPGRADE_HELLO)
-    returning.leave()
-    harness.move_clock(harness.wall_s + 24 * 3600 - 1)
-    assert len(harness.node.queries.warnings()) == 1
-    harness.wait(1)
-    assert harness.node.queries.warnings() == []
-    upgraded_peer(harness)
-    assert len(logged_warnings(harness)) == 2, "the warning is logged each time it begins, and not for each connection"
+    node = NodeWithChain(OLD_RULES)
+    connect_upgraded_peer(node, host="203.0.113.9").leave()
+    node.wait(23 * HOUR_S)
+
+    # The second visit starts the day again.
+    connect_upgraded_peer(node, host="203.0.113.9").leave()
+    node.wait(24 * HOUR_S - 1)
+    assert len(node.queries.warnings()) == 1
+    node.wait(1)
+    assert node.queries.warnings() == []
+
+    connect_upgraded_peer(node)
+    assert len(node.logged_warnings()) == 2, "the warning is logged each time it begins, and not for each connection"
 
 
 def test_peer_that_keeps_dialling_counts_once() -> None:
-    harness = PeerHarness(NEW)
-    for block in TRUNK:
-        assert harness.request(SubmitBlock(block.raw)) is None
+    node = NodeWithChain(UPGRADE_AT_5)
+    node.submit_blocks(Blocks("genesis - a1..a4", UPGRADE_AT_5).up_to("a4"))
+
+    # The next block follows the new rules, so the old peer is disconnected each time.
     for _ in range(3):
-        assert harness.connect_peer("203.0.113.9").closed is not None
-    assert harness.node.queries.warnings() == ["peers that do not follow the new rules from block 5 on: 1"]
+        assert node.connect_peer("203.0.113.9").closed is not None
+    assert node.queries.warnings() == ["peers that do not follow the new rules from block 5 on: 1"]
 
 
 def test_moved_upgrade_calls_neither_side_outdated() -> None:
-    postponed = replace(OLD, upgrades=({"height": 500, "max_block_bytes": 100_000},))
-    for ours, theirs in ((NEW, postponed), (postponed, NEW)):
-        harness, height = PeerHarness(ours), theirs.upgrades[0]["height"]
-        harness.connect_peer(ready=False).greet(named={"upgrades": [[height, theirs.rules_at(height).mark]]})
-        (warning,) = harness.node.queries.warnings()
+    upgrade_at_500 = replace(OLD_RULES, upgrades=({"height": 500, "max_block_bytes": 100_000},))
+    hello_with_500 = {"upgrades": [[500, upgrade_at_500.rules_at(500).mark]]}
+
+    for our_rules, other_hello in ((UPGRADE_AT_5, hello_with_500), (upgrade_at_500, UPGRADED_HELLO)):
+        node = NodeWithChain(our_rules)
+        node.connect_peer(ready=False).greet(named=other_hello)
+        (warning,) = node.queries.warnings()
         assert warning.startswith("peers with other rules than this node from block 5 on: 1. Compare [upgrades]")
