@@ -1,4 +1,8 @@
-"""The table of rows by hash, compared with a dict: growth, bulk filling, and colliding hashes."""
+"""The table of rows by hash, compared with a dict: growth, bulk filling, and colliding hashes.
+
+The table is built on an array of 32-byte hashes, and a hash's row is its position in that array. `add` makes the next
+row findable, and `fill` the first rows all at once.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ HASHES = [sha256(number.to_bytes(4, "big")).digest() for number in range(3_000)]
 UNKNOWN = [sha256(number.to_bytes(5, "big")).digest() for number in range(200)]
 
 
-@pytest.fixture(params=["as they fall", "into eight slots", "into one slot"])
+@pytest.fixture(params=["spread evenly", "into eight slots", "into one slot"])
 def hash_count(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int:
     """Makes hashes collide as the parameter says, and returns how many hashes a test may use.
 
@@ -32,11 +36,14 @@ def hash_count(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) 
 
 def test_rows_are_found_while_the_table_grows(hash_count: int) -> None:
     table = HashTable(bytearray(b"".join(HASHES)))
+
+    # After each addition, the new row and an older one must be found.
     for row, block_hash in enumerate(HASHES[:hash_count]):
         assert table.find(block_hash) is None
         table.add(block_hash)
         assert table.find(block_hash) == row
         assert table.find(HASHES[row // 2]) == row // 2
+
     assert [table.find(block_hash) for block_hash in HASHES[:hash_count]] == list(range(hash_count))
     assert [table.find(unknown) for unknown in UNKNOWN] == [None] * len(UNKNOWN)
 
@@ -44,9 +51,12 @@ def test_rows_are_found_while_the_table_grows(hash_count: int) -> None:
 @pytest.mark.parametrize("filled", [0, 1, 127, 128, 129, 255, 256, 257])
 def test_rows_are_found_after_a_bulk_fill_and_later_additions(hash_count: int, filled: int) -> None:
     table = HashTable(bytearray(b"".join(HASHES)))
+
+    # The counts lie around powers of two, because the table's size is one.
     table.fill(filled)
     for block_hash in HASHES[filled:hash_count]:
         table.add(block_hash)
+
     assert [table.find(block_hash) for block_hash in HASHES[:hash_count]] == list(range(hash_count))
     assert table.find(UNKNOWN[0]) is None
 
@@ -62,6 +72,7 @@ def test_table_growth_is_spread_over_the_additions() -> None:
             super()._insert_rows(block_hash, row)
 
     table = CountingTable(bytearray(b"".join(HASHES)))
+
     for block_hash in HASHES:
         before = insertions
         table.add(block_hash)
@@ -74,14 +85,18 @@ def test_truncated_rows_free_their_slots() -> None:
     hashes = bytearray()
     table = HashTable(hashes)
     known: list[bytes] = []
+
+    # Each round adds 40 rows, and then removes all but the first 30.
     for round_number in range(200):
         for number in range(40):
             known.append(sha256(f"{round_number}/{number}".encode()).digest())
             hashes += known[-1]
             table.add(known[-1])
         assert [table.find(each) for each in known] == list(range(len(known)))
+
         removed = known[30:]
         del known[30:], hashes[32 * 30 :]
         table.truncate(30)
         assert [table.find(each) for each in removed] == [None] * len(removed)
+
     assert len(table._slots) <= 512

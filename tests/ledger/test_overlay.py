@@ -1,5 +1,11 @@
 """The overlay agrees with a dictionary model. Reads go through working changes, the batch in progress and the store, in
 every interleaving of writes, commits and crashes.
+
+The overlay holds the ledger's changes until they are in the store. `seal` turns the changes so far into a batch. That
+batch is then being written, then durable, and finally acknowledged, from when on reads of the store show it. An undo
+record has what is needed to disconnect a block, and the index has each header with its status.
+
+Hypothesis calls the rules in random order, and checks every invariant after each.
 """
 
 from __future__ import annotations
@@ -23,10 +29,6 @@ from pychain.ledger.store import Batch, IndexRecord, Status, TransactionPlace
 from tests.support.blocks import plain_block, unsigned
 from tests.support.examples import examples
 from tests.support.header_index import indexed_headers
-
-
-def hash_of(block: Block) -> bytes:
-    return block.hash
 
 
 def digest(name: str) -> bytes:
@@ -211,7 +213,7 @@ class OverlayMachine(RuleBasedStateMachine):
             assert self.overlay.account(key) == self.current.accounts.get(key, ABSENT)
         for block_hash in [
             *(digest(f"body {number}") for number in range(self.body_count + 1)),
-            *map(hash_of, self.blocks),
+            *(block.hash for block in self.blocks),
         ]:
             assert self.overlay.undo(block_hash) == self.current.undo.get(block_hash)
             assert self.overlay.reward(block_hash) == self.current.rewards.get(block_hash)
@@ -246,18 +248,18 @@ def test_overlay_agrees_with_a_dictionary_model() -> None:
 
 
 def test_account_layer_shadows_its_base_without_writing_it() -> None:
-    overlay = Overlay(MemoryStore())
-    overlay.put_accounts({KEYS[0]: Account(balance=5, sequence=1), KEYS[1]: Account(balance=7, sequence=2)})
-    layer = AccountLayer(overlay)
-    layer.changes[KEYS[0]] = ABSENT
-    layer.changes[KEYS[2]] = Account(balance=1, sequence=0)
-    assert [layer.account(key) for key in KEYS[:3]] == [
-        ABSENT,
-        Account(balance=7, sequence=2),
-        Account(balance=1, sequence=0),
-    ]
-    assert [overlay.account(key) for key in KEYS[:3]] == [
-        Account(balance=5, sequence=1),
-        Account(balance=7, sequence=2),
-        ABSENT,
-    ]
+    removed, untouched, created = digest("removed"), digest("untouched"), digest("created")
+    base = Overlay(MemoryStore())
+    base.put_accounts({removed: Account(balance=5, sequence=1), untouched: Account(balance=7, sequence=2)})
+
+    layer = AccountLayer(base)
+    layer.changes[removed] = ABSENT
+    layer.changes[created] = Account(balance=1, sequence=0)
+
+    assert layer.account(removed) == ABSENT
+    assert layer.account(untouched) == Account(balance=7, sequence=2)
+    assert layer.account(created) == Account(balance=1, sequence=0)
+
+    assert base.account(removed) == Account(balance=5, sequence=1)
+    assert base.account(untouched) == Account(balance=7, sequence=2)
+    assert base.account(created) == ABSENT

@@ -1,4 +1,8 @@
-"""Reorganisation plans in specific cases. Random cases are in test_tree_model.py."""
+"""Reorganisation plans in specific cases. Random cases are in test_tree_model.py.
+
+A plan lists the blocks to disconnect, newest first, and those to connect, oldest first. It is stored in one commit, so
+it should be short. A block's name ends with its height.
+"""
 
 from __future__ import annotations
 
@@ -9,19 +13,19 @@ from pychain.ledger.tree import BlockTree, Entry
 from tests.ledger.tree_model import HEAVY_BITS, LIGHT_BITS, grow, rulebook
 
 
-@pytest.fixture
-def tree() -> BlockTree:
-    return BlockTree(rulebook("most-work"))
+def test_plan_to_the_current_tip_is_empty() -> None:
+    tree = BlockTree(rulebook("most-work"))
 
-
-def test_plan_to_the_current_tip_is_empty(tree: BlockTree) -> None:
     plan = plan_reorg(tree, tree.tip)
     assert (plan.fork, plan.disconnect, plan.connect) == (tree.genesis, (), ())
 
 
 @pytest.mark.parametrize("length", [1, EXTENSION_STEP, EXTENSION_STEP + 1, 200])
-def test_extension_is_planned_in_steps(tree: BlockTree, length: int) -> None:
-    chain = grow(tree, tree.genesis, [LIGHT_BITS] * length, bodies=True)
+def test_extension_is_planned_in_steps(length: int) -> None:
+    tree = BlockTree(rulebook("most-work"))
+    chain = grow(tree, on=tree.genesis, length=length, bodies=True)
+
+    # Each plan connects at most `EXTENSION_STEP` blocks, and together they connect the whole chain.
     connected: list[Entry] = []
     while (target := tree.best_candidate()) is not None:
         plan = plan_reorg(tree, target)
@@ -33,49 +37,55 @@ def test_extension_is_planned_in_steps(tree: BlockTree, length: int) -> None:
     assert connected == chain
 
 
-def test_reorganisation_plan_ends_where_it_outweighs_the_tip(tree: BlockTree) -> None:
-    """The plan disconnects three blocks, so the fourth new block is the first with more work than the old tip."""
-    old = grow(tree, tree.genesis, [LIGHT_BITS] * 5, bodies=True)
-    tree.activate(old[-1])
-    new = grow(tree, old[1], [LIGHT_BITS] * 100, nonce=1, bodies=True)
-    target = tree.best_candidate()
-    assert target is new[-1]
-    plan = plan_reorg(tree, target)
-    assert plan.fork is old[1]
-    assert plan.disconnect == (old[4], old[3], old[2])
-    assert plan.connect == tuple(new[:4])
+def test_reorganisation_plan_ends_where_it_outweighs_the_tip() -> None:
+    tree = BlockTree(rulebook("most-work"))
+    _, a2, a3, a4, a5 = grow(tree, on=tree.genesis, length=5, bodies=True)
+    tree.activate(a5)
+    b3, b4, b5, b6, *_, b102 = grow(tree, on=a2, length=100, nonce=1, bodies=True)
+    assert tree.best_candidate() is b102
+
+    # b6 is the first block with more work than the old tip.
+    plan = plan_reorg(tree, b102)
+    assert plan.fork is a2
+    assert plan.disconnect == (a5, a4, a3)
+    assert plan.connect == (b3, b4, b5, b6)
 
 
-def test_plan_connects_enough_light_blocks_to_outweigh_heavy_ones(tree: BlockTree) -> None:
-    """A heavy block has twice the work, so 81 light blocks are needed. That is more than `EXTENSION_STEP`."""
-    old = grow(tree, tree.genesis, [HEAVY_BITS] * 40, bodies=True)
-    tree.activate(old[-1])
-    new = grow(tree, tree.genesis, [LIGHT_BITS] * 100, nonce=1, bodies=True)
-    plan = plan_reorg(tree, new[-1])
-    assert plan.disconnect == tuple(reversed(old))
-    assert plan.connect == tuple(new[:81])
+def test_plan_connects_enough_light_blocks_to_outweigh_heavy_ones() -> None:
+    tree = BlockTree(rulebook("most-work"))
+    heavy = grow(tree, on=tree.genesis, length=40, bits=HEAVY_BITS, bodies=True)
+    tree.activate(heavy[-1])
+    light = grow(tree, on=tree.genesis, length=100, bits=LIGHT_BITS, nonce=1, bodies=True)
+
+    # A heavy block has twice the work, so 81 light blocks are needed. That is more than `EXTENSION_STEP`.
+    plan = plan_reorg(tree, light[-1])
+    assert plan.disconnect == tuple(reversed(heavy))
+    assert plan.connect == tuple(light[:81])
 
 
-def test_plan_after_invalidation_stops_at_the_last_valid_block(tree: BlockTree) -> None:
-    old = grow(tree, tree.genesis, [LIGHT_BITS] * 5, bodies=True)
-    tree.activate(old[-1])
-    tree.invalidate(old[2])
-    target = tree.best_candidate()
-    assert target is old[1]
-    plan = plan_reorg(tree, target)
-    assert plan.fork is old[1]
-    assert plan.disconnect == (old[4], old[3], old[2])
+def test_plan_after_invalidation_stops_at_the_last_valid_block() -> None:
+    tree = BlockTree(rulebook("most-work"))
+    _, a2, a3, a4, a5 = grow(tree, on=tree.genesis, length=5, bodies=True)
+    tree.activate(a5)
+
+    tree.invalidate(a3)
+    assert tree.best_candidate() is a2
+    plan = plan_reorg(tree, a2)
+    assert plan.fork is a2
+    assert plan.disconnect == (a5, a4, a3)
     assert plan.connect == ()
 
 
-def test_plan_after_invalidation_keeps_the_first_commit_small(tree: BlockTree) -> None:
-    """One block of the competing branch already outweighs the valid rest of the old chain, so the plan ends there."""
-    old = grow(tree, tree.genesis, [LIGHT_BITS] * 60, bodies=True)
-    tree.activate(old[-1])
-    new = grow(tree, old[9], [LIGHT_BITS] * 40, nonce=1, bodies=True)
-    tree.invalidate(old[10])
-    target = tree.best_candidate()
-    assert target is new[-1]
-    plan = plan_reorg(tree, target)
+def test_plan_after_invalidation_keeps_the_first_commit_small() -> None:
+    tree = BlockTree(rulebook("most-work"))
+    *_, a10 = grow(tree, on=tree.genesis, length=10, bodies=True)
+    a11, *_, a60 = grow(tree, on=a10, length=50, bodies=True)
+    tree.activate(a60)
+    b11, *_, b50 = grow(tree, on=a10, length=40, nonce=1, bodies=True)
+
+    # The old chain is valid only up to a10, which b11 already outweighs.
+    tree.invalidate(a11)
+    assert tree.best_candidate() is b50
+    plan = plan_reorg(tree, b50)
     assert len(plan.disconnect) == 50
-    assert plan.connect == (new[0],)
+    assert plan.connect == (b11,)

@@ -1,4 +1,9 @@
-"""The block tree's walks on long chains, its locators, and special cases of choosing the tip."""
+"""The block tree's walks on long chains, its locators, and special cases of choosing the tip.
+
+The tree keeps each header in a numbered row of its index. `best_header` is the valid header with most weight.
+`best_candidate` is the block that should become the tip, or None if the tip should stay. It needs the bodies of its
+whole branch. A block's name ends with its height.
+"""
 
 from __future__ import annotations
 
@@ -50,11 +55,11 @@ def long_tree(request: pytest.FixtureRequest) -> Iterator[BlockTree]:
         patch.setattr(tree_module, "PackedHeaders", CountedHeaders)
         tree = BlockTree(rulebook("most-work"))
         if request.param == "beyond the base":
-            grow(tree, tree.genesis, [LIGHT_BITS])
-            grow(tree, tree.genesis, [LIGHT_BITS], nonce=9)
-        entry = grow(tree, tree.genesis, [LIGHT_BITS] * LENGTH, nonce=2)[-1]
+            grow(tree, on=tree.genesis, length=1)
+            grow(tree, on=tree.genesis, length=1, nonce=9)
+        entry = grow(tree, on=tree.genesis, length=LENGTH, nonce=2)[-1]
         for fork in FORK_HEIGHTS:
-            grow(tree, entry.ancestor(fork), [LIGHT_BITS] * min(2_000, LENGTH - fork), nonce=1)
+            grow(tree, on=entry.ancestor(fork), length=min(2_000, LENGTH - fork), nonce=1)
         yield tree
 
 
@@ -74,6 +79,8 @@ def trunk(long_tree: BlockTree) -> list[Entry]:
 
 def test_ancestor_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, trunk: list[Entry]) -> None:
     assert len(trunk) == LENGTH + 1
+
+    # From each start, look up every 997th height, the first 40 heights, and the start itself.
     most_steps = 0
     for start in (LENGTH, LENGTH - 1, 65_536, 65_535, 40_000, 17, 1, 0):
         for height in {*range(0, start + 1, 997), *range(min(40, start + 1)), start}:
@@ -84,20 +91,22 @@ def test_ancestor_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, t
 
 
 def test_fork_point_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, trunk: list[Entry]) -> None:
-    ends = [leaf for leaf in long_tree.leaves() if leaf.header.nonce == 1]  # the tips of the branches
-    for end, fork in zip(ends, FORK_HEIGHTS, strict=True):
+    branch_tips = [leaf for leaf in long_tree.leaves() if leaf.header.nonce == 1]  # the branches have nonce 1
+    for branch_tip, fork in zip(branch_tips, FORK_HEIGHTS, strict=True):
         for other in (trunk[-1], trunk[fork], trunk[min(fork + 5, LENGTH)]):
             CountedHeaders.steps = 0
-            assert long_tree.fork_point(end, other) is long_tree.fork_point(other, end) is trunk[fork]
+            assert long_tree.fork_point(branch_tip, other) is long_tree.fork_point(other, branch_tip) is trunk[fork]
             assert CountedHeaders.steps <= 2 * 4 * MAX_STEPS
 
 
 def test_descends_from_is_correct_on_a_long_chain(long_tree: BlockTree, trunk: list[Entry]) -> None:
-    end = next(leaf for leaf in long_tree.leaves() if long_tree.fork_point(leaf, trunk[-1]) is trunk[777])
+    # The tip of the branch that leaves the main chain after height 777.
+    branch_tip = next(leaf for leaf in long_tree.leaves() if long_tree.fork_point(leaf, trunk[-1]) is trunk[777])
+
     assert trunk[-1].descends_from(trunk[-1])
     assert trunk[-1].descends_from(trunk[778])
-    assert end.descends_from(trunk[777])
-    assert not end.descends_from(trunk[778])
+    assert branch_tip.descends_from(trunk[777])
+    assert not branch_tip.descends_from(trunk[778])
     assert not trunk[777].descends_from(trunk[778])
 
 
@@ -108,7 +117,8 @@ def test_ancestors_and_fork_points_match_a_naive_walk(parents: list[tuple[int, i
     paths = [[tree.genesis]]
     for nonce, (pick, bits) in enumerate(parents):
         path = paths[pick % len(paths)]
-        paths.append([*path, add(tree, child_header(path[-1].header, bits, nonce))])
+        paths.append([*path, add(tree, child_header(path[-1].header, bits=bits, nonce=nonce))])
+
     for path in paths:
         assert [path[-1].ancestor(height) for height in range(len(path))] == path
         for other in paths:
@@ -132,32 +142,42 @@ def test_median_time_of_an_entry_matches_its_headers(times: list[int]) -> None:
 # --- locators
 
 
-@pytest.mark.parametrize("height", [0, 1, 9, 10, 11, 50, 1000, LENGTH])
-def test_locators_step_back_at_doubling_distances(long_tree: BlockTree, trunk: list[Entry], height: int) -> None:
-    heights = []
-    for block_hash in long_tree.locator(trunk[height]):
-        entry = long_tree.get(block_hash)
-        assert entry is not None
-        heights.append(entry.height)
-    distances = [1] * 9 + [2 ** (step + 1) for step in range(20)]
-    expected = [height]
-    while expected[-1] - distances[len(expected) - 1] > 0:
-        expected.append(expected[-1] - distances[len(expected) - 1])
-    assert heights == (expected if height == 0 else [*expected, 0])
+@pytest.mark.parametrize(
+    ("height", "expected"),
+    [
+        (0, [0]),
+        (1, [1, 0]),
+        (9, [9, 8, 7, 6, 5, 4, 3, 2, 1, 0]),
+        (10, [10, 9, 8, 7, 6, 5, 4, 3, 2, 1, 0]),
+        (11, [11, 10, 9, 8, 7, 6, 5, 4, 3, 2, 0]),
+        (50, [*range(50, 40, -1), 39, 35, 27, 11, 0]),
+        (1000, [*range(1000, 990, -1), 989, 985, 977, 961, 929, 865, 737, 481, 0]),
+        (66_000, [*range(66_000, 65_990, -1), *[65_993 - 2**power for power in range(2, 17)], 0]),
+    ],
+)
+def test_locators_step_back_at_doubling_distances(
+    long_tree: BlockTree, trunk: list[Entry], height: int, expected: list[int]
+) -> None:
+    """A locator lists the last ten blocks, then steps back by 2, 4, 8 and so on, and ends with genesis."""
+    assert list(long_tree.locator(trunk[height])) == [trunk[each].hash for each in expected]
 
 
 def test_locator_finds_a_block_near_the_fork_point(long_tree: BlockTree, trunk: list[Entry]) -> None:
     long_tree.activate(trunk[-1])
     unknown = b"\x07" * 32
-    for end in long_tree.leaves():
-        fork = long_tree.fork_point(end, trunk[-1])
-        found = long_tree.find_locator([unknown, *long_tree.locator(end)])
+
+    # The steps of a locator double, so it overshoots the fork point by at most about the branch's length.
+    for branch_tip in long_tree.leaves():
+        fork = long_tree.fork_point(branch_tip, trunk[-1])
+        found = long_tree.find_locator([unknown, *long_tree.locator(branch_tip)])
         assert found.height <= fork.height
         assert found is trunk[found.height]
-        assert end.height - found.height <= 2 * (end.height - fork.height) + 10
+        assert branch_tip.height - found.height <= 2 * (branch_tip.height - fork.height) + 10
+
     assert long_tree.find_locator([]) is long_tree.genesis
     assert long_tree.find_locator([unknown]) is long_tree.genesis
-    long_tree.activate(long_tree.genesis)
+
+    long_tree.activate(long_tree.genesis)  # other tests share the tree
 
 
 # --- fork choice
@@ -171,16 +191,19 @@ def test_tie_goes_to_the_branch_whose_bodies_arrived_first() -> None:
            \\-> c1 -> c2
     """
     tree = BlockTree(rulebook("most-work"))
-    (a1,) = grow(tree, tree.genesis, [LIGHT_BITS], bodies=True)
+    (a1,) = grow(tree, on=tree.genesis, length=1, bodies=True)
     tree.activate(a1)
-    b1, b2 = grow(tree, tree.genesis, [LIGHT_BITS] * 2, nonce=1)
-    c1, c2 = grow(tree, tree.genesis, [LIGHT_BITS] * 2, nonce=2)
+    b1, b2 = grow(tree, on=tree.genesis, length=2, nonce=1)
+    c1, c2 = grow(tree, on=tree.genesis, length=2, nonce=2)
     assert tree.best_header is b2
     assert tree.best_candidate() is None
+
+    # Branch c is complete first, and stays the choice when b is complete too.
     tree.mark_bodies_stored([c2.row, b1.row, c1.row])
     assert tree.best_candidate() is c2
     tree.mark_bodies_stored([b2.row])
     assert tree.best_candidate() is c2
+
     tree.activate(c2)
     assert tree.best_candidate() is None
     assert is_active(tree, c1)
@@ -190,54 +213,63 @@ def test_tie_goes_to_the_branch_whose_bodies_arrived_first() -> None:
 def test_branch_of_equal_weight_never_moves_the_tip() -> None:
     """Under the rule `longest`, three heavy blocks weigh as much as three light ones."""
     tree = BlockTree(rulebook("longest"))
-    tree.activate(grow(tree, tree.genesis, [LIGHT_BITS] * 3, bodies=True)[-1])
-    grow(tree, tree.genesis, [HEAVY_BITS] * 3, nonce=1, bodies=True)
+    tree.activate(grow(tree, on=tree.genesis, length=3, bodies=True)[-1])
+
+    grow(tree, on=tree.genesis, length=3, bits=HEAVY_BITS, nonce=1, bodies=True)
     assert tree.best_candidate() is None
 
 
 def test_longest_and_most_work_rules_choose_different_tips() -> None:
-    """Three light blocks compete with two heavy ones."""
-    chosen = {}
-    for name in ("longest", "most-work"):
-        tree = BlockTree(rulebook(name))
-        light = grow(tree, tree.genesis, [LIGHT_BITS] * 3, bodies=True)[-1]
-        heavy = grow(tree, tree.genesis, [HEAVY_BITS] * 2, nonce=1, bodies=True)[-1]
-        chosen[name] = {light: "light", heavy: "heavy"}[tree.best_candidate() or tree.genesis]
-    assert chosen == {"longest": "light", "most-work": "heavy"}
+    for fork_choice, winner in (("longest", "light"), ("most-work", "heavy")):
+        tree = BlockTree(rulebook(fork_choice))
+
+        # Three light blocks have work 6, and two heavy ones have work 8.
+        branches = {
+            "light": grow(tree, on=tree.genesis, length=3, bits=LIGHT_BITS, bodies=True),
+            "heavy": grow(tree, on=tree.genesis, length=2, bits=HEAVY_BITS, nonce=1, bodies=True),
+        }
+        assert tree.best_candidate() is branches[winner][-1]
 
 
 def test_invalidating_the_tip_falls_back_and_reconsidering_returns() -> None:
     tree = BlockTree(rulebook("most-work"))
-    a = grow(tree, tree.genesis, [LIGHT_BITS] * 3, bodies=True)
-    b = grow(tree, tree.genesis, [LIGHT_BITS] * 2, nonce=1, bodies=True)
-    tree.activate(a[-1])
-    tree.pop_changes()
-    tree.invalidate(a[0])
-    assert tree.pop_changes() == tree.headers.records([a[0].row])
-    assert [entry.invalid for entry in a] == [True] * 3
+    a1, a2, a3 = grow(tree, on=tree.genesis, length=3, bodies=True)
+    b1, b2 = grow(tree, on=tree.genesis, length=2, nonce=1, bodies=True)
+    tree.activate(a3)
+    tree.pop_changes()  # the records that must be stored, from now on
+
+    # Only a1 is stored as invalid. Its descendants are invalid because of it.
+    tree.invalidate(a1)
+    assert tree.pop_changes() == tree.headers.records([a1.row])
+    assert [entry.invalid for entry in (a1, a2, a3)] == [True] * 3
     assert tree.valid_tip is tree.genesis
-    assert tree.best_candidate() is b[-1]
-    tree.activate(b[-1])
-    tree.invalidate(b[0])
+    assert tree.best_candidate() is b2
+    tree.activate(b2)
+
+    tree.invalidate(b1)
     assert tree.best_candidate() is tree.genesis
     tree.activate(tree.genesis)
     assert tree.best_candidate() is None
     tree.pop_changes()
-    tree.reconsider(a[2])
-    assert tree.pop_changes() == tree.headers.records([a[0].row])
+
+    # Reconsidering a3 also clears its ancestor a1, but not the other branch.
+    tree.reconsider(a3)
+    assert tree.pop_changes() == tree.headers.records([a1.row])
     assert not tree.changed
-    assert tree.best_candidate() is a[2]
-    assert b[0].invalid
+    assert tree.best_candidate() is a3
+    assert b1.invalid
 
 
 def test_child_of_an_invalid_block_is_invalid_when_added() -> None:
     tree = BlockTree(rulebook("most-work"))
-    (a1,) = grow(tree, tree.genesis, [LIGHT_BITS], bodies=True)
+    (a1,) = grow(tree, on=tree.genesis, length=1, bodies=True)
     tree.invalidate(a1)
-    (a2,) = grow(tree, a1, [LIGHT_BITS], bodies=True)
+
+    (a2,) = grow(tree, on=a1, length=1, bodies=True)
     assert a2.invalid
     assert tree.best_header is tree.genesis
     assert tree.best_candidate() is None
+
     tree.reconsider(a2)
     assert tree.best_header is a2
     assert tree.best_candidate() is a2
@@ -252,24 +284,26 @@ def test_forgotten_headers_leave_no_trace_in_the_tree(seed: int) -> None:
     random = Random(seed)
     reverted, other = BlockTree(rulebook("most-work")), BlockTree(rulebook("most-work"))
 
-    def grow_random_branches(trees: list[BlockTree], nonce: int) -> None:
+    def grow_random_branches(trees: list[BlockTree], *, nonce: int) -> None:
         for number in range(6):
             parent = trees[0].headers.hash(random.randrange(len(trees[0])))
             length = random.randrange(1, 40)
             for tree in trees:
                 entry = tree.get(parent)
                 assert entry is not None
-                grow(tree, entry, [LIGHT_BITS] * length, nonce=100 * nonce + number, bodies=number % 3 > 0)
+                grow(tree, on=entry, length=length, nonce=100 * nonce + number, bodies=number % 3 > 0)
 
-    grow_random_branches([reverted, other], 1)
-    count = len(other)
-    grow_random_branches([reverted], 2)
-    forgotten = [reverted.headers.hash(row) for row in range(count, len(reverted))]
-    assert [record.hash for record in reverted.forget(count)] == forgotten
+    grow_random_branches([reverted, other], nonce=1)
+    rows_to_keep = len(other)
+    grow_random_branches([reverted], nonce=2)
+
+    forgotten = [reverted.headers.hash(row) for row in range(rows_to_keep, len(reverted))]
+    assert [record.hash for record in reverted.forget(rows_to_keep)] == forgotten
     assert [reverted.get(each) for each in forgotten] == [None] * len(forgotten)
+
     for nonce in (3, 4):
         assert snapshot(reverted) == snapshot(other)
-        grow_random_branches([reverted, other], nonce)
+        grow_random_branches([reverted, other], nonce=nonce)
 
 
 def snapshot(tree: BlockTree) -> object:

@@ -1,4 +1,8 @@
-"""Random trees agree with a brute-force model while they grow, lose bodies, are invalidated, reorganise and restart."""
+"""Random trees agree with a brute-force model while they grow, lose bodies, are invalidated, reorganise and restart.
+
+Hypothesis calls the rules in random order, and checks every invariant after each. An `Entry` is a block in the real
+tree, and a `ModelBlock` is the same block in the model. A block is linked if it and all its ancestors have bodies.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +61,7 @@ class TreeMachine(RuleBasedStateMachine):
         block = self.model.blocks[pick % len(self.model.blocks)]
         branch = []
         for bits in chain:
-            block = self.model.add(child_header(block.header, bits, len(self.model.blocks)), block)
+            block = self.model.add(child_header(block.header, bits=bits, nonce=len(self.model.blocks)), block)
             assert add(self.tree, block.header).header is block.header
             branch.append(block)
         if bodies != "none":

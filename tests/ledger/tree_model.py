@@ -23,24 +23,28 @@ class ToyRulebook(Rulebook):
 
 
 def rulebook(fork_choice: str) -> Rulebook:
+    """Returns rules under which a chain's weight is its work ("most-work"), its height ("longest"), or "toy"."""
     if fork_choice == "toy":
         return ToyRulebook(spec_of(Network()))
     return Rulebook(spec_of(Network(fork_choice=fork_choice)))
 
 
-def child_header(parent: Header, bits: int, nonce: int) -> Header:
+def child_header(parent: Header, *, bits: int, nonce: int) -> Header:
     """Returns a header on a parent, made unique by the nonce. The tree does not check its proof of work."""
     return new_header(1, parent.hash, bytes(32), parent.time + 1, bits, nonce)
 
 
-def grow(tree: BlockTree, parent: Entry, chain: list[int], *, nonce: int = 0, bodies: bool = False) -> list[Entry]:
-    """Add a branch on `parent`, with one header for each bits value in `chain`. Returns the new entries.
+def grow(
+    tree: BlockTree, *, on: Entry, length: int, bits: int = LIGHT_BITS, nonce: int = 0, bodies: bool = False
+) -> list[Entry]:
+    """Add a branch of headers after the block `on`, without moving the tip. Returns the new entries, oldest first.
 
-    A different `nonce` gives a different branch. With `bodies`, the blocks are also marked as having bodies.
+    nonce: each value gives another branch on the same block.
+    bodies: whether the blocks' bodies are marked as stored. Only then can they become the tip.
     """
-    branch = []
-    for bits in chain:
-        parent = add(tree, child_header(parent.header, bits, nonce))
+    branch, parent = [], on
+    for _ in range(length):
+        parent = add(tree, child_header(parent.header, bits=bits, nonce=nonce))
         branch.append(parent)
     if bodies:
         tree.mark_bodies_stored([entry.row for entry in branch])
