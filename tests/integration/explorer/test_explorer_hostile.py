@@ -96,3 +96,4 @@ def test_trusted_types_block_markup_from_strings(node: ApiNode, chromium: Browse
     for attempt in ("main.innerHTML = text", "main.insertAdjacentHTML('beforeend', text)", "document.write(text)"):
         script = f"const main = document.body, text = '1'; try {{ {attempt} }} catch (error) {{ return error.name }}"
         assert chromium.js(script) == "TypeError"
+    chromium.console_messages()  # The next test shares the browser, and must not find these errors.
