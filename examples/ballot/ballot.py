@@ -9,7 +9,7 @@ class Poll(Record):
 
 
 class Ballot(Application):
-    """Everyone who is admitted to a poll has one vote. It is not secret: all who take part can see how you vote."""
+    """Everyone whom the organiser adds to a poll has one vote. It is not secret: the others can see how you vote."""
 
     name = "ballot"
     polls: Table[str, Poll]
@@ -32,11 +32,11 @@ class Ballot(Application):
 
     @action
     def admit(self, tx: Transaction, poll: str, voter: Address) -> None:
-        """For the organiser: lets one person vote in your poll. Admitting them again gives no second vote."""
+        """For the organiser: adds one person to your poll as a voter. Adding them again gives no second vote."""
         require(poll in self.polls and self.polls[poll].owner == tx.sender, "this is not your poll")
         self.may_vote.setdefault((poll, voter), True)
 
     @view
     def result(self, poll: str) -> dict[str, int]:
-        """The number of votes for each option that has any."""
+        """The number of votes for each option that has any. In the list "May vote", "no" means: has voted already."""
         return {option: count for (_, option), count in self.counts.items(poll)}

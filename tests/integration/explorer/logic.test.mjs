@@ -57,7 +57,7 @@ test("empty fields, groups and rows", () => {
   assert.deepEqual(read(pair(ADDRESS, BOOL), ["anna", "false"]), ["net1anna", false]);
   assert.throws(() => read(BOOL, ""), /Yes or No/);
   assert.throws(() => read(ADDRESS, "nobody"), { isUnknownName: true });
-  assert.throws(() => read(optional(pair(INT, INT)), ["1", ""]), /Part 2 needs a number/);
+  assert.throws(() => read(optional(pair(INT, INT)), ["1", ""]), /Answer 2 of 2 needs a number/);
 });
 
 test("a new field has its default, or one empty row", () => {

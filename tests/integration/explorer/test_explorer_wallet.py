@@ -157,6 +157,7 @@ def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(
         phone.view(screen)
         phone.until(lambda: phone.overflow <= 0)
     assert node.call("getrawmempool") == []
+    assert [each.text for each in phone.find("main .primary") if each.is_displayed()] == ["Confirm and send"]
     tap(phone, "Confirm and send")
     phone.wait_for_text("Sent 1.5 coins to")
     node.generate(1)
@@ -216,7 +217,7 @@ def test_forgotten_key_cannot_read_and_its_link_restores_it_at_another_address(
     tap(phone, "Forget this key")
     assert stored_key(phone) is not None
     tap(phone, "Yes, forget it")
-    phone.wait_for_text("This browser has no key")
+    phone.wait_for_text("Your card is needed")
     phone.one("#pulse[data-state=locked]")
     assert (stored_key(phone), phone.js("return document.cookie")) == (None, "")
     phone.go("/blocks")
@@ -247,7 +248,8 @@ def test_created_key_shows_the_command_and_works_once_it_has_a_name(phone: Brows
         assert "Stratum" not in phone.text
     assert shell("network", "revoke", "newcomer").code == 0
     wait_for_route(phone, "/wallet")
-    phone.wait_for_text("This key was revoked")
+    phone.wait_for_text("Your card was revoked")
+    assert "keep your card" not in phone.text.lower()
     assert (phone.texts("#wallet"), "pychain network" in phone.text) == (["newcomer (revoked)"], False)
 
 
@@ -304,7 +306,7 @@ def test_browser_without_ed25519_or_storage_shows_the_cause(
 ) -> None:
     (link,) = make_links(shell, phone.base, message.replace(" ", "-"))
     phone.pass_warning(f"{phone.base}/#/wallet")
-    phone.wait_for_text("This browser has no key")
+    phone.wait_for_text("Your card is needed")
     phone.js(defect)
     phone.driver.get(link["link"])
     phone.wait_for_text(message)
@@ -339,7 +341,7 @@ def test_application_page_explains_why_a_stored_key_is_unusable(phone: Browser, 
 def test_refused_cookie_is_reported_and_not_mistaken_for_an_unnamed_key(phone: Browser, shell: Shell) -> None:
     (link,) = make_links(shell, phone.base, "no-cookies")
     phone.pass_warning(f"{phone.base}/#/wallet")
-    phone.wait_for_text("This browser has no key")
+    phone.wait_for_text("Your card is needed")
     phone.js("const send = fetch; window.fetch = (url, options) => send(url, { ...options, credentials: 'omit' })")
     phone.driver.get(link["link"])
     phone.until(lambda: phone.find(".warning") or "no name" in phone.text)

@@ -19,15 +19,24 @@ export function stableCard(id, title, ...children) {
   return made;
 }
 
+/** Returns the words of a typed phrase. A card's link, or its hex digits, have none. */
+const wordsOf = (text) => (/\/|[0-9a-f]{16}/i.test(text) ? [] : (text.match(/\p{L}+/gu) ?? []));
+
 /** Returns the card that asks for a participant's card. `onKey` is called when its typed words were accepted. */
 export function cardPrompt(onKey, ...more) {
   const outcome = h("div", { class: "outcome", role: "status" });
   const field = textField({ name: "secret", required: true });
   const send = h("button", { class: "button primary" }, "Use this key");
-  const form = h("form", null, h("label", null, "Or type the 12 words on your card, or paste its link", field), send);
+  // A phone's field shows only a few words, so all of them are repeated below it.
+  const typed = h("ol", { class: "typed", translate: "no", "aria-label": "The words that you have typed" });
+  const label = h("label", null, "Or type the 12 words on your card, with spaces between them. They are your key, which proves who you are.", field);
+  const form = h("form", null, label, typed, send);
   const attempt = (work) => whileBusy(send, () => work().catch((error) => patch(outcome, h("p", { class: "problem" }, visible(sentence(error))))));
   const adopt = (phrase) => identity.adopt(phrase).then(onKey);
-  form.addEventListener("input", () => outcome.replaceChildren());
+  form.addEventListener("input", () => {
+    outcome.replaceChildren();
+    typed.replaceChildren(...wordsOf(field.value).map((word) => h("li", null, word)));
+  });
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     attempt(async () => {
@@ -36,7 +45,7 @@ export function cardPrompt(onKey, ...more) {
       outcome.replaceChildren(strangerWarning(() => attempt(() => adopt(phrase))));
     });
   });
-  const scan = h("p", null, "This browser has no key yet. Scan the QR code on your card with this phone's camera.");
+  const scan = h("p", null, "This page does not know yet who you are. Scan the QR code on your card with this phone's camera.");
   return stableCard("new", "Your card is needed", scan, form, outcome, more);
 }
 
@@ -50,8 +59,10 @@ export async function isStranger(phrase) {
 
 /** A link has no checksum, and one in 16 wrong phrases passes its own. A name for such a key would be a second, empty account. */
 export function strangerWarning(useAnyway) {
-  const text = "This key has no name here, so there is probably a typing mistake. Compare what you typed with your card, and try again.";
-  return h("div", { class: "question" }, h("p", { class: "problem" }, text), h("div", null, button("It is right, use it anyway", useAnyway)));
+  const text = "What you typed belongs to nobody here, so there is probably a typing mistake. Compare it with your card, and try again.";
+  const advice = h("p", null, "If it is from a card, ask the organiser. If you go on, you cannot take part until the organiser has added you.");
+  const anyway = h("details", { class: "also" }, h("summary", null, "I have found no mistake"), advice, button("Go on as an unknown person", useAnyway));
+  return h("div", { class: "question" }, h("p", { class: "problem" }, text), anyway);
 }
 
 /** Returns the remembered link if it leads to an action, and null otherwise. It leads there only once. */
@@ -72,8 +83,8 @@ export async function homeOf(status) {
 
 /** Returns the card for a revoked key. It offers no command, because whoever has found a lost card may be reading it. */
 export function revokedCard(name) {
-  const text = ["The card of ", h("strong", null, name), " was revoked, so it no longer works. Ask the organiser for a new card, and scan it."];
-  return stableCard(`revoked-${name}`, "This key was revoked", h("p", null, text));
+  const text = ["The card of ", h("strong", null, name), " was revoked: it has been cancelled, and no longer works. Ask the organiser for a new card, and scan it."];
+  return stableCard(`revoked-${name}`, "Your card was revoked", h("p", null, text));
 }
 
 /** Returns the name that the browser's key had if it is revoked, and null otherwise. */

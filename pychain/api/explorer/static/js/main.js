@@ -137,6 +137,7 @@ function reload() {
   const { address, name } = identity.node ?? {};
   const revoked = ownRevokedName() && `${ownRevokedName()} (revoked)`;
   document.getElementById("wallet-name").textContent = address ? (revoked ?? nameOf(address) ?? name ?? `${address.slice(0, 8)}…${address.slice(-4)}`) : "Wallet";
+  document.getElementById("wallet").classList.toggle("has-key", Boolean(address));
   live.dispatchEvent(new CustomEvent("reload"));
 }
 

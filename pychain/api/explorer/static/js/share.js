@@ -19,7 +19,7 @@ export function share(title, fragment) {
     h("header", null, h("h2", null, title), h("span", { class: "quiet" }, "Scan this code with your phone's camera."), button("Close", () => dialog.close())),
     LOOPBACK.test(location.hostname) && h("p", { class: "warning" }, warning),
     code(link),
-    h("footer", null, h("p", { class: "hex" }, link), copyButton(link, "Copy the link")),
+    h("footer", null, h("p", { class: "hex" }, breakable(link)), copyButton(link, "Copy the link")),
   );
   const close = () => dialog.close();
   addEventListener("hashchange", close);
@@ -30,6 +30,9 @@ export function share(title, fragment) {
   document.body.append(dialog);
   dialog.showModal();
 }
+
+/** Returns the pieces of a link, so that a line breaks between them and not within a word. */
+const breakable = (link) => link.split(/(?<=[/?&])/).map((piece) => [piece, h("wbr")]);
 
 function code(link) {
   const problem = (text) => h("p", { class: "code problem", role: "alert" }, text);

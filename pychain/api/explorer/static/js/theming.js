@@ -8,7 +8,7 @@ export function theme(button, picture) {
   const show = () => {
     const chosen = root.dataset.theme ?? "auto";
     picture.setAttribute("href", `#i-${chosen}`);
-    button.title = `Theme: ${NAMES[chosen]}`;
+    button.title = `Colours: ${NAMES[chosen]}`;
     button.setAttribute("aria-label", button.title);
   };
   button.addEventListener("click", () => {

@@ -41,7 +41,7 @@ export function kindOf(schema) {
 export function partsOf(schema) {
   const { properties, prefixItems } = innerOf(schema);
   if (properties) return Object.entries(properties).map(([key, each]) => ({ key, label: labelOf(key), schema: each }));
-  return prefixItems.map((each, key) => ({ key, label: `Part ${key + 1}`, schema: each }));
+  return prefixItems.map((each, key) => ({ key, label: `Answer ${key + 1} of ${prefixItems.length}`, schema: each }));
 }
 
 /** Returns a record's object or a tuple's list, with the result of `make` for each part. */

@@ -75,10 +75,10 @@ export function app(page) {
     page.show(
       details.name,
       keyed("heading", heading(labelOf(details.name), (!isReadable || details.error) && stateBadge(details))),
-      isWhole ? docstring(details.description) : h("a", { href: `#/app/${details.name}` }, `← All of ${labelOf(details.name)}`),
+      isWhole ? docstring(details.description) : backLink(details),
       warnings(details),
       isWhole && !status.development && obstacle,
-      actionItems.length > 0 && keyed("actions", card("What you can do", null, itemList("actions"))),
+      actionItems.length > 0 && keyed("actions", card("What you can do", h("span", { class: "quiet" }, "“Share” makes a link to a form, with what you have filled in."), itemList("actions"))),
       viewItems.length > 0 && keyed("views", card("What you can look up", null, itemList("views"))),
       cards,
       detailsCard(details),
@@ -116,6 +116,9 @@ function itemsOf(known, schemas, create) {
     return known.get(name);
   });
 }
+
+/** Returns the link from a part of an application to its whole page. */
+export const backLink = ({ name }) => h("a", { class: "back", href: `#/app/${name}` }, `← ${labelOf(name)}: all forms and results`);
 
 export function warnings({ error, history_changed: hasChanged, previous, peers_differing: differing }) {
   const lines = [

@@ -11,7 +11,11 @@ import { accountLink, button, copyButton, facts, heading, question, transactionL
 import { addressCard, balanceTiles } from "./account.js";
 import { findObstacle } from "./key.js";
 
-const LOCKED = `This node shows its chain only to ${identity.needsPassword ? "" : "named accounts and to "}API users.`;
+const PASSWORD_ADVICE = identity.needsPassword
+  ? "This node shows its chain only to API users."
+  : "With a card you need no password. The people who run this site can get in with theirs, which is called an API password.";
+const KEY_ADVICE = "Your key is a list of secret words, also called the recovery phrase. This browser may forget them, so keep your card or write them down. Nothing else brings your account back.";
+const REVOKED_KEY_ADVICE = "This browser still has the words of the old card (its “recovery phrase”). You do not need them for a new card.";
 
 export function wallet(page) {
   /** The page that needed a login, if one has led here. It is empty for the first page, and null if none has. */
@@ -21,7 +25,7 @@ export function wallet(page) {
     const [obstacle, status] = await Promise.all([findObstacle(), page.live.readStatus().catch(nullIfLocked)]);
     const parts = obstacle ?? (node ? await withKey(page, node, status, () => refresh()) : withoutKey(() => leadOn(page, wanted)));
     const name = node && (nameOf(node.address) ?? node.name);
-    page.show("Wallet", heading("Wallet", name && h("p", { class: "sub" }, name)), parts, status === null && ownRevokedName() === null && passwordCard(wanted ?? ""));
+    page.show("Wallet", heading("Wallet", h("p", { class: "sub" }, name ?? "Who you are on these pages")), parts, status === null && ownRevokedName() === null && passwordCard(wanted ?? ""));
   });
   page.on("change", refresh);
   page.poll(refresh);
@@ -48,7 +52,7 @@ function passwordCard(wanted) {
     await identity.usePassword(true);
     location.replace(`#/${wanted}`);
   };
-  return stableCard("password", "API password", h("p", { class: "quiet" }, LOCKED), h("div", null, button("Use an API password", use)));
+  return stableCard("password", identity.needsPassword ? "API password" : "For the organiser", h("p", { class: "quiet" }, PASSWORD_ADVICE), h("div", null, button("Use an API password", use)));
 }
 
 // --- without a key
@@ -58,10 +62,10 @@ function withoutKey(onKey) {
   if (identity.problem) return [notice("problem", "The stored key cannot be used. ", sentence(identity.problem)), keyCard("unusable")];
   const outcome = h("p", { role: "status" });
   const create = () => identity.client.newPhrase().then((phrase) => identity.adopt(phrase)).catch((error) => patch(outcome, problem(sentence(error))));
-  const advice = "Never enter the phrase of a wallet that holds value. The key is stored unencrypted, and whoever serves this page can read it.";
+  const advice = "Never type words that protect real money. This browser keeps the words without a password, and the people who run this site can read them.";
   return [
     cardPrompt(onKey, h("p", { class: "quiet" }, advice)),
-    stableCard("create", "No card?", h("p", { class: "quiet" }, "Ask the organiser for one, or make a new key of your own."), h("div", null, button("Create a key", create)), outcome),
+    stableCard("create", "No card?", h("p", { class: "quiet" }, "Ask the organiser for one. If there are no cards, “Create a key” gives you 12 new words for a new, empty account."), h("div", null, button("Create a key", create)), outcome),
   ];
 }
 
@@ -70,7 +74,7 @@ function withoutKey(onKey) {
 async function withKey(page, node, status, onSent) {
   const { address } = node;
   const temporary = identity.isTemporary && notice("temporary", "This browser refuses to store the key, so the key lasts only until you close or reload this page. Keep your link or recovery phrase.");
-  if (ownRevokedName() !== null) return [revokedCard(ownRevokedName()), keyCard(address)];
+  if (ownRevokedName() !== null) return [revokedCard(ownRevokedName()), keyCard(`revoked-${address}`, REVOKED_KEY_ADVICE)];
   if (status === null) return [temporary, explainLocked(node), keyCard(address)];
   const account = await page.get(`account/${address}`);
   const mayPay = !status.closed || (nameOf(address) ?? node.name) !== null;
@@ -153,7 +157,7 @@ function confirmPayment(node, { to, amount, memo, fee }, form, outcome, onSent) 
   );
 }
 
-function keyCard(id) {
+function keyCard(id, advice = KEY_ADVICE) {
   const shown = h("div", { role: "status" });
   const showPhrase = () => {
     const words = h("p", { class: "hex phrase" }, identity.phrase);
@@ -164,6 +168,5 @@ function keyCard(id) {
     const text = "Without its card or recovery phrase, the key and its coins are then lost.";
     shown.replaceChildren(question(text, "Yes, forget it", "Cancel", (isWanted) => (isWanted ? identity.forget() : (shown.replaceChildren(), forget.focus()))));
   });
-  const about = "Browsers erase their storage. Keep your card or the recovery phrase, because nothing else brings the key back.";
-  return stableCard(`key-${id}`, "Your key", h("p", { class: "quiet" }, about), h("div", null, identity.phrase && button("Show recovery phrase", showPhrase), forget), shown);
+  return stableCard(`key-${id}`, "Your key", h("p", { class: "quiet" }, advice), h("div", null, identity.phrase && button("Show recovery phrase", showPhrase), forget), shown);
 }
