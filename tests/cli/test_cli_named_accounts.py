@@ -170,6 +170,7 @@ def test_class_list_gives_cards_only_to_new_people(shell: Shell, node: Daemon) -
     again = shell(*link, "class.csv", "--sheet", "1.html", "--roster", "roster.csv")
     assert (again.code, again.json) == (0, {"links": [], "skipped": ["muller-jorg", "b-lee-b"]})
     assert "'b-lee-b' is revoked" in again.err
+    assert "If an existing account belongs to somebody else" in again.err
 
     Path("roster.csv").write_bytes(Path("roster.csv").read_bytes().replace(b"b-lee-b", b"lee2"))
     replaced = shell(*link, "roster.csv", "--sheet", "2.html").json

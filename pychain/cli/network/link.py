@@ -153,6 +153,9 @@ def _select_new(admin: Administration, class_list: ClassList) -> tuple[dict[str,
             continue
         skipped.append(account)
         note(f"line {row.line}: no card, because the account '{account}' {reason}")
+    # A second list may have a namesake, whom the roster would show with the first person's account.
+    if any(account not in admin.manifest.revoked for account in skipped):
+        note(f"If an existing account belongs to somebody else, write a new name into that row's column '{ACCOUNT}'.")
     return people, skipped
 
 
