@@ -155,6 +155,41 @@ def test_link_is_not_taken_for_a_view_while_a_typed_card_logs_in(phone: Browser)
     assert phone.texts(".problem") == []
 
 
+def test_link_to_a_missing_form_says_what_is_missing(phone: Browser) -> None:
+    scan_card(phone, "/app/ballot/elect?option=soup&option=rice")
+    phone.wait_for_text('Ballot has no form or result "elect"')
+    assert phone.texts("main .sub a") == ["Ballot"]
+    phone.go("/app/ballot/choose")
+    phone.wait_for_text('Ballot has no form or result "choose"')
+    phone.go("/app/lunch/choose?dish=soup&dish=rice")
+    phone.wait_for_text('There is no application "lunch" here')
+
+
+def test_form_without_a_connection_does_not_advise_a_reload_that_would_erase_it(phone: Browser) -> None:
+    scan_card(phone, PAPER)
+    phone.until(lambda: phone.find(".choice"))
+    phone.find(".choice")[0].click()
+    with phone.blocking("*/api/v1/status*"):
+        tap(phone, "Send")
+        phone.wait_for_text("Not sent: the node does not answer. Check your connection, and try again.")
+
+
+def test_new_card_after_a_revoked_one_is_introduced_as_its_replacement(phone: Browser, tmp_path: Path) -> None:
+    lost = bytes(16)
+    flags = {"apps": [BALLOT], "web": True, "api_open_reads": False, "api_allowed_hosts": ["*.test"]}
+    with ClosedNetworkNode(tmp_path / "node", api_tls_port=0, **flags) as node:
+        node.name(anna=account_key(seed_of(mnemonic_of(lost)), 0), anna2=ANNA)
+        phone.base = secure_base(node, next(HOSTS))
+        phone.pass_warning(f"{phone.base}/#/key/{lost.hex()}")
+        wait_for_route(phone, "/app/ballot")
+        node.revoke("anna")
+        phone.wait_for_text("Ask the organiser for a new card")
+        phone.driver.get(f"{phone.base}/#/key/{SECRET.hex()}")
+        phone.wait_for_text("Is this your new card?")
+        tap(phone, "Replace it")
+        phone.until(lambda: phone.texts("#wallet") == ["anna2"])
+
+
 @pytest.mark.needs("zbarimg")
 def test_share_draws_a_link_with_only_the_changed_fields(phone: Browser, tmp_path: Path) -> None:
     scan_card(phone, "/app/ballot")

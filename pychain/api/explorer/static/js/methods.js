@@ -208,6 +208,8 @@ export class ActionItem extends Item {
 function reasonOf(error) {
   if (error instanceof FieldError) return `${error.message}.`;
   if (error.name === "CallError") return error.reason;
+  // The error's own advice is to reload the page, which would erase the form.
+  if (error.isTransient && !error.code) return "the node does not answer. Check your connection, and try again.";
   return /^unknown-sender: .* was revoked/.test(error.message) ? "your card was revoked. Ask the organiser for a new one." : error.message;
 }
 

@@ -54,10 +54,13 @@ async function askToReplace(phrase, show) {
     const name = nameOf(address) ?? knownName;
     return [name && h("div", null, h("strong", null, name)), h("span", { class: "hex" }, address)];
   };
-  const stored = await describe(identity.phrase, ownRevokedName() && `${ownRevokedName()} (revoked)`).catch(() => sentence(identity.problem));
+  const revokedName = ownRevokedName();
+  const stored = await describe(identity.phrase, revokedName && `${revokedName} (revoked)`).catch(() => sentence(identity.problem));
   const both = facts([["Stored key", stored], ["Key in the link", await describe(phrase)]]);
-  const text = "Replacing deletes the stored key. Only its own card or recovery phrase brings it back.";
-  return new Promise((resolve) => show(keyed("replace", card("This browser has another key", null, both, question(text, "Replace it", "Keep the stored key", resolve)))));
+  // A revoked key may get a name again, and may have coins, so it is not deleted without a question either.
+  const [title, advice] = revokedName ? ["Is this your new card?", "If it is, replace the stored key, which no longer works. "] : ["This browser has another key", ""];
+  const text = `${advice}Replacing deletes the stored key. Only its own card or recovery phrase brings it back.`;
+  return new Promise((resolve) => show(keyed("replace", card(title, null, both, question(text, "Replace it", "Keep the stored key", resolve)))));
 }
 
 /** Returns a card that says why this page cannot use a key, or null if it can. */

@@ -22,7 +22,7 @@ export function method(page) {
   const path = `apps/${encodeURIComponent(page.name)}`;
   const title = visible(labelOf(page.part));
   /** The application's details, or null if this browser may not read them. They are read again if `isOutdated`. */
-  let app = null, isOutdated = true;
+  let app = null, isOutdated = true, isUnknownApp = false;
   let item = null, isRemembered = false;
   const isAction = () => app !== null && Object.hasOwn(app.actions, page.part);
   const show = (subject, ...parts) => page.show(title, keyed("heading", heading(title, subject)), parts);
@@ -36,22 +36,31 @@ export function method(page) {
     return (identity.node === null && (await findObstacle())) || sendingObstacle(takeLink);
   };
 
+  const home = () => h("p", { class: "sub" }, h("a", { href: `#/app/${app.name}` }, labelOf(app.name)));
+  const showWrongLink = (subject, problem, advice = "Ask whoever gave it to you for a new one.") =>
+    show(subject, card("This link is wrong", null, empty(h("span", { class: "problem" }, splitInvisible(problem).join("")), advice)));
+
+  /** Explains that the node has neither an action nor a view of this name. */
+  const showMissing = () => {
+    if (isUnknownApp) return showWrongLink(null, `There is no application "${page.name}" here.`, "Ask the organiser whether it has been published.");
+    if (app.error) return show(home(), warnings(app));
+    return showWrongLink(home(), `${labelOf(app.name)} has no form or result "${page.part}" at the moment.`);
+  };
+
   const showAction = async () => {
     const [schema, status] = [app.actions[page.part], await page.live.readStatus()];
-    const home = h("p", { class: "sub" }, h("a", { href: `#/app/${app.name}` }, labelOf(app.name)));
     let given;
     try {
       given = readLink(schema, page.parameters, findAddress);
     } catch (error) {
-      const text = h("span", { class: "problem" }, `Nothing can be sent, because ${splitInvisible(error.message).join("")}.`);
-      return show(home, card("This link is wrong", null, empty(text, "Ask whoever gave it to you for a new one.")));
+      return showWrongLink(home(), `Nothing can be sent, because ${error.message}.`);
     }
     const obstacle = identity.isOn ? await askForKey() : status.development ? null : await findObstacle();
     item ??= new ActionItem(page, page.part, true);
     item.update(schema, given);
     item.offerSenders(status, obstacle === null);
     const form = keyed("form", h("section", { class: "card alone" }, itemList("action")));
-    show(home, docstring(app.description), warnings(app), obstacle, form);
+    show(home(), docstring(app.description), warnings(app), obstacle, form);
     if (!page.isEnded) fillList("action", [item]);
   };
 
@@ -61,8 +70,11 @@ export function method(page) {
     const given = [...page.parameters].map(([name, text]) => h("span", { class: "given" }, h("span", null, visible(labelOf(name))), " ", shape(text)));
     const subject = h("p", { class: "sub" }, given);
     if (error) {
-      show(subject, h("section", { class: "card" }, empty(h("span", { class: "problem" }, withNames(error.message)))));
-      isOutdated ||= error.status === 404;
+      // The link may be meant for an action, so the node's complaint about a view's name or query would mislead.
+      const isMissing = [400, 404].includes(error.status) && (isUnknownApp || (app !== null && !Object.hasOwn(app.views, page.part)));
+      if (isMissing) showMissing();
+      else show(subject, h("section", { class: "card" }, empty(h("span", { class: "problem" }, withNames(error.message)))));
+      isOutdated ||= isMissing || error.status === 404;
       if (error.status === 429 || error.status >= 500) throw error;
       return;
     }
@@ -75,6 +87,7 @@ export function method(page) {
   };
 
   const nullIfHidden = (error) => {
+    isUnknownApp = error.status === 404;
     if ([401, 403, 404].includes(error.status)) return null;
     isOutdated = true;
     throw error;
@@ -82,7 +95,7 @@ export function method(page) {
 
   const refresh = page.refresher(async () => {
     if (isOutdated) {
-      isOutdated = false;
+      isOutdated = isUnknownApp = false;
       // The state is still "locked" for a moment after a card has logged in.
       const isOutsider = page.live.state === "locked" && !identity.node?.name;
       app = isOutsider ? null : await page.get(path).catch(nullIfHidden);
