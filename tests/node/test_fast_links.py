@@ -90,7 +90,7 @@ def test_slow_link_that_announces_a_transfer_first_becomes_fast() -> None:
 
 
 def test_slow_link_that_announces_a_mined_transfer_stays_slow() -> None:
-    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    node, payment = NodeWithChain(), ALICE.pay(ALICE)
     fast, _, slow = [node.connect(LinkPeer, inbound=False) for _ in range(3)]
     fast.send_transfers(payment)
     node.connect_chain_peer([Blocks().add("a1", on="genesis", transfers=[payment])])

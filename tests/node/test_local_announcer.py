@@ -114,7 +114,7 @@ def test_held_transfers_keep_their_order_when_the_first_peer_leaves(monkeypatch:
     # Without an outbound peer, the later payment gets no head start. It must not overtake the one that is still held.
     first_peer.leave()
     node.submit(later)
-    node.wait_for_announcements()
+    node.wait(60)  # far longer than the delay of an announcement
     assert listener.received_inventory(TRANSACTION) == [txid(held), txid(later)]
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from pychain.node.effects import Commit, ReadBlocks, Stopped, VerifyBlocks, VerifyTransfers
@@ -98,6 +98,7 @@ steps: st.SearchStrategy[Step] = st.one_of(
 
 
 @given(st.lists(steps, min_size=3, max_size=25))
+@example([request_step(SubmitTransfer(transfer)) for transfer in (PAYMENTS[0], *REPLACEMENTS)])
 @settings(max_examples=examples(100))
 def test_every_request_is_answered_once_in_normal_operation(history: list[Step]) -> None:
     node = NodeWithChain(wall_s=START_S)

@@ -238,7 +238,7 @@ def test_old_transfer_left_out_of_a_block_is_announced_again(age_s, transfers_in
     node.connect_peer().send_transfers(left_out)
     node.wait(age_s)
 
-    node.mine(*[BOB.pay(SHOP, sequence=sequence, network=network) for sequence in range(transfers_in_block)])
+    node.mine(*[BOB.pay(BOB, sequence=sequence, network=network) for sequence in range(transfers_in_block)])
     assert node.height == 1
     node.wait_for_announcements()
     assert listener.received_inventory(TRANSACTION) == [txid(left_out)] * announcements
@@ -261,7 +261,7 @@ def test_transfer_from_a_time_of_a_wrong_clock_is_announced_again():
 
 
 def test_mined_transfer_causes_no_replay():
-    node, old, young = NodeWithChain(), ALICE.pay(SHOP), BOB.pay(SHOP)
+    node, old, young = NodeWithChain(), ALICE.pay(BOB), BOB.pay(SHOP)
     listener = node.connect_peer()
     node.connect_peer().send_transfers(old)
     node.wait(30)
