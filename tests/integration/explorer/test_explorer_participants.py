@@ -190,6 +190,17 @@ def test_new_card_after_a_revoked_one_is_introduced_as_its_replacement(phone: Br
         phone.until(lambda: phone.texts("#wallet") == ["anna2"])
 
 
+def test_warning_about_the_connection_stays_in_sight_on_a_scrolled_phone(phone: Browser) -> None:
+    scan_card(phone, "/app/trip")
+    phone.wait_for_text("Our class trip in May.")
+    scrolled, top = phone.js("""
+        const banner = Object.assign(document.getElementById("away"), { hidden: false, textContent: "not reachable" });
+        scrollTo({ top: 400, behavior: "instant" });
+        return [scrollY, banner.getBoundingClientRect().top];
+    """)
+    assert (scrolled, top) == (400, 0)
+
+
 @pytest.mark.needs("zbarimg")
 def test_share_draws_a_link_with_only_the_changed_fields(phone: Browser, tmp_path: Path) -> None:
     scan_card(phone, "/app/ballot")
