@@ -102,7 +102,7 @@ def test_voter_opens_a_link_and_votes_once(phone: Browser, node: ClosedNetworkNo
     phone.wait_for_text("Not sent: you have no vote in this poll")
     assert (phone.js("return window.harmed"), phone.overflow) == (None, 0)
     send_form(phone, "result", poll="lunch")
-    tap(phone, "Link to this view")
+    tap(phone, "Open on a page of its own")
     wait_for_route(phone, "/app/ballot/result")
     assert phone.texts(".bars th, .bars td, .given") == ["Poll lunch", XSS_PAYLOAD, "1"]
 

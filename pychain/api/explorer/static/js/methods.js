@@ -98,6 +98,7 @@ export class ActionItem extends Item {
     super(page, name, [send, sender], isAlone);
     this.#send = send;
     this.#sender = sender;
+    this.form.element.addEventListener("input", () => this.#markSent(false));
     // A mined call changes only in a reorganisation.
     page.on("change", () => this.#isWaiting && this.#readReceipt());
     page.on("resync reorg", () => this.#readReceipt());
@@ -120,6 +121,11 @@ export class ActionItem extends Item {
     this.#send.hidden = senders.length === 0;
   }
 
+  /** Makes "Send" look plain while it would only repeat a call. It still works, because some actions are meant to be repeated. */
+  #markSent(isSent) {
+    this.#send.classList.toggle("sent", isSent);
+  }
+
   submit() {
     if (!this.#send.disabled && !this.#send.hidden) whileBusy(this.#send, () => this.#sendCall()).then(() => this.reveal());
   }
@@ -128,12 +134,14 @@ export class ActionItem extends Item {
     const { name: app, live } = this.page;
     const changes = live.changes;
     this.#call = this.#warning = null;
+    this.#markSent(false);
     this.report(h("p", null, "Sending …"));
     try {
       const values = this.#shorten(await this.readValues());
       const sender = this.#sender.value;
       const txid = await (sender === OWN_KEY ? identity.node.app(app).send(this.name, values) : call("dev_callapp", app, this.name, values, Number(sender)));
       this.#call = { txid, receipt: { status: "pending", height: null } };
+      this.#markSent(true);
       this.#showCall();
       // The call's block may have arrived before the answer.
       if (live.changes !== changes) this.#readReceipt();
@@ -188,11 +196,12 @@ export class ActionItem extends Item {
     if (this.#call === null) return;
     const { txid, receipt } = this.#call;
     const { status, reason, result, height, blockhash, doubt } = receipt;
-    const words = { pending: "Sent. It will be recorded in a moment.", done: "It is recorded." };
+    const words = { pending: "Sent, and waiting to be saved. Please wait a moment.", done: "It has arrived and is saved. You do not need to send it again." };
     const isPending = status === "pending";
+    if (!isPending && status !== "done") this.#markSent(false);
     this.report(
       doubt ? problem(withNames(doubt)) : h("p", { class: `verdict ${status}` }, statusBadge(status), " ", h("span", null, reason ? withNames(reason) : words[status])),
-      isPending && this.#warning && h("p", { class: "warning" }, "Nothing is being recorded at the moment. Tell the organiser: ", this.#warning),
+      isPending && this.#warning && h("p", { class: "warning" }, "Nothing is being saved at the moment. Tell the organiser: ", this.#warning),
       status === "done" && result !== null && framed(shape(result)),
       isPending && this.#status.development && this.#mineButton(),
       details(h("p", null, transactionLink(txid), height !== null && [" in block ", heightLink(height, blockhash)], " ", h("a", { href: `api/v1/${this.path}/receipts/${txid}` }, "JSON"))),
@@ -267,7 +276,7 @@ export class ViewItem extends Item {
   }
 
   #link(values, path = null) {
-    return h("p", { class: "sources" }, h("a", { href: linkTo(this.page.name, this.name, this.schema, values) }, "Link to this view"), path && h("a", { href: `api/v1/${path}` }, "JSON"));
+    return h("p", { class: "sources" }, h("a", { href: linkTo(this.page.name, this.name, this.schema, values) }, "Open on a page of its own"), path && h("a", { href: `api/v1/${path}` }, "JSON"));
   }
 }
 

@@ -9,14 +9,28 @@ import { h } from "../dom.js";
 import { splitInvisible, visible } from "../format.js";
 import { findAddress } from "../forms.js";
 import { identity } from "../identity.js";
-import { readLink, rememberLink, takeLink } from "../links.js";
+import { linkTo, readLink, rememberLink, takeLink } from "../links.js";
 import { ActionItem, fillList, itemList } from "../methods.js";
 import { button, card, details, empty, heading, heightLink, keyed } from "../parts.js";
 import { docstring, framed, shape, withNames } from "../shapes.js";
 import { share } from "../share.js";
-import { labelOf } from "../values.js";
-import { followVersions, warnings } from "./app.js";
+import { labelOf, typeName } from "../values.js";
+import { backLink, followVersions, warnings } from "./app.js";
 import { findObstacle } from "./key.js";
+
+/**
+ * Returns links to the views that need only arguments which an action's link has fixed, such as a poll's result.
+ * The style sheet shows them when the call is done.
+ */
+function viewLinks(app, action, given) {
+  const links = Object.entries(app.views).map(([name, view]) => {
+    const isFixed = (parameter) => given.get(parameter)?.length === 1 && typeName(action.properties[parameter]) === typeName(view.properties[parameter]);
+    if (!view.required.every(isFixed)) return null;
+    const values = Object.fromEntries(Object.keys(view.properties).filter(isFixed).map((parameter) => [parameter, given.get(parameter)[0]]));
+    return h("a", { class: "button primary", href: linkTo(app.name, name, view, values) }, `See “${labelOf(name)}”`);
+  });
+  return h("p", { class: "onward" }, links);
+}
 
 export function method(page) {
   const path = `apps/${encodeURIComponent(page.name)}`;
@@ -36,7 +50,7 @@ export function method(page) {
     return (identity.node === null && (await findObstacle())) || sendingObstacle(takeLink);
   };
 
-  const home = () => h("p", { class: "sub" }, h("a", { href: `#/app/${app.name}` }, labelOf(app.name)));
+  const home = () => h("p", { class: "sub" }, backLink(app));
   const showWrongLink = (subject, problem, advice = "Ask whoever gave it to you for a new one.") =>
     show(subject, card("This link is wrong", null, empty(h("span", { class: "problem" }, splitInvisible(problem).join("")), advice)));
 
@@ -59,7 +73,8 @@ export function method(page) {
     item ??= new ActionItem(page, page.part, true);
     item.update(schema, given);
     item.offerSenders(status, obstacle === null);
-    const form = keyed("form", h("section", { class: "card alone" }, itemList("action")));
+    const sharing = h("p", { class: "note" }, "“Share” passes this form on to other people, without your answers.");
+    const form = keyed("form", h("section", { class: "card alone" }, itemList("action"), viewLinks(app, schema, given), sharing));
     show(home(), docstring(app.description), warnings(app), obstacle, form);
     if (!page.isEnded) fillList("action", [item]);
   };
@@ -73,12 +88,12 @@ export function method(page) {
       // The link may be meant for an action, so the node's complaint about a view's name or query would mislead.
       const isMissing = [400, 404].includes(error.status) && (isUnknownApp || (app !== null && !Object.hasOwn(app.views, page.part)));
       if (isMissing) showMissing();
-      else show(subject, h("section", { class: "card" }, empty(h("span", { class: "problem" }, withNames(error.message)))));
+      else show(subject, h("section", { class: "card" }, empty(h("span", { class: "problem" }, withNames(error.message)))), app && backLink(app));
       isOutdated ||= isMissing || error.status === 404;
       if (error.status === 429 || error.status >= 500) throw error;
       return;
     }
-    const tools = [app && keyed("share", button("Share", () => share(title, location.hash))), h("a", { href: `api/v1/${resource}` }, "JSON")];
+    const tools = [app && keyed("back", backLink(app)), app && keyed("share", button("Share", () => share(title, location.hash))), h("a", { href: `api/v1/${resource}` }, "JSON")];
     show(
       subject,
       keyed("result", h("section", { class: "card stage" }, framed(shape(result)))),
