@@ -117,11 +117,19 @@ def test_card_in_a_new_tab_leads_once_to_the_remembered_ballot_paper(phone: Brow
     phone.find(".choice")[1].click()
     tap(phone, "Send")
     phone.wait_for_text("pending")
+    assert (phone.texts("button.sent"), phone.one(".onward").is_displayed()) == (["Send"], False)
     node.generate(1)
     phone.wait_for_text("done")
     assert node.call("viewapp", "ballot", "result", {"poll": "lunch"})["result"] == {"rice": 1}
     tap(phone, "Share")
     assert phone.texts("dialog .hex") == [f"{phone.base}/#{PAPER}"]
+    tap(phone, "Close")
+    phone.find(".choice")[0].click()
+    assert phone.find("button.sent") == []
+    tap(phone, "See “Result”")
+    phone.until(lambda: phone.texts(".bars th, .bars td") == ["rice", "1"])
+    tap(phone, "← Ballot: all forms and results")
+    wait_for_route(phone, "/app/ballot")
     for query, name in (("nights=12.000", "Nights"), ("price=1", "price")):
         phone.go(f"/app/trip/book?{query}")
         phone.wait_for_text(name)
@@ -225,6 +233,8 @@ def test_typed_key_without_a_name_is_first_treated_as_a_typing_mistake(phone: Br
     type_into(phone, "[name=secret]", "abandon " * 11 + "about\n")
     phone.wait_for_text("typing mistake")
     assert (stored_key(phone), "pychain network name" in phone.text) == (None, False)
+    assert phone.texts(".typed li") == ["abandon"] * 11 + ["about"]
+    assert not phone.one(".question button").is_displayed()
     type_into(phone, "[name=secret]", mnemonic_of(SECRET) + "\n")
     wait_for_route(phone, "/apps")
     assert phone.texts("#wallet") == ["anna"]

@@ -37,7 +37,7 @@ function caption(tag, { label, isRow, isOptional: isMarked }, attributes = {}) {
 
 function inputField(kind, draft, place) {
   const id = newId();
-  const special = { int: { inputmode: "numeric", placeholder: "Whole number" }, Address: { list: "names", placeholder: "Person's name (or account address)" } };
+  const special = { int: { inputmode: "numeric", placeholder: "Whole number" }, Address: { list: "names", placeholder: "Name or account address" } };
   const input = textField({ id, "data-parameter": place.parameter, ...special[kind] });
   input.value = draft;
   // An input drops line breaks, which a default may have.
