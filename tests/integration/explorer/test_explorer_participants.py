@@ -166,7 +166,7 @@ def test_link_is_not_taken_for_a_view_while_a_typed_card_logs_in(phone: Browser)
 def test_link_to_a_missing_form_says_what_is_missing(phone: Browser) -> None:
     scan_card(phone, "/app/ballot/elect?option=soup&option=rice")
     phone.wait_for_text('Ballot has no form or result "elect"')
-    assert phone.texts("main .sub a") == ["Ballot"]
+    assert phone.texts("main .sub a") == ["← Ballot: all forms and results"]
     phone.go("/app/ballot/choose")
     phone.wait_for_text('Ballot has no form or result "choose"')
     phone.go("/app/lunch/choose?dish=soup&dish=rice")
