@@ -29,7 +29,7 @@ PAYERS_NETWORK = replace(NETWORK, allocations=tuple((payer.key, 10_000_000) for 
 
 def independent_transfers(*, count: int, network: Network = PAYERS_NETWORK) -> list[bytes]:
     """Returns transfers of different payers, so that a mempool accepts any selection of them."""
-    return [ACCOUNTS[number].pay(SHOP, network=network) for number in range(count)]
+    return [ACCOUNTS[number].pay(ACCOUNTS[0], network=network) for number in range(count)]
 
 
 def first_block(transfers: Sequence[bytes]) -> Forged:
