@@ -30,8 +30,10 @@ class SuspectBlocks:
         self._tree = tree
         self._outbox = outbox
         self._hashes: list[bytes] = []
-        # The store does not say which rule that was. But a verified block has failed while it was being connected.
-        self._add([entry for entry in broken if Status.VERIFIED in entry.status])
+        # The store does not say which rule that was. But a verified block has failed while it was being connected,
+        # unless it was connected once. Then an operator has invalidated it, which releases up to 0.3 did not record.
+        verified = [entry for entry in broken if Status.VERIFIED in entry.status]
+        self._add([entry for entry in verified if Status.CONNECTED not in entry.status])
 
     def on_invalid(self, invalid: Iterable[InvalidBlock]) -> None:
         """Remember those of the blocks that failed a check of balances or sequences."""
