@@ -25,10 +25,10 @@ def test_digests_are_compared_at_the_newest_common_block(digests: dict[bytes, by
     warnings: list[str] = []
     history = History(digests.get, warnings.append)
     history.on_opened(Discarded(DISCARDED_HEADS, has_new_files=True), None)
-    history.on_moved(2)
+    history.on_moved(2, first_known_height=0)
     assert history.change is None
     # The worker restarts and no longer knows the discarded tables. The comparison must still happen, and only once.
     history.on_opened(None, None)
     for height in (3, 4):
-        history.on_moved(height)
+        history.on_moved(height, first_known_height=0)
     assert (history.change is not None, len(warnings)) == (has_changed, has_changed)

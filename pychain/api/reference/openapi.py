@@ -37,7 +37,8 @@ def examples(spec: ChainSpec) -> dict[str, str]:
     # The key is the first field of an allocation. A funded account makes a better example than an empty one.
     key = spec.allocations[0][0] if spec.allocations else genesis.recipient
     ballot = {"name": "ballot", "table": "polls", "view": "result"}
-    return {"block": "tip", "txid": hash_hex(genesis.txid), "address": encode_address(spec.hrp, key), "q": "0"} | ballot
+    chain = {"block": "tip", "txid": hash_hex(genesis.txid), "address": encode_address(spec.hrp, key), "q": "0"}
+    return chain | ballot | {"text": "hello"}
 
 
 def document(resources: Iterable[Resources], example_values: Mapping[str, str]) -> dict[str, Any]:

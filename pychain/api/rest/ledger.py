@@ -201,11 +201,14 @@ async def address_code(context: Context, address: Address) -> bytes:
     errors={Code.INVALID_PARAMETER: f"the text is empty, or has more than {MAX_TEXT_BYTES:,} bytes"},
     example=("hello",),
 )
-async def text_code(context: Context, text: Annotated[str, Meta(description="a link, or any other text")]) -> bytes:
+async def text_code(
+    context: Context,
+    text: Annotated[str, Meta(min_length=1, max_length=MAX_TEXT_BYTES, description="a link, or any other text")],
+) -> bytes:
     """Returns a text as a black-on-white QR code in SVG. The explorer's button "Share" uses it."""
     size = len(text.encode())
-    if not 0 < size <= MAX_TEXT_BYTES:
-        raise out_of_range(f"the text has {size:,} bytes, but a QR code holds 1 to {MAX_TEXT_BYTES:,}")
+    if size > MAX_TEXT_BYTES:
+        raise out_of_range(f"the text has {size:,} bytes, but a QR code holds at most {MAX_TEXT_BYTES:,}")
     return await context.backend.run_in_thread(lambda: qr_code(text))
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
@@ -10,7 +10,9 @@ from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 from pychain.api.types import Address
 from pychain.chain.address import encode_address
 from pychain.node.queries import Queries
-from pychain.p2p.membership.manifest_set import ManifestSet
+
+if TYPE_CHECKING:
+    from pychain.p2p.membership.manifest_set import ManifestSet
 
 
 class NamedAccount(Struct):

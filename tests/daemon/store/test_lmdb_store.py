@@ -75,11 +75,17 @@ def test_other_chain_is_refused_with_both_genesis_hashes(store_directory: Path) 
     )
 
 
-@pytest.mark.parametrize(("row", "name"), [(struct.pack("<I", 1), "1"), (struct.pack("<I", 0), "0"), (b"?", "unknown")])
-def test_unsupported_store_format_is_refused(store_directory: Path, row: bytes, name: str) -> None:
-    edit_row(store_directory, "meta", lambda key, _: row, prefix=b"schema")
+def test_unreadable_store_format_is_damage(store_directory: Path) -> None:
+    edit_row(store_directory, "meta", lambda key, _: b"?", prefix=b"schema")
+    with pytest.raises(DamagedStoreError, match="pychain chain reindex"):
+        LmdbStore(store_directory, GENESIS)
+
+
+@pytest.mark.parametrize("version", [0, 1])
+def test_unsupported_store_format_is_refused(store_directory: Path, version: int) -> None:
+    edit_row(store_directory, "meta", lambda key, _: struct.pack("<I", version), prefix=b"schema")
     for _ in range(2):  # refusing must not change it either
-        with pytest.raises(StoreRefusedError, match=f"store format {name}; .* formats 4 to {SCHEMA}"):
+        with pytest.raises(StoreRefusedError, match=f"store format {version}; .* formats 4 to {SCHEMA}"):
             LmdbStore(store_directory, GENESIS)
 
 

@@ -286,12 +286,14 @@ def test_payment_is_not_repeated_after_its_idempotency_key_expired_during_sleep(
         };
         return failure(node.pay(args[0], 1));
     """
-    with ApiNode(tmp_path / "node", web_dir=empty_site(tmp_path / "site")) as node, lossy_proxy(node.base) as proxy:
+    # Keys age by the node's running time, which no clock moves. So this node keeps only its newest key.
+    forgetful = "import pychain.node.idempotency as keys; keys.AUTOMATIC_KEY_S = -1"
+    site = empty_site(tmp_path / "site")
+    with ApiNode(tmp_path / "node", prelude=forgetful, web_dir=site) as node, lossy_proxy(node.base) as proxy:
 
         def accept_and_forget_the_key(forward: Callable[[], Reply]) -> str:
             forward()
             node.generate(1)
-            node.call("dev_shiftclock", 7_200)
             # Another submission makes the node remove its expired keys.
             proxy.node.call("sendnewtransaction", hex=node.transfer(dev_key(1), dev_key(2), 1), idempotency_key="1")
             return "drop"
