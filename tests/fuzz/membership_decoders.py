@@ -122,7 +122,7 @@ def member_reports(data: bytes) -> None:
 
 def _attendance(peer: Peer | None = None) -> Attendance:
     """Returns the administrator's table. All clocks of peers are a day ahead."""
-    roster: Any = SimpleNamespace(name="admin", manifest=SimpleNamespace(serial=1, digest=bytes(32)))
+    roster: Any = SimpleNamespace(name="admin", manifest=SimpleNamespace(serial=1, digest=bytes(32), choices={}))
     peers: Any = SimpleNamespace(by_id={1: peer})
     clocks: Any = SimpleNamespace(offset_s=lambda peer_id, now: 86_400)
     ours = LocalHello(GENESIS, "")

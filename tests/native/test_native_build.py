@@ -83,7 +83,8 @@ def test_reference_is_used_if_the_core_is_missing() -> None:
     state, reason = done.stdout.splitlines()
     assert state == f"False sha256:reference ['sha256:reference'] {reference.sha256d(b'abc').hex()} none", done.stderr
     assert reason.startswith("the C core is not available (")
-    assert reason.endswith("), so hashing runs in pure Python, far slower")
+    assert "), so hashing runs in pure Python, far slower" in reason
+    assert ("unbuilt source tree" in reason) is (Path(native.__path__[0]).parents[1] / "csrc").is_dir()
 
 
 @pytest.mark.wide
