@@ -21,8 +21,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from http.client import HTTPException
 from pathlib import Path
-from shutil import copytree, ignore_patterns, rmtree
+from shutil import copy, copytree, ignore_patterns, rmtree
 from typing import Any
+
+import mnemonic
 
 from tests.daemon.process import TIMEOUT_S, DaemonApi, DaemonProcess
 
@@ -417,10 +419,12 @@ class Shop(Application):
 """
 """Its parameters have the names of an export's columns, so each table's export can be imported again."""
 PRICES = 'key,value\ntea,100\n"Käse, alt",250\n=1+1,-3\n'
+FETCH_FILES = """
+const { readFileSync } = await import("node:fs");
+globalThis.fetch = async (url) => new Response(readFileSync(url));
+"""
 STORE_A_LINK = """
 globalThis.localStorage = { setItem: (name, text) => console.log(JSON.stringify({ [name]: text })) };
-const { readFileSync } = await import("node:fs");
-globalThis.fetch = async () => new Response(readFileSync(process.argv[2]));
 const keys = await import("./keys.js");
 keys.storePhrase(await keys.phraseFromText(process.argv[1]));
 """
@@ -498,12 +502,21 @@ def write_published_network(release: Release) -> dict[str, Any]:
 
 def store_link(release: Release, link: str) -> dict[str, str]:
     """Returns what the release's JavaScript client writes to a browser's storage for a link. This needs Node.js."""
-    packages = Path(release.python("import pychain; print(pychain.__path__[0])").strip()).parent
-    words = str(packages / "mnemonic" / "wordlist" / "english.txt")
-    command = ["node", "--input-type=module", "-e", STORE_A_LINK, link, words]
-    client = next(packages.glob("pychain/api/**/keys.js")).parent
-    storage: dict[str, str] = json.loads(subprocess.check_output(command, cwd=client))
+    package = Path(release.python("import pychain; print(pychain.__path__[0])").strip())
+    storage: dict[str, str] = run_client_script(package, STORE_A_LINK, link)
     return storage
+
+
+def run_client_script(package: Path, script: str, *arguments: str) -> Any:
+    """Runs a script in Node.js beside the JavaScript client of an installed pychain, and returns the JSON it prints."""
+    with tempfile.TemporaryDirectory() as name:
+        # The modules import each other by the paths at which a node serves them.
+        copytree(package / "api/explorer/static/js", Path(name, "js"))
+        client = copytree(package / "api/explorer/web", Path(name, "web"))
+        copy(Path(mnemonic.__path__[0], "wordlist", "english.txt"), client / "words.txt")
+        Path(name, "package.json").write_text('{"type": "module"}')
+        command = ["node", "--input-type=module", "-e", FETCH_FILES + script, *arguments]
+        return json.loads(subprocess.check_output(command, cwd=client))
 
 
 def make(program: Path, target: Path) -> None:

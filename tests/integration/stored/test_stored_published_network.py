@@ -1,10 +1,8 @@
 """This version opens the idempotency keys, published applications, cards and exports of each release since 0.5."""
 
 import json
-import subprocess
 from pathlib import Path
 
-import mnemonic
 import pytest
 
 import pychain
@@ -13,19 +11,17 @@ from pychain.chain.spec import parse_spec
 from pychain.daemon.store.lmdb_store import LmdbStore
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
-from tests.integration.stored.make import PASSWORD
+from tests.integration.stored.make import PASSWORD, run_client_script
 from tests.integration.stored.test_stored_data import RELEASES, ReleaseData, differences
 
 SINCE_0_5 = [release for release in RELEASES if '\n "published": {' in (release / "answers.json").read_text()]
 READ_THE_STORED_KEY = """
-const [storage, words] = [JSON.parse(process.argv[1]), process.argv[2]];
-const { readFileSync } = await import("node:fs");
+const storage = JSON.parse(process.argv[1]);
 globalThis.localStorage = { getItem: (name) => storage[name] ?? null };
-globalThis.fetch = async () => new Response(readFileSync(words));
 const keys = await import("./keys.js");
 const stored = keys.storedPhrase();
 const { publicKey } = await keys.keyFromPhrase(stored);
-console.log(JSON.stringify([stored === await keys.phraseFromText(process.argv[3]), [...publicKey]]));
+console.log(JSON.stringify([stored === await keys.phraseFromText(process.argv[2]), [...publicKey]]));
 """
 
 
@@ -98,10 +94,7 @@ def test_stored_conflict_of_manifests_is_still_reported(answers):
 @pytest.mark.needs("node")
 def test_link_and_browser_storage_give_the_named_account(answers):
     ben = answers["links"][0]
-    words = Path(mnemonic.__path__[0], "wordlist", "english.txt")
-    client = next(Path(pychain.__path__[0]).glob("api/**/keys.js")).parent
-    arguments = (json.dumps(answers["browser"]), words, ben["link"])
-    command = ["node", "--input-type=module", "-e", READ_THE_STORED_KEY, *arguments]
-    is_key_of_link, public_key = json.loads(subprocess.check_output(command, cwd=client))
+    package, storage = Path(pychain.__path__[0]), json.dumps(answers["browser"])
+    is_key_of_link, public_key = run_client_script(package, READ_THE_STORED_KEY, storage, ben["link"])
     assert is_key_of_link
     assert encode_address("opyc", bytes(public_key)) == ben["address"]
