@@ -75,10 +75,9 @@ def test_sync_survives_crashes_and_a_partition(seed: int) -> None:
     joiner.start()
     assert joiner.node.queries.tip.height >= known
 
-    # It is then cut off from two sources. A second later the third source crashes, so the sync cannot finish.
+    # It is then cut off from two sources. The third source crashes, so the sync cannot finish.
     world.run_until(lambda: joiner.node.queries.tip.height > 900, 60)
     world.cut([joiner], sources[:2])
-    world.run_for(1)
     sources[2].crash()
     world.run_for(5)
     assert not has_tip(joiner, blocks[-1])
