@@ -87,14 +87,13 @@ def test_table_names_the_cpu_and_every_row(shell: Shell) -> None:
     assert max(map(len, shown.splitlines())) <= 100
 
 
-def test_conclusions_compare_the_active_kernel_with_the_fallback(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+@pytest.mark.parametrize("sha256", ["sha256:used", "sha256:used+other"])
+def test_conclusions_compare_the_active_kernel_with_the_fallback(monkeypatch: pytest.MonkeyPatch, sha256: str) -> None:
     def row(benchmark: str, name: str, unit: str, rate: float) -> Row:
         return Row(benchmark=benchmark, name=name, unit=unit, median=rate, min=rate, max=rate)
 
     monkeypatch.setattr(native, "compiled", True)
-    monkeypatch.setitem(vars(native), "kernel", "sha256:used,ed25519:used")
+    monkeypatch.setitem(vars(native), "kernel", f"{sha256},ed25519:used")
     rates = {"hashlib": 5e5, "reference": 7.7e5, "python": 2e3, "sha256:used": 34e6, "sha256:other": 9e6}
     rows = [row("mining", name, "hashes/s", rate) for name, rate in rates.items()]
     rows.append(row("mining, 64 versions", "sha256:used", "hashes/s", 40e6))

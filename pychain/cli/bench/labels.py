@@ -63,8 +63,10 @@ def conclusions(rows: Sequence[Row]) -> Iterator[str]:
     if not native.compiled:
         yield "The C core is not built, so pychain runs on the fallback. Reinstall it with a C compiler."
         return
+    # The kernel after a plus sign only searches with version rolling.
+    in_use = [name.partition("+")[0] for name in native.kernel.split(",")]
     # A suite's first benchmark is the one in which the kernels and the fallback do the same work.
-    measured = {row.benchmark.partition(",")[0]: row for row in reversed(rows) if row.name in native.kernel.split(",")}
+    measured = {row.benchmark.partition(",")[0]: row for row in reversed(rows) if row.name in in_use}
     for suite, what in (("chain", "Validation"), ("signatures", "Single signatures"), ("hashing", "Hashing")):
         if suite in measured:
             row = measured[suite]
