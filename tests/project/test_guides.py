@@ -135,13 +135,6 @@ BY_HAND = {
             "python -m pychain.testing.chainspec --list --case 'median*'",
         ],
     },
-    "docs/tutorial.md": {
-        "an installation": [
-            "python3 -m venv .venv",
-            ".venv/bin/pip install -q .",
-            ". .venv/bin/activate",
-        ],
-    },
     "docs/install.md": {
         "installations: test_dependent_projects.py has them": [
             "python3 -m venv .venv",
