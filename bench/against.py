@@ -1,11 +1,12 @@
 """The CPU time of syncs and imports, the start of a node with a long chain, and the instructions of short commands.
 
-    python bench/against.py [PYTHON] [--only empty full start commands] [--transports plain libp2p] [--rounds N]
-                            [--blocks N] [--transfers N]
+    python bench/against.py [PYTHON] [--only empty full reindex start commands] [--transports plain libp2p]
+                            [--rounds N] [--blocks N] [--transfers N]
 
 PYTHON is the interpreter of another installation to compare with. Each side makes its own data directories from the
 same chain files. --transports adds sides that sync without encryption or over libp2p. The CPU time of a sync runs from
-the connection until both nodes have stopped. `commands` needs valgrind.
+the connection until both nodes have stopped. `reindex` compares this installation's reindex with its import, on both
+chains. `commands` needs valgrind.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from chain_sides import OverLibp2p, Pychain, Unencrypted, sync
 from daemons import cache_bytecode, wait_for_exit
 from processes import cpu_seconds, peak_resident_bytes, resident_bytes
 from rounds import Results, compare
+from store import directory_bytes
 
 POLL_S = 0.1
 """The tip is polled rarely, because each call adds to the CPU time that is measured."""
@@ -34,11 +36,28 @@ IDLE_S = 10
 """How long a started node idles before its memory is read."""
 
 
-def measure_import(side: Pychain, datadir: Path) -> Results:
-    process = subprocess.Popen(side.import_command(datadir), stdout=subprocess.DEVNULL)
+def time_command(command: list[str]) -> tuple[float, float]:
+    """Run a command. Returns its wall time and its CPU time, in seconds."""
+    begin = time.perf_counter()
+    process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
     cpu_s = wait_for_exit(process)
     assert process.returncode == 0, f"{process.args} failed"
-    return {"import, CPU s": cpu_s}
+    return time.perf_counter() - begin, cpu_s
+
+
+def measure_import(side: Pychain, datadir: Path) -> Results:
+    _, cpu_s = time_command(side.import_command(datadir))
+    return {"import, CPU s": cpu_s, "its data directory, MB": directory_bytes(datadir) / 1e6}
+
+
+def measure_reindex(side: Pychain, datadir: Path) -> Results:
+    import_s, import_cpu_s = time_command(side.import_command(datadir))
+    took, cpu_s = time_command([*side.command(datadir), "chain", "reindex"])
+    return {
+        "reindex, s": took,
+        "reindex / import, wall time": took / import_s,
+        "reindex / import, CPU time": cpu_s / import_cpu_s,
+    }
 
 
 def measure_sync(side: Pychain, datadir: Path) -> Results:
@@ -102,6 +121,13 @@ def compare_syncs(sides: list[Pychain], rounds: int) -> None:
     compare(sides, measure_sync, rounds)
 
 
+def compare_reindex(directory: Path, shape: chains.Shape, rounds: int) -> None:
+    print(f"# a reindex of {shape.accounts + shape.transfers:,} transfers and {shape.empty:,} empty blocks", flush=True)
+    (side,) = prepare({"pychain": sys.executable}, [], directory, shape)
+    time_command([*side.command(side.source), "chain", "reindex"])  # compiles the modules
+    compare([side], measure_reindex, rounds)
+
+
 def compare_starts(sides: list[Pychain], rounds: int) -> None:
     for side in sides:  # an unmeasured start compiles the modules and fills the page cache
         with side.run_node(side.source):
@@ -112,7 +138,7 @@ def compare_starts(sides: list[Pychain], rounds: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("python", nargs="?")
-    parts = ["empty", "full", "start", "commands"]
+    parts = ["empty", "full", "reindex", "start", "commands"]
     parser.add_argument("--only", nargs="+", choices=parts, default=parts)
     parser.add_argument("--transports", nargs="+", choices=TRANSPORTS, default=[])
     parser.add_argument("--rounds", type=int, default=5)
@@ -138,6 +164,10 @@ def main() -> None:
             sides = prepare(programs, arguments.transports, directory / "full", shape)
             compare(sides[: len(programs)], measure_import, arguments.rounds)
             compare_syncs(sides, arguments.rounds)
+        if "reindex" in arguments.only:
+            empty = chains.Shape(accounts=0, transfers=0, empty=arguments.blocks)
+            compare_reindex(directory / "reindex-empty", empty, arguments.rounds)
+            compare_reindex(directory / "reindex-full", chains.Shape(transfers=arguments.transfers), arguments.rounds)
         if "start" in arguments.only:
             print(f"# a start with {START_BLOCKS:,} empty blocks", flush=True)
             sides = prepare(
