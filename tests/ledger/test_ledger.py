@@ -77,15 +77,24 @@ def test_damaged_body_is_readable_after_it_is_fetched_again() -> None:
     ledger = Ledger(RULEBOOK, store, SeededEntropy(2, "ledger"))  # a restarted ledger has no body in memory
     bodies, a3 = ledger.bodies, ledger.tip
 
-    # The first read finds the body damaged, which a result of None stands for. The second read succeeds.
-    for read_result, is_damaged in ((None, True), (decode_block(blocks["a3"].raw), False)):
-        assert bodies.get_cached(a3.hash) is None
-        bodies.prefetch([a3])
-        (job,) = ledger.outbox.pop_effects()
-        assert isinstance(job, ReadBlocks)
-        assert bodies.on_read(BlocksRead(job.job, (read_result,)))
-        assert bodies.is_damaged(a3) == is_damaged
-        bodies.forget_damage(a3)
+    # The ledger starts a job that reads the body of a3. The result None means that the stored bytes are damaged.
+    assert bodies.get_cached(a3.hash) is None
+    bodies.prefetch([a3])
+    (first_read,) = ledger.outbox.pop_effects()
+    assert isinstance(first_read, ReadBlocks)
+    assert bodies.on_read(BlocksRead(first_read.job, (None,)))
+    assert bodies.is_damaged(a3)
+
+    # The ledger makes this call when it decides to fetch the body from a peer again.
+    bodies.forget_damage(a3)
+    assert bodies.get_cached(a3.hash) is None
+
+    # The test leaves out the download, and answers the next read with the intact block.
+    bodies.prefetch([a3])
+    (second_read,) = ledger.outbox.pop_effects()
+    assert isinstance(second_read, ReadBlocks)
+    assert bodies.on_read(BlocksRead(second_read.job, (decode_block(blocks["a3"].raw),)))
+    assert not bodies.is_damaged(a3)
     assert bodies.get_cached(a3.hash) is not None
 
 

@@ -17,8 +17,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pychain import native
-from pychain.chain.block import decode_block
-from pychain.chain.transaction import TRANSFER_BYTES, Transfer, decode_transfer
+from pychain.chain.block import Block, decode_block
+from pychain.chain.transaction import TRANSFER_BYTES, decode_transfer
 from pychain.consensus.state import Account
 from pychain.ledger.mempool import Mempool, MempoolLimits
 from pychain.ledger.mempool.pending import Pending, Queue
@@ -120,10 +120,8 @@ def test_slice_budget_does_not_change_the_selection(
     assert select(queues, room=room, budget=budget).transfers == select(queues, room=room).transfers
 
 
-@given(st.lists(st.tuples(fees, st.sampled_from([0, 1, 512])), max_size=8), st.integers(0, 3))
-def test_chunks_are_the_best_paying_runs(fee_list: list[tuple[int, int]], start: int) -> None:
-    """Each chunk is the run that pays the most per byte. Among equal runs it is the longest."""
-    (queue,) = queues_of([fee_list])
+def best_runs_by_brute_force(queue: Queue, start: int) -> list[tuple[int, int, int, int]]:
+    """Split a queue from `start` on into runs, by trying every length for each. Returns them as chunks, in order."""
     expected = []
     first = start
     while first < len(queue):
@@ -133,12 +131,19 @@ def test_chunks_are_the_best_paying_runs(fee_list: list[tuple[int, int]], start:
         length = max(index for index, rate in enumerate(rates) if rate == max(rates)) + 1
         expected.append((first, first + length, *totals[length - 1]))
         first += length
+    return expected
+
+
+@given(st.lists(st.tuples(fees, st.sampled_from([0, 1, 512])), max_size=8), st.integers(0, 3))
+def test_chunks_are_the_best_paying_runs(fees_and_memo_sizes: list[tuple[int, int]], start: int) -> None:
+    """Each chunk is the run that pays the most per byte. Among equal runs it is the longest."""
+    (queue,) = queues_of([fees_and_memo_sizes])
 
     # `chunks_of` returns the last chunk first.
-    assert chunks_of(queue, start) == expected[::-1]
+    assert chunks_of(queue, start) == best_runs_by_brute_force(queue, start)[::-1]
 
 
-def best_fees(queues: list[Queue], *, count: int) -> int:
+def highest_possible_fees(queues: list[Queue], *, count: int) -> int:
     """Returns the highest total fee of `count` transfers of equal size, if each queue contributes a prefix."""
     best = {0: 0}
     for queue in queues:
@@ -165,7 +170,7 @@ def test_equal_sized_selection_is_optimal_at_chunk_boundaries(fee_lists: list[li
     for count in range(total + 2):
         chosen = select(queues, room=count * TRANSFER_BYTES)
         assert len(chosen.transfers) == min(count, total)
-        best = best_fees(queues, count=count)
+        best = highest_possible_fees(queues, count=count)
         assert chosen.fees <= best
         if count in chunk_boundaries:
             assert chosen.fees == best
@@ -177,7 +182,7 @@ def test_equal_sized_selection_is_optimal_at_chunk_boundaries(fee_lists: list[li
 )
 def test_selection_is_optimal_for_falling_fees(fee_lists: list[list[tuple[int, int]]], count: int) -> None:
     queues = queues_of(fee_lists)
-    assert select(queues, room=count * TRANSFER_BYTES).fees == best_fees(queues, count=count)
+    assert select(queues, room=count * TRANSFER_BYTES).fees == highest_possible_fees(queues, count=count)
 
 
 def test_child_pays_for_its_parent() -> None:
@@ -281,7 +286,8 @@ def test_selection_slice_keeps_to_its_budget(accounts: int, length: int, first_f
 
 @pytest.mark.parametrize("count", range(71))
 def test_merkle_branch_folds_to_the_root(count: int) -> None:
-    template = template_of(select(queues_with_fees(*[[1]] * count), room=UNLIMITED))
+    queues = queues_with_fees(*[[1]] * count)  # `count` accounts with one transfer each
+    template = template_of(select(queues, room=UNLIMITED))
     coinbase = template.coinbase(key(0), bytes(32))
     txids = [coinbase.txid, *[each.txid for each in template.transfers]]
     assert len(txids) == count + 1
@@ -325,7 +331,7 @@ def test_built_block_matches_its_template(
 
 def test_block_with_a_long_transaction_count_still_fits() -> None:
     """Past 252 transactions the count takes three bytes."""
-    queues = queues_with_fees(*[[1]] * 300)
+    queues = queues_with_fees(*[[1]] * 300)  # 300 accounts with one transfer each
     for room in (252 * TRANSFER_BYTES, 253 * TRANSFER_BYTES, 300 * TRANSFER_BYTES):
         selection = select(queues, room=room)
         template = template_of(selection)
@@ -345,22 +351,22 @@ SMALL_BLOCKS = Network(
 MINER = sha256(b"miner").digest()
 
 
-class MiningHarness:
+class Miner:
     """A mempool over a reference chain, and blocks mined from its templates."""
 
     def __init__(self) -> None:
-        self.chain = ReferenceChain(SMALL_BLOCKS.toml(), GENESIS_TIME + 10_000)
+        self.reference_chain = ReferenceChain(SMALL_BLOCKS.toml(), GENESIS_TIME + 10_000)
         self.pool = Mempool(MempoolLimits(relay_fee=0), self)
         self.height = 0
         self.time = GENESIS_TIME
 
     def account(self, key: bytes) -> Account:
-        return Account(*self.chain.account(key))
+        return Account(*self.reference_chain.account(key))
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
         return [self.account(key) for key in keys]
 
-    def pay(self, *, payer: int, fee: int, amount: int) -> bool:
+    def add_payment_if_funded(self, *, payer: int, fee: int, amount: int) -> bool:
         """Pay the next payer. Returns False if the balance does not cover the payment."""
         sender, recipient = PAYERS[payer], PAYERS[(payer + 1) % 3]
         sequence = self.pool.next_sequence(sender.key)
@@ -372,8 +378,8 @@ class MiningHarness:
             self.pool.add(decode_transfer(raw), 0)
         return covered
 
-    def mine(self) -> tuple[Transfer, ...]:
-        """Mine a block from a template, and check that the reference chain accepts it."""
+    def solve_template(self) -> Block:
+        """Returns a block with proof of work, built from a template of the mempool's transfers."""
         selection = Selection(self.pool.queues(), SMALL_BLOCKS.max_block_bytes)
         while not selection.advance(10):
             pass
@@ -382,7 +388,7 @@ class MiningHarness:
         self.time += 10
         template = BlockTemplate(
             height=self.height,
-            prev_hash=self.chain.tip(),
+            prev_hash=self.reference_chain.tip(),
             bits=EASY_BITS,
             time=self.time,
             min_time=self.time,
@@ -395,15 +401,13 @@ class MiningHarness:
         coinbase = template.coinbase(MINER, bytes(32))
         nonce, _ = native.search(template.header_prefix(coinbase, self.time), template.target, 0, 2**32)
         assert nonce is not None
-        block = template.block(coinbase, self.time, nonce)
-        assert self.chain.submit(block.raw) == ACCEPTED
-        assert self.chain.tip() == block.hash
+        return template.block(coinbase, self.time, nonce)
 
-        touched = [each.key for each in PAYERS]
-        self.pool.rebase(touched, returned=[], mined=[each.txid for each in template.transfers], wall_s=0)
+    def remove_from_mempool(self, mined: Block) -> None:
+        """Update the mempool after the chain has accepted a block. No other transfer may be dropped."""
+        self.pool.rebase([each.key for each in PAYERS], returned=[], mined=mined.txid_list(), wall_s=0)
         self.pool.rebuild_stale(UNLIMITED)
         assert self.pool.pop_changes() == []
-        return template.transfers
 
 
 payments = st.tuples(st.integers(0, 2), st.integers(0, 500), st.integers(0, 4_000))
@@ -413,14 +417,22 @@ payments = st.tuples(st.integers(0, 2), st.integers(0, 500), st.integers(0, 4_00
 @settings(max_examples=examples(15))
 @given(st.lists(st.lists(payments, max_size=8), min_size=1, max_size=4))
 def test_blocks_from_templates_are_valid(rounds: list[list[tuple[int, int, int]]]) -> None:
-    # `mine` asserts that the reference implementation of the rules accepts each block.
-    harness = MiningHarness()
-    paid = mined = 0
-    for payments in rounds:
-        paid += sum(harness.pay(payer=payer, fee=fee, amount=amount) for payer, fee, amount in payments)
-        mined += len(harness.mine())
+    """In each round, random payments enter a mempool. The reference implementation must accept the next block."""
+    miner, remaining_rounds = Miner(), list(rounds)
+    added_count = mined_count = 0
 
-    # A block has room for only five transfers, so some may be left.
-    while len(harness.pool):
-        mined += len(harness.mine())
-    assert mined == paid
+    # A block has room for only five transfers, so mining goes on after the last round until the mempool is empty.
+    while remaining_rounds or len(miner.pool):
+        new_payments = remaining_rounds.pop(0) if remaining_rounds else []
+        for payer, fee, amount in new_payments:
+            if miner.add_payment_if_funded(payer=payer, fee=fee, amount=amount):
+                added_count += 1
+
+        block = miner.solve_template()
+        assert miner.reference_chain.submit(block.raw) == ACCEPTED
+        assert miner.reference_chain.tip() == block.hash
+
+        miner.remove_from_mempool(block)
+        mined_count += len(block.transactions) - 1  # without the coinbase
+
+    assert mined_count == added_count

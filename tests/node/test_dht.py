@@ -60,9 +60,11 @@ def peer_roles(world: World, name: str) -> dict[PeerId | None, Role]:
 
 def test_nodes_with_the_same_bootstrap_peer_find_each_other() -> None:
     world = start_world(names=("bootstrap", "b", "c"))
+    bootstrap_id, c_id = identity(1).peer_id, identity(3).peer_id
 
-    world.run_until(lambda: identity(3).peer_id in peer_roles(world, "b"), 60)
-    assert identity(1).peer_id not in peer_roles(world, "b"), "a bootstrap peer need not be a peer"
+    # At first, b and c know only the bootstrap peer. Then b gets a hello from c.
+    world.run_until(lambda: c_id in peer_roles(world, "b"), limit_s=60)
+    assert bootstrap_id not in peer_roles(world, "b"), "the bootstrap peer is used only for the DHT"
 
     others = [peer for peer in world.hosts["b"].node.queries.peers() if peer.hello is None]
     assert Role.GUEST in [peer.role for peer in others]
@@ -76,9 +78,9 @@ def test_bootstrap_peer_is_redialled_after_its_restart() -> None:
     assert len(b.node.queries.peers()) == 1
 
     bootstrap.crash()
-    world.run_until(lambda: not b.node.queries.peers(), 200)
+    world.run_until(lambda: not b.node.queries.peers(), limit_s=200)
     bootstrap.start()
-    world.run_until(lambda: len(b.node.queries.peers()) == 1, 60)
+    world.run_until(lambda: len(b.node.queries.peers()) == 1, limit_s=60)
 
 
 def test_bootstrap_peer_with_a_wrong_identity_is_refused() -> None:
@@ -101,7 +103,8 @@ def test_peer_whose_dial_failed_is_dialled_again_for_a_later_query(monkeypatch: 
     dial = DhtMember._dial
     monkeypatch.setattr(DhtMember, "_dial", lambda self, contact: dialled.append(contact.peer) or dial(self, contact))
     b.start()
-    world.run_until(lambda: dialled.count(identity(3).peer_id) == 2, 600)
+    c_id = identity(3).peer_id
+    world.run_until(lambda: dialled.count(c_id) == 2, limit_s=600)
 
 
 class DhtClient(Libp2pClient):
@@ -128,6 +131,19 @@ class DhtClient(Libp2pClient):
             self.exchange()
         return [contact.peer for each in self.dht.results() if each.search == search for contact in each.contacts]
 
+    def find_providers(self, key: bytes) -> list[PeerId]:
+        return self.run_search(self.dht.find_providers(key, now_ns=0))
+
+    def find_peer(self, peer_id: PeerId) -> list[PeerId]:
+        return self.run_search(self.dht.find_peer(peer_id))
+
+    def send_provider_record(self, key: bytes) -> None:
+        """Ask the node to list this client as a provider of `key`. The client keeps no copy of the record."""
+        self.dht.provide(key)
+        self.dht.poll(self.node.mono_ns)
+        self.run_search(None)
+        self.dht.withdraw(key)
+
 
 def dht_node() -> NodeWithChain:
     """Returns a node with `identity(1)` that serves the DHT."""
@@ -137,27 +153,29 @@ def dht_node() -> NodeWithChain:
 
 
 def test_dht_clients_find_nodes_and_each_other() -> None:
+    """Each client is connected only to the node, so all that it finds comes from the node."""
     node = dht_node()
-    nodes_key, listeners_key, *_ = [key_of(name.encode()) for name in provided_names(NETWORK.genesis_hash)]
-    peer = Libp2pClient(node, number=3)
-    peer.open_peer_stream(services=LIBP2P_SERVICE, listen_port=4001)
-    client, other = DhtClient(node, number=4), DhtClient(node, number=5)
+    network_key, blocks_topic_key, *_ = [key_of(name.encode()) for name in provided_names(NETWORK.genesis_hash)]
+    other_node, other_node_id = Libp2pClient(node, number=3), identity(3).peer_id
+    other_node.open_peer_stream(services=LIBP2P_SERVICE, listen_port=4001)  # sends the hello of a pychain node
+    client = DhtClient(node, number=4)
+    other_client, other_client_id = DhtClient(node, number=5), identity(5).peer_id
 
-    # The node names its full peer as a provider of the network, and knows the other client.
-    assert client.run_search(client.dht.find_providers(nodes_key, 0)) == [identity(3).peer_id]
-    assert client.run_search(client.dht.find_peer(identity(5).peer_id)) == [identity(5).peer_id]
+    # Nodes are found as the providers of the network's key, and clients by their id.
+    assert client.find_providers(network_key) == [other_node_id]
+    assert client.find_peer(other_client_id) == [other_client_id]
 
-    # The node stores provider records only for the keys of its own network.
-    for key, providers in ((listeners_key, [identity(5).peer_id]), (key_of(b"something of another network"), [])):
-        other.dht.provide(key)
-        other.dht.poll(node.mono_ns)
-        other.run_search(None)
-        other.dht.withdraw(key)  # from now on, only the node has the record
-        assert client.run_search(client.dht.find_providers(key, 0)) == providers
+    # The node stores a provider record for a key of its own network, but not for any other key.
+    other_client.send_provider_record(blocks_topic_key)
+    assert client.find_providers(blocks_topic_key) == [other_client_id]
+
+    foreign_key = key_of(b"something of another network")
+    other_client.send_provider_record(foreign_key)
+    assert client.find_providers(foreign_key) == []
 
     # Other connections are closed if they do not open the peer protocol within ten seconds.
     node.wait(11)
-    assert client.wire.closed is None, "a DHT client counts as a guest"
+    assert client.wire.closed is None, "a DHT client may stay without the peer protocol"
 
 
 def test_dht_client_of_another_network_is_refused() -> None:

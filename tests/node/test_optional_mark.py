@@ -37,6 +37,7 @@ def connect_peer_of_0_3(node: NodeWithChain) -> Puppet:
 
 
 def test_new_nodes_write_the_mark_and_list_it() -> None:
+    """Version 0.3 requires a mark in the coinbase of block 5, and expects its peers to list it in their hello."""
     node = NodeWithChain(CURRENT_RULES)
     node.submit_blocks(Blocks("genesis - a1..a4", CURRENT_RULES).up_to("a4"))
 
@@ -68,6 +69,7 @@ def test_stored_chains_of_both_versions_open_unchanged(pruned_below: int) -> Non
 
 
 def test_chain_truncated_by_0_3_is_restored() -> None:
+    """Version 0.3 requires a mark in the coinbase of block 5, which 0.2 did not write. Today it is optional."""
     node, blocks = NodeWithChain(RULES_OF_0_2), Blocks("genesis - a1..a4 - unmarked5..unmarked10", RULES_OF_0_2)
     node.submit_blocks(blocks.up_to("unmarked10"))
     node.restart(after="crash", network=RULES_OF_0_3)
@@ -130,25 +132,30 @@ def test_unmarked_block_refused_by_0_3_is_valid_now() -> None:
 
 
 def test_custom_activation_height_keeps_its_meaning() -> None:
-    # A spec that activates shared accounts only at block 5 still requires the mark there.
+    """An operator's spec can activate shared (multisig) accounts at block 5, instead of at block 1 as by default."""
+    active_from_block_5 = upgraded({"height": 5, "shared_accounts": True})
+
+    # By default, block 5 may lack the upgrade's mark in its coinbase. The operator's spec requires the mark.
     node, blocks = NodeWithChain(CURRENT_RULES), Blocks("genesis - a1..a4 - unmarked5..unmarked10", RULES_OF_0_2)
     node.submit_blocks(blocks.up_to("unmarked10"))
-    node.restart(after="crash", network=RULES_OF_0_3)
+    assert node.tip == blocks["unmarked10"].hash
+    node.restart(after="crash", network=active_from_block_5)
     assert node.tip == blocks["a4"].hash
 
-    # It also forbids payments from shared accounts before that block.
+    # By default, a shared account may pay before block 5. The operator's spec refuses a chain with such a payment.
     other_node = NodeWithChain(CURRENT_RULES)
-    other_node.mine(shared_funding())
+    other_node.mine(shared_funding())  # block 1 pays to a shared account
     other_node.mine()
-    other_node.mine(shared_payment())
+    other_node.mine(shared_payment())  # block 3 pays from that account
     with pytest.raises(ConfigError, match="a shared account has paid in block 3"):
-        other_node.restart(after="crash", network=RULES_OF_0_3)
+        other_node.restart(after="crash", network=active_from_block_5)
 
 
 def test_mark_does_not_disconnect_old_peers() -> None:
     node, blocks = NodeWithChain(CURRENT_RULES), Blocks("genesis - a1..a4 - marked5..marked12", RULES_OF_0_3)
     old_peers = [connect_peer_of_0_2(node), connect_peer_of_0_3(node)]
 
+    # Version 0.2 refuses the mark in the coinbase of block 5. The node only warns about that peer.
     node.submit_blocks(blocks.up_to("marked12"))
     assert [(peer.farewell, peer.closed) for peer in old_peers] == [(None, None)] * 2
     (warning,) = node.queries.warnings()
@@ -193,6 +200,7 @@ def test_early_payment_triggers_a_warning_about_0_3_peers() -> None:
 
 
 def test_payment_at_the_activation_height_triggers_no_warning() -> None:
+    """Version 0.3 allows payments from shared accounts from block 5 on, so it can follow this chain."""
     node, blocks = NodeWithChain(CURRENT_RULES), Blocks("genesis", CURRENT_RULES)
     blocks.add("funding1", on="genesis", transfers=[shared_funding()])
     blocks.extend("funding1 - a2..a4")

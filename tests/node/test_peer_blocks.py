@@ -44,6 +44,8 @@ INVALID_AT_HEIGHT_3: dict[str, dict[str, Any]] = {
     "bad-tx-sequence": {"transfers": [ALICE.pay(SHOP, sequence=1)]},
 }
 """The arguments of `Blocks.add` that make a block invalid, by the code of the broken rule."""
+POINTS_FOR_AN_UNKNOWN_PARENT = 5
+POINTS_FOR_AN_UNREQUESTED_BLOCK = 2
 
 
 def is_invalid(node: NodeWithChain, block: Forged) -> bool:
@@ -65,9 +67,8 @@ def test_wrong_body_disconnects_its_sender_without_invalidating_the_block(code: 
     liar = node.connect_chain_peer(blocks.up_to("a3"), ready=False)
     liar.swaps[block.hash] = WRONG_BODIES[code](block)
     liar.greet()
-    assert liar.farewell is not None
-    assert liar.farewell[0] == "misbehaviour"
-    assert code in liar.farewell[1]
+    assert liar.goodbye_code == "misbehaviour"
+    assert code in liar.goodbye_text
     assert not is_invalid(node, block)
     assert node.refused_blocks() == []
     assert node.tip == blocks["a2"].hash
@@ -82,9 +83,8 @@ def test_unrequested_wrong_body_disconnects_its_sender_without_invalidating_the_
     liar = node.connect_peer()
 
     liar.say("block", WRONG_BODIES[code](block))
-    assert liar.farewell is not None
-    assert liar.farewell[0] == "misbehaviour"
-    assert code in liar.farewell[1]
+    assert liar.goodbye_code == "misbehaviour"
+    assert code in liar.goodbye_text
     assert not is_invalid(node, block)
     assert node.refused_blocks() == []
     assert node.tip == blocks["a2"].hash
@@ -99,7 +99,7 @@ def test_block_is_fetched_from_another_peer_after_a_wrong_body(code: str) -> Non
     liar = node.connect_chain_peer(blocks.up_to("a3"), inbound=False, ready=False)
     liar.swaps[block.hash] = WRONG_BODIES[code](block)
 
-    # The honest peer is asked without waiting for the verification.
+    # After its hello, the liar is asked and sends the wrong body. The node notices that without a verification job.
     node.hold(VerifyBlocks)
     liar.greet()
     honest = node.connect_chain_peer(blocks.up_to("a3"))
@@ -137,8 +137,7 @@ def test_body_shorter_than_a_header_is_a_protocol_error() -> None:
 
     # A header has 80 bytes.
     peer.say("block", block.raw[:79])
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "protocol_error"
+    assert peer.goodbye_code == "protocol_error"
 
 
 # --- blocks that are invalid
@@ -151,6 +150,7 @@ def test_requested_invalid_block_is_marked_without_penalising_its_sender(code: s
     node.sync(blocks.up_to("a2"))
     block = blocks.add("invalid", on="a2", **INVALID_AT_HEIGHT_3[code])
 
+    # The header is valid, so the node requests the block as soon as the peer connects.
     peer = node.connect_chain_peer(blocks.up_to("invalid"))
     assert peer.served == [block.hash]
     assert peer.misbehaviour_points == 0
@@ -167,15 +167,20 @@ def test_invalid_block_is_not_refetched_and_its_children_are_refused(code: str) 
     node.sync(blocks.up_to("a2"))
     blocks.add("invalid", on="a2", **INVALID_AT_HEIGHT_3[code])
     child = blocks.add("child", on="invalid")
-    node.connect_chain_peer(blocks.up_to("invalid"))
 
-    # A second peer offers the invalid block and its child.
+    # The node downloads the block from a first peer, and finds it invalid.
+    first_peer = node.connect_chain_peer(blocks.up_to("invalid"))
+    assert first_peer.served == [blocks["invalid"].hash]
+
+    # A second peer offers the invalid block and its child. The node requests neither, and stores no header.
     peer = node.connect_chain_peer(blocks.up_to("child"))
     assert peer.wanted(BLOCK) == []
     assert node.queries.entry(child.hash) is None
 
+    # A header on an invalid parent is penalised like one on an unknown parent.
+    points_before = peer.misbehaviour_points
     peer.announce(child)
-    assert peer.misbehaviour_points >= 5
+    assert peer.misbehaviour_points == points_before + POINTS_FOR_AN_UNKNOWN_PARENT
     assert node.tip == blocks["a2"].hash
 
     # A valid branch is still followed.
@@ -209,8 +214,7 @@ def test_unrequested_block_failing_stateless_checks_disconnects_its_sender(code:
     peer = node.connect_peer()
 
     peer.send_block(block)
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "misbehaviour"
+    assert peer.goodbye_code == "misbehaviour"
     assert is_invalid(node, block)
 
 
@@ -224,8 +228,7 @@ def test_unrequested_block_failing_state_checks_disconnects_its_sender(code: str
 
     peer.send_block(block)
     assert is_invalid(node, block)
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "misbehaviour"
+    assert peer.goodbye_code == "misbehaviour"
 
 
 # --- unrequested blocks
@@ -262,7 +265,7 @@ def test_unrequested_block_without_more_work_is_dropped() -> None:
 
     # Sending the block again brings nothing new, and costs points.
     peer.send_block(competing)
-    assert peer.misbehaviour_points == 2
+    assert peer.misbehaviour_points == POINTS_FOR_AN_UNREQUESTED_BLOCK
     assert node.store.body(competing.hash) is None
     assert node.tip == blocks["a2"].hash
 
@@ -291,6 +294,7 @@ def test_unrequested_bodies_do_not_pile_up_behind_busy_workers() -> None:
         peer.send_block(block)
     assert len(node.held) <= 64
 
+    # These 64 blocks follow a2.
     node.release()
     assert node.height >= 2 + 64
 
@@ -304,7 +308,7 @@ def test_unrequested_block_with_unknown_parent_triggers_header_sync() -> None:
 
     # The node has not seen a3 and a4.
     peer.send_block(blocks["a5"])
-    assert peer.misbehaviour_points == 5
+    assert peer.misbehaviour_points == POINTS_FOR_AN_UNKNOWN_PARENT
     assert node.tip == blocks["a5"].hash
 
 

@@ -19,15 +19,20 @@ from tests.support.vocabulary import ALICE, BOB, HOUR_S, SHOP, Blocks, NodeWithC
 
 A_PEER_TO_DIAL = (Endpoint(NetAddress("203.0.113.1", 30700)),)
 """A node with this as its `connect` setting expects peers, so it starts in an outage. The harness dials nothing."""
-WAIT_FOR_END_MARK_S = 5
+MEMPOOL_DOWNLOAD_TIMEOUT_S = 5
 
 
 def test_node_that_runs_alone_has_no_outage():
-    node = NodeWithChain()
+    """In an outage, a node's chain may be out of date because it lacks the peers that it expects."""
+    # This node has no address to dial and has never had a peer, so it expects none.
+    node = NodeWithChain(connect=())
     assert node.queries.peer_outage() is None
 
-    # A visitor that claims no chain, like `pychain network join`, does not count as a peer.
-    node.connect_peer().leave()
+    # Losing the last peer would begin an outage. But a program whose hello reports no work has no chain to offer, so it
+    # does not count as a peer.
+    program = node.connect_peer(ready=False)
+    program.greet(work=0, height=0)
+    program.leave()
     assert node.queries.peer_outage() is None
 
 
@@ -48,17 +53,18 @@ def test_outage_after_a_start_lasts_until_the_blocks_of_all_peers_are_durable():
     assert node.queries.peer_outage() == outage
 
     node.release()
-    node.wait(WAIT_FOR_END_MARK_S)
+    node.wait(MEMPOOL_DOWNLOAD_TIMEOUT_S)
     assert node.queries.peer_outage() is None
 
 
 def test_each_loss_of_the_last_peer_begins_an_outage_with_a_new_name():
     node, chain = NodeWithChain(), Blocks("genesis - a1..a3").up_to("a3")
 
+    # Twice, the node catches up with two peers and then loses both. `peer_outage` returns the outage's name.
     outages = []
     for _ in range(2):
         peer, last_peer = node.connect_chain_peer(chain), node.connect_chain_peer(chain)
-        node.wait(WAIT_FOR_END_MARK_S)
+        node.wait(MEMPOOL_DOWNLOAD_TIMEOUT_S)
         assert node.queries.peer_outage() is None
         peer.leave()
         assert node.queries.peer_outage() is None
@@ -72,7 +78,7 @@ def test_each_loss_of_the_last_peer_begins_an_outage_with_a_new_name():
 def test_false_claim_cannot_begin_an_outage():
     node = NodeWithChain(connect=A_PEER_TO_DIAL)
     node.connect_chain_peer([])
-    node.wait(WAIT_FOR_END_MARK_S)
+    node.wait(MEMPOOL_DOWNLOAD_TIMEOUT_S)
 
     # The node has caught up. Then a peer claims three blocks, and never sends their headers.
     node.connect_chain_peer(Blocks("genesis - a1..a3").up_to("a3"), ignores={"get_headers"})
@@ -111,12 +117,14 @@ def test_outage_lasts_until_the_transfers_before_the_end_mark_are_checked():
     peer.say("mempool_end", nonce + 1)
     node.wait(0.1)
 
+    # The real mark arrives, but the transfer that was announced before it is still missing.
     peer.say("inv", TRANSACTION, [txid(before_mark)])
     peer.say("mempool_end", nonce)
     peer.say("inv", TRANSACTION, [txid(after_mark)])
     node.wait(0.1)
     assert node.queries.peer_outage() is not None
 
+    # The transfer arrives, but its signature is not checked yet.
     node.hold(VerifyTransfers)
     peer.send_transfers(before_mark)
     node.wait(0.1)
@@ -149,6 +157,7 @@ def test_peer_is_asked_again_if_an_announced_transfer_was_lost():
 
 @pytest.mark.parametrize(("announced_per_second", "outage_s"), [(0, 5), (1000, 30)])
 def test_wait_for_a_peer_without_an_end_mark_is_bounded(announced_per_second, outage_s):
+    """The peer never ends its answer with `mempool_end`. The node waits for at least 5 s and at most 30 s."""
     node, payment = NodeWithChain(connect=A_PEER_TO_DIAL), ALICE.pay(SHOP)
     peer = connect_peer_that_knows_get_mempool(node)
     assert len(peer.all("get_mempool")) == 1

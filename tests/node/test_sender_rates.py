@@ -24,7 +24,6 @@ from pychain.testing.chainspec.forge import Forged
 from tests.node.test_compact_blocks import answer_get_block_txs, push_compact_block
 from tests.support.builder import spec_of
 from tests.support.puppet import BLOCK
-from tests.support.upgrades import submit
 from tests.support.vocabulary import ACCEPTED, ALICE, NETWORK, SHOP, Blocks, NodeWithChain
 
 
@@ -57,10 +56,10 @@ def start_synced_pair(initial_blocks: list[Forged]) -> tuple[World, Host, Host]:
     miner = world.add("miner")
     miner.start()
     miner.ask(LoadBlocks(tuple([block.raw for block in initial_blocks])))
-    world.run_until(lambda: miner.node.queries.tip.hash == initial_blocks[-1].hash, 60)
+    world.run_until(lambda: miner.node.queries.tip.hash == initial_blocks[-1].hash, limit_s=60)
     peer = world.add("peer", connect=["miner"])
     world.start()
-    world.run_until(world.agree, 60)
+    world.run_until(world.agree, limit_s=60)
     return world, miner, peer
 
 
@@ -79,15 +78,17 @@ def test_fast_sync_stays_within_the_rates(long_chain: Blocks) -> None:
 
 @pytest.mark.parametrize("interval_s", [0.0005, pytest.param(0.02, marks=pytest.mark.wide)])
 def test_block_burst_stays_within_the_rates(long_chain: Blocks, interval_s: float) -> None:
+    """The autouse fixture fails the test if either node penalises the other."""
     world, miner, _ = start_synced_pair(long_chain.up_to("a1"))
 
     # After a few slow blocks, the peer has asked for pushed blocks. Then the burst begins.
     submit_at_intervals(world, miner, long_chain.up_to("a5", after="a1"), interval_s=1)
     submit_at_intervals(world, miner, long_chain.up_to("a3000", after="a5"), interval_s=interval_s)
-    world.run_until(world.agree, 2)  # fails if the tips still differ after 2 s
+    world.run_until(world.agree, limit_s=2)  # fails if the tips still differ after 2 s
 
 
 def test_paused_receiver_sees_no_rate_violation(long_chain: Blocks) -> None:
+    """The autouse fixture fails the test if either node penalises the other."""
     world, miner, peer = start_synced_pair(long_chain.up_to("a1"))
     # After a few slow blocks, the peer has asked for pushed blocks.
     submit_at_intervals(world, miner, long_chain.up_to("a5", after="a1"), interval_s=1)
@@ -97,7 +98,7 @@ def test_paused_receiver_sees_no_rate_violation(long_chain: Blocks) -> None:
     submit_at_intervals(world, miner, long_chain.up_to("a2500", after="a5"), interval_s=0.002)
     submit_at_intervals(world, miner, long_chain.up_to("a2550", after="a2500"), interval_s=0.5)
     peer.resume()
-    world.run_until(world.agree, 5)  # fails if the tips still differ after 5 s
+    world.run_until(world.agree, limit_s=5)  # fails if the tips still differ after 5 s
     submit_at_intervals(world, miner, long_chain.up_to("a2552", after="a2550"), interval_s=1)
     assert world.agree()
 
@@ -110,13 +111,14 @@ def test_pushing_resumes_once_the_peer_has_the_skipped_headers(long_chain: Block
     assert node.request(LoadBlocks(tuple([block.raw for block in long_chain.up_to("a20")]))) is ACCEPTED
     assert listener.all("inv") == [[BLOCK, [long_chain["a20"].hash]]]
 
+    # The peer could not connect a21, so the node does not push it. `take` returns the messages since its last call.
     listener.take("compact_block")
-    submit(node, [long_chain["a21"]])
+    node.submit_blocks([long_chain["a21"]])
     assert listener.take("compact_block") == []
 
     # The listener fetches the skipped headers.
     listener.say("get_headers", [long_chain["genesis"].hash], bytes(32))
-    submit(node, [long_chain["a22"]])
+    node.submit_blocks([long_chain["a22"]])
     assert [fields[0] for fields in listener.take("compact_block")] == [long_chain["a22"].header]
 
 
@@ -126,7 +128,7 @@ def test_block_burst_is_not_pushed_one_by_one(long_chain: Blocks) -> None:
     listener.say("push_blocks", True)
 
     # A peer that has switched pushing off would count the blocks that are still in transit against its rate limit.
-    submit(node, long_chain.up_to("a300"))
+    node.submit_blocks(long_chain.up_to("a300"))
     assert len(listener.all("compact_block")) == limits.new_blocks_pace(is_dev=False).burst
 
 
@@ -148,19 +150,27 @@ def test_header_requests_stay_within_the_rate(long_chain: Blocks) -> None:
 def test_block_transaction_requests_stay_within_the_rate() -> None:
     node = NodeWithChain()
     blocks = Blocks()
-    peer = node.connect_chain_peer()
+    peer = node.connect_chain_peer(ignores={"want"})
 
-    # The mempool is empty, so each compact block lacks a transfer. There is one block more than the burst allows.
+    # A block can be completed by `get_block_txs` or downloaded in full. No time passes, so only the burst counts.
+    allowed_requests = limits.GET_BLOCK_TXS_RATE.burst
     parent = "genesis"
-    for sequence in range(limits.GET_BLOCK_TXS_RATE.burst + 1):
+    for sequence in range(allowed_requests + 1):
+        # The peer pushes a compact block whose transfer is not in the node's mempool.
         block = blocks.add(f"a{sequence + 1}", on=parent, transfers=[ALICE.pay(SHOP, sequence=sequence)])
         peer.follow(blocks.up_to(block.name))
         push_compact_block(peer, block)
+
+        # The node requests the missing transfer at first, and the full block once it has sent many such requests.
         if peer.take("get_block_txs"):
             answer_get_block_txs(peer, block)
+        else:
+            assert peer.wanted(BLOCK)[-1] == block.hash
+            peer.send_block(block)
+        assert node.tip == block.hash
         parent = block.name
-    assert node.tip == block.hash
-    assert len(peer.all("get_block_txs")) <= limits.GET_BLOCK_TXS_RATE.burst
+
+    assert 0 < len(peer.all("get_block_txs")) <= allowed_requests
 
 
 def test_push_blocks_requests_stay_within_the_rate(long_chain: Blocks) -> None:
@@ -184,7 +194,7 @@ def test_operator_pings_stay_within_the_rate() -> None:
 
 def test_pruned_node_answers_one_request_with_few_messages(long_chain: Blocks) -> None:
     node = NodeWithChain()
-    submit(node, long_chain.up_to("a128"))
+    node.submit_blocks(long_chain.up_to("a128"))
     node.store.prune(below=200, keep_bytes=0)
     node.restart(after="crash")
 
@@ -196,14 +206,14 @@ def test_pruned_node_answers_one_request_with_few_messages(long_chain: Blocks) -
 
 def test_requested_blocks_arriving_after_their_timeout_are_not_penalised(long_chain: Blocks) -> None:
     node = NodeWithChain()
-    submit(node, long_chain.up_to("a40"))
+    node.submit_blocks(long_chain.up_to("a40"))
     other = Blocks("genesis - b1..b41").up_to("b41")
     peer = node.connect_chain_peer(other, ignores={"want"})
     requested = peer.wanted(BLOCK)
+    assert len(requested) == 16, "a new peer is asked for 16 blocks at once"
 
-    # A node that was paused first sees the timeout, and then reads the blocks. The autouse fixture fails the test if
-    # the peer is penalised.
+    # A node that was paused first sees the timeout, and then reads the blocks.
     node.wait(limits.block_timeout_ns(NETWORK.spacing_s) / NS)
     for block_hash in reversed(requested):
         peer.serve(block_hash)
-    assert len(requested) == 16
+    assert peer.misbehaviour_points == 0

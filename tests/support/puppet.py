@@ -23,6 +23,7 @@ from pychain.p2p.netaddress import NetAddress
 from pychain.testing import puppet as plain
 from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.network import Network
+from pychain.testing.chainspec.wire import sha256d
 from pychain.testing.puppet import BLOCK as BLOCK
 from pychain.testing.puppet import COMPACT_BLOCK as COMPACT_BLOCK
 from pychain.testing.puppet import NAMES as NAMES
@@ -73,6 +74,18 @@ class Puppet(plain.Puppet):
         """The points that the node holds against this peer now."""
         return self.harness.node.queries.misbehaviour_points(self.peer, self.harness.now)
 
+    @property
+    def goodbye_code(self) -> str:
+        """The code with which the node has disconnected this peer. Fails the test if it has sent no `goodbye`."""
+        assert self.farewell is not None, "the node has sent no goodbye"
+        return self.farewell[0]
+
+    @property
+    def goodbye_text(self) -> str:
+        """The explanation in the node's `goodbye`. Fails the test if it has sent none."""
+        assert self.farewell is not None, "the node has sent no goodbye"
+        return self.farewell[1]
+
     def send_transfers(self, *transfers: bytes) -> None:
         """Send raw transfers in one message."""
         self.say("txs", transfers)
@@ -83,6 +96,9 @@ class Puppet(plain.Puppet):
     def received_blocks(self) -> list[bytes]:
         """Returns the raw blocks that the node has sent to this peer, in order."""
         return [fields[0] for fields in self.all("block")]
+
+    def received_block_hashes(self) -> list[bytes]:
+        return [sha256d(raw[: plain.HEADER_BYTES]) for raw in self.received_blocks()]
 
     def received_inventory(self, kind: int) -> list[bytes]:
         """Returns the hashes that the node has announced to this peer, in order. `kind` is TRANSACTION or BLOCK."""

@@ -46,52 +46,53 @@ def transfers_of(block: Block) -> list[Transfer]:
     return [each for each in block.transactions if isinstance(each, Transfer)]
 
 
-@given(tip_changes, st.integers(0, 4), st.integers(1, 9))
-def test_disconnected_transfers_return_unless_they_were_mined_again(
-    reorgs: list[tuple[list[Block], list[Block]]], sequence: int, budget: int
-) -> None:
-    # The model is the list of disconnected blocks, and the set of txids that were mined since they were disconnected.
-    pool = DisconnectedTransfers()
-    mined: dict[bytes, None] = {}
+def disconnected_and_not_mined_again(reorgs: list[tuple[list[Block], list[Block]]]) -> list[Transfer]:
+    """Returns the transfers of the disconnected blocks, without those that were connected again afterwards."""
     disconnected_blocks: dict[bytes, Block] = {}
+    mined_txids: set[bytes] = set()
     for disconnected, connected in reorgs:
-        pool.on_tip_change(disconnected, connected)
-        # Connected blocks matter only after some block was disconnected.
-        if not (disconnected or disconnected_blocks):
-            continue
         for block in reversed(disconnected):
             disconnected_blocks[block.hash] = block
-            for each in block.txid_list():
-                mined.pop(each, None)
+            mined_txids.difference_update(block.txid_list())
         for block in connected:
-            mined |= dict.fromkeys(block.txid_list())
-    unconfirmed = [
-        transfer
-        for block in disconnected_blocks.values()
-        for transfer in transfers_of(block)
-        if transfer.txid not in mined
-    ]
+            mined_txids.update(block.txid_list())
+    transfers = [transfer for block in disconnected_blocks.values() for transfer in transfers_of(block)]
+    return [transfer for transfer in transfers if transfer.txid not in mined_txids]
 
-    # If the node stopped now, it would save the transfers of all disconnected blocks that are not yet processed.
-    assert sorted(pool.raws()) == sorted(
-        transfer.raw
-        for block, is_disconnected in pool._unprocessed_blocks
-        if is_disconnected
-        for transfer in transfers_of(block)
-    )
 
-    # Empty the pool in slices of `budget`.
+def pop_until_empty(
+    pool: DisconnectedTransfers, accounts: FakeAccounts, *, budget: int
+) -> tuple[list[Transfer], list[Transfer]]:
+    """Returns the transfers that may return to the mempool, and those that conflict with the chain."""
     returned: list[Transfer] = []
     conflicted: list[Transfer] = []
-    for _ in range(1_000):
+    for _ in range(1_000):  # a pool that never empties must fail the test, and not hang it
         if not pool:
             break
-        valid, conflicting = pool.pop_transfers(budget, FakeAccounts(alices_sequence=sequence))
+        valid, conflicting = pool.pop_transfers(budget, accounts)
         returned += valid
         conflicted += conflicting
     assert not pool
+    return returned, conflicted
 
-    assert returned == [transfer for transfer in unconfirmed if transfer.sequence >= sequence]
-    # A transfer below Alice's current sequence conflicts with a mined transfer.
-    assert conflicted == [transfer for transfer in unconfirmed if transfer.sequence < sequence]
+
+@given(reorgs=tip_changes, next_sequence=st.integers(0, 4), budget=st.integers(1, 9))
+def test_disconnected_transfers_return_unless_they_were_mined_again(
+    reorgs: list[tuple[list[Block], list[Block]]], next_sequence: int, budget: int
+) -> None:
+    """Random blocks with Alice's payments leave and join the chain. Her account ends at `next_sequence`."""
+    pool = DisconnectedTransfers()
+    all_disconnected: list[Transfer] = []
+    for disconnected, connected in reorgs:
+        pool.on_tip_change(disconnected, connected)
+        all_disconnected += [transfer for block in disconnected for transfer in transfers_of(block)]
+
+    # Until the pool is processed, it holds every transfer of the disconnected blocks.
+    assert sorted(pool.raws()) == sorted(transfer.raw for transfer in all_disconnected)
+
+    # An unmined transfer returns if its sequence is still unused. Otherwise it conflicts with a mined transfer.
+    returned, conflicted = pop_until_empty(pool, FakeAccounts(alices_sequence=next_sequence), budget=budget)
+    unmined = disconnected_and_not_mined_again(reorgs)
+    assert returned == [transfer for transfer in unmined if transfer.sequence >= next_sequence]
+    assert conflicted == [transfer for transfer in unmined if transfer.sequence < next_sequence]
     assert list(pool.raws()) == []

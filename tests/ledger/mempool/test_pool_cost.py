@@ -31,15 +31,19 @@ def filled_pool(*, accounts: int, per_account: int, max_bytes: int = 10**9) -> t
 
 @pytest.mark.parametrize("free_bytes", [10**9, 0])
 def test_admission_costs_the_same_in_a_large_pool(free_bytes: int) -> None:
-    """Without free bytes, each admission includes an eviction."""
+    """The cost is the number of function calls. Without free bytes, each admission includes an eviction."""
 
     def most_calls_of_an_admission(*, accounts: int) -> int:
         max_bytes = 2 * accounts * TRANSFER_BYTES + free_bytes
         pool, _, _ = filled_pool(accounts=accounts, per_account=2, max_bytes=max_bytes)
+        # These payments have a higher fee than any in the pool, so a full pool admits them too.
         payments = [transfer(ALICE, sequence=sequence, fee=9_999) for sequence in range(40)]
         return max(count_function_calls(partial(admit, pool, payment)) for payment in payments)
 
-    assert most_calls_of_an_admission(accounts=2_000) <= most_calls_of_an_admission(accounts=50) + 40
+    # The upkeep of the indexes may add a few calls. A scan of the large pool would add thousands.
+    tolerated_extra_calls = 40
+    in_small_pool, in_large_pool = most_calls_of_an_admission(accounts=50), most_calls_of_an_admission(accounts=2_000)
+    assert in_large_pool <= in_small_pool + tolerated_extra_calls
 
 
 def test_repeated_rejections_in_a_full_pool_do_not_get_slower() -> None:
@@ -76,7 +80,7 @@ def test_rebuild_keeps_to_its_budget() -> None:
         pool.rebuild_stale(budget=50)
         reads_per_call.append(chain.reads)
 
-    # A budget of 50 covers at most 10 accounts with four transfers each.
+    # An account and each of its four transfers use one unit of the budget, so 50 units cover 10 accounts.
     assert max(reads_per_call) <= 10
     assert sum(reads_per_call) == 300
     assert pool.pop_changes() == []
