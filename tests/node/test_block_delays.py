@@ -104,7 +104,7 @@ def test_lie_does_not_cancel_the_request_to_another_peer(lie: Lie) -> None:
     node.wait(RETRY_S)
     for _ in range(3):
         lie(liar, block)
-    assert block_request_count(honest) == 1
+    assert block_request_count(honest) == 1, "a cancelled request would have been sent again"
 
 
 @pytest.mark.parametrize("lie", LIES)
@@ -191,7 +191,7 @@ def test_timeout_of_one_peer_leaves_the_request_to_another_open() -> None:
 
     # The slow peer is asked `RETRY_S` after the silent one. So only the silent peer's request times out.
     node.wait(TIMEOUT_S + RETRY_S / 2)
-    assert block_request_count(slow) == 1
+    assert block_request_count(slow) == 1, "a cancelled request would have been sent again"
 
 
 def test_peer_whose_push_found_no_free_slot_is_asked_for_the_block() -> None:

@@ -27,16 +27,16 @@ from tests.support.vocabulary import NETWORK, Blocks, NodeWithChain
 RAW_BY_HASH = {block.hash: block.raw for block in LONG_CHAIN.values()}
 
 
-def send_together(peer: ChainPuppet, raws: Iterable[bytes]) -> None:
+def send_in_one_read(peer: ChainPuppet, raws: Iterable[bytes]) -> None:
     """Send one `block` message for each raw block, all in one read."""
     peer.send(b"".join([message("block", raw) for raw in raws]))
 
 
-def serve_together(peer: ChainPuppet) -> int:
+def serve_requests_in_one_read(peer: ChainPuppet) -> int:
     """Deliver the blocks in flight in one read. Returns their number."""
     hashes = blocks_in_flight(peer)
     peer.served += hashes
-    send_together(peer, [RAW_BY_HASH[each] for each in hashes])
+    send_in_one_read(peer, [RAW_BY_HASH[each] for each in hashes])
     return len(hashes)
 
 
@@ -74,6 +74,7 @@ def test_one_read_gives_the_same_messages_counts_and_errors_as_many(frames: list
     for peer in (together, apart):
         peer.pack(Want(Kind.BLOCK, tuple([block.hash for block in LONG_CHAIN.up_to("a5")[:asked]])))
 
+    # Both connections have requested `asked` blocks. One gets all frames in a single read, and the other one by one.
     assert read_all(together, [b"".join(frames)]) == read_all(apart, frames)
     assert together.received.messages == apart.received.messages
 
@@ -97,7 +98,7 @@ def test_runs_of_small_blocks_raise_the_quota_further() -> None:
     peer = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
 
     # Blocks that arrive one by one raise the quota only to 128. The last 104 blocks are the rest of the chain.
-    assert [serve_together(peer) for _ in range(6)] == [16, 32, 64, 128, 256, 104]
+    assert [serve_requests_in_one_read(peer) for _ in range(6)] == [16, 32, 64, 128, 256, 104]
     assert node.tip == LONG_CHAIN["a600"].hash
     assert peer.closed is None
 
@@ -111,16 +112,22 @@ def test_peer_gets_no_run_beyond_the_end_of_its_chain(length: int) -> None:
 
     while node.queries.sync().in_flight:
         for peer in (short_peer, long_peer):
-            serve_together(peer)
+            serve_requests_in_one_read(peer)
     assert node.tip == LONG_CHAIN["a600"].hash
-    assert 100 < len(short_peer.served) == len({block.hash for block in short_chain} & {*short_peer.served})
+
+    # `served` lists every block that the node has requested from the peer.
+    assert set(short_peer.served) <= {block.hash for block in short_chain}
+    assert len(short_peer.served) == len(set(short_peer.served))
+    assert len(short_peer.served) > 100, "the peer must get a fair share of its chain"
 
 
 def test_peer_that_stalls_after_its_runs_loses_the_larger_quota() -> None:
     node = NodeWithChain()
     stalling = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
+
+    # The peer delivers four runs. Each doubles its quota, which begins at 16 blocks.
     for _ in range(4):
-        serve_together(stalling)
+        serve_requests_in_one_read(stalling)
     node.connect_chain_peer(LONG_CHAIN.up_to("a600"))
     assert node.height == 16 + 32 + 64 + 128
 
@@ -139,7 +146,7 @@ def test_wrong_body_in_a_run_is_the_fault_of_its_sender_only() -> None:
     liar = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
 
     # The body of a8 lacks its last byte.
-    send_together(
+    send_in_one_read(
         liar, [block.raw[:-1] if block is LONG_CHAIN["a8"] else block.raw for block in LONG_CHAIN.up_to("a16")]
     )
     assert node.height == 7
@@ -157,7 +164,7 @@ def test_repeated_block_in_a_run_is_delivered_once() -> None:
 
     # One delivery raises the quota from 16 to 17, and the fourteen copies do not raise it further.
     peer.served.append(LONG_CHAIN["a1"].hash)  # so that `blocks_in_flight` leaves it out
-    send_together(peer, [LONG_CHAIN["a1"].raw] * 15)
+    send_in_one_read(peer, [LONG_CHAIN["a1"].raw] * 15)
     assert node.height == 1
     assert len(blocks_in_flight(peer)) == 17
 
@@ -169,11 +176,11 @@ def test_run_cannot_end_the_requests_to_another_peer() -> None:
     asked = blocks_in_flight(honest)
 
     # The liar sends truncated copies of blocks that were requested from the honest peer.
-    send_together(liar, [RAW_BY_HASH[each][:-1] for each in asked[:10]])
+    send_in_one_read(liar, [RAW_BY_HASH[each][:-1] for each in asked[:10]])
     assert liar.farewell is not None
     assert blocks_in_flight(honest) == asked
 
-    while serve_together(honest):
+    while serve_requests_in_one_read(honest):
         pass
     assert node.tip == LONG_CHAIN["a600"].hash
 
@@ -184,7 +191,7 @@ def test_unrequested_blocks_in_runs_are_rate_limited() -> None:
     peer = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
 
     # The node has a1 already, and has not requested it.
-    send_together(peer, [LONG_CHAIN["a1"].raw] * (2 * limits.MESSAGE_RATE.burst))
+    send_in_one_read(peer, [LONG_CHAIN["a1"].raw] * (2 * limits.MESSAGE_RATE.burst))
     assert peer.farewell is not None
 
 
@@ -193,7 +200,8 @@ def test_unknown_block_in_a_run_does_not_hide_the_others() -> None:
     peer = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
     other = forge(NETWORK, "other", LONG_CHAIN["a2"])
 
-    send_together(
+    # The node has requested a1 to a16. They arrive in one read, with an unknown block between a1 and a2.
+    send_in_one_read(
         peer, [LONG_CHAIN["a1"].raw, other.raw, *[block.raw for block in LONG_CHAIN.up_to("a16", after="a1")]]
     )
     assert node.height == 16

@@ -19,6 +19,8 @@ LONG_CHAIN = Blocks(f"genesis - a1..{LAST}")
 def test_held_blocks_are_committed_after_the_interval_despite_a_stall() -> None:
     node = NodeWithChain()
     peer = node.connect_chain_peer(LONG_CHAIN.up_to(LAST), ignores={"want"})
+
+    # The first 16 blocks arrive. The node is far behind, so it delays their commit, and its height stays 0.
     serve_blocks_in_flight(peer)
     assert (len(peer.served), node.height) == (16, 0)
 
@@ -29,6 +31,8 @@ def test_held_blocks_are_committed_after_the_interval_despite_a_stall() -> None:
 def test_blocks_that_trickle_in_are_held_longer_but_not_for_ever() -> None:
     node = NodeWithChain()
     peer = node.connect_chain_peer(LONG_CHAIN.up_to(LAST), ignores={"want"})
+
+    # The first 16 blocks arrive. The node is far behind, so it delays their commit, and its height stays 0.
     serve_blocks_in_flight(peer)
     assert (len(peer.served), node.height) == (16, 0)
 
@@ -44,6 +48,8 @@ def test_blocks_that_trickle_in_are_held_longer_but_not_for_ever() -> None:
 def test_stop_commits_the_held_blocks() -> None:
     node = NodeWithChain()
     peer = node.connect_chain_peer(LONG_CHAIN.up_to(LAST), ignores={"want"})
+
+    # The first 16 blocks arrive. The node is far behind, so it delays their commit, and its height stays 0.
     serve_blocks_in_flight(peer)
     assert (len(peer.served), node.height) == (16, 0)
 
@@ -55,6 +61,8 @@ def test_stop_commits_the_held_blocks() -> None:
 def test_blocks_near_the_end_of_a_sync_are_committed_at_once() -> None:
     node = NodeWithChain()
     peer = node.connect_chain_peer(LONG_CHAIN.up_to(LAST), ignores={"want"})
+
+    # The first 16 blocks arrive. The node is far behind, so it delays their commit, and its height stays 0.
     serve_blocks_in_flight(peer)
     assert (len(peer.served), node.height) == (16, 0)
 
@@ -67,9 +75,12 @@ def test_blocks_near_the_end_of_a_sync_are_committed_at_once() -> None:
 def test_submitted_block_is_committed_at_once_when_no_download_is_running() -> None:
     node = NodeWithChain()
     peer = node.connect_chain_peer(LONG_CHAIN.up_to(LAST), ignores={"want"})
+
+    # The first 16 blocks arrive. The node is far behind, so it delays their commit, and its height stays 0.
     serve_blocks_in_flight(peer)
     assert (len(peer.served), node.height) == (16, 0)
 
+    # The download ends with its only peer.
     peer.leave()
     assert node.request(SubmitBlock(LONG_CHAIN["a17"].raw)) is ACCEPTED
     assert node.height == 17

@@ -20,7 +20,7 @@ from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.network import Network
 from tests.support.puppet import BLOCK, COMPACT_BLOCK, Puppet
-from tests.support.vocabulary import ALICE, NETWORK, SHOP, Account, Blocks, NodeWithChain
+from tests.support.vocabulary import ALICE, NETWORK, SHOP, Account, Blocks, NodeWithChain, with_bad_signature
 
 NONCE = 77
 ACCOUNTS = [Account(f"payer {number}") for number in range(12)]
@@ -131,7 +131,7 @@ def test_header_request_can_be_repeated_after_it_timed_out() -> None:
     block = first_block(transfers)
     node = NodeWithChain(PAYERS_NETWORK)
     peer = node.connect_peer()
-    peer.take("get_headers")
+    peer.take("get_headers")  # from now on, `take` returns only new requests
 
     # The peer announces an unknown block twice, and never answers the request for its header.
     for _ in range(2):
@@ -170,7 +170,7 @@ def test_wrong_transactions_fall_back_to_the_full_block() -> None:
     # is not penalised yet.
     liar.say("block_txs", block.hash, [transfers[0]] * len(positions))
     assert liar.wanted(BLOCK) == [block.hash]
-    assert node.tip == block.hash
+    assert node.tip == block.hash, "the peer has answered that request with the correct block"
 
 
 def test_duplicate_short_ids_fall_back_to_the_full_block() -> None:
@@ -204,13 +204,12 @@ def test_malformed_compact_block_is_a_protocol_error(short_ids: bytes, prefilled
     peer = node.connect_peer()
 
     peer.say("compact_block", header, nonce, short_ids, prefilled)
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "protocol_error"
+    assert peer.goodbye_code == "protocol_error"
 
 
 def test_bad_header_is_penalised_but_a_bad_signature_is_not() -> None:
     blocks = Blocks()
-    bad_signature = blocks.add("forged", on="genesis", transfers=[ALICE.pay(SHOP)[:-64] + bytes(64)])
+    bad_signature = blocks.add("forged", on="genesis", transfers=[with_bad_signature(ALICE.pay(SHOP))])
     bad_header = blocks.add("unsolved", on="genesis", solved=False)
     node = NodeWithChain()
     bad_signature_sender, bad_header_sender = node.connect_peer(), node.connect_peer()
@@ -221,8 +220,7 @@ def test_bad_header_is_penalised_but_a_bad_signature_is_not() -> None:
     assert bad_signature_sender.closed is None
 
     push_compact_block(bad_header_sender, bad_header)
-    assert bad_header_sender.farewell is not None
-    assert bad_header_sender.farewell[0] == "misbehaviour"
+    assert bad_header_sender.goodbye_code == "misbehaviour"
     assert node.tip == blocks["genesis"].hash
 
 
@@ -234,7 +232,7 @@ def test_unknown_parent_costs_points_and_triggers_header_sync() -> None:
 
     # The node has not seen a1.
     push_compact_block(peer, blocks["a2"])
-    assert peer.misbehaviour_points == 5
+    assert peer.misbehaviour_points == 5, "an unknown parent costs 5 of the 100 points that disconnect a peer"
     assert node.tip == blocks["a2"].hash
 
 
@@ -260,6 +258,7 @@ def test_blocks_are_pushed_before_they_are_verified() -> None:
     assert pushed_headers(listener) == [block.header]
     assert other.all("headers") == pushed_headers(other) == pushed_headers(source) == []
 
+    # The node also serves the transactions of the unverified block, here those at the positions 3 and 5.
     listener.say("get_block_txs", block.hash, [3, 5])
     assert listener.all("block_txs") == [[block.hash, [block.transactions[3], block.transactions[5]]]]
 
@@ -280,7 +279,7 @@ def test_oversized_block_is_not_pushed() -> None:
     # requesting it.
     source.send_block(oversized)
     assert pushed_headers(listener) == []
-    assert source.all("goodbye")[0][0] == "misbehaviour"
+    assert source.goodbye_code == "misbehaviour"
 
 
 def test_oversized_compact_block_is_not_pushed() -> None:
@@ -295,7 +294,7 @@ def test_oversized_compact_block_is_not_pushed() -> None:
     # Twelve transfers need 1,860 bytes. The compact form is small, so the excess shows only in the rebuilt block.
     push_compact_block(source, oversized)
     assert pushed_headers(listener) == []
-    assert source.all("goodbye")[0][0] == "misbehaviour"
+    assert source.goodbye_code == "misbehaviour"
 
 
 def test_rival_block_is_requested_after_a_pushed_block_goes_missing() -> None:
@@ -407,5 +406,4 @@ def test_get_block_txs_rejects_unknown_blocks_and_positions() -> None:
 
     # The block's last position is 12.
     peer.say("get_block_txs", block.hash, [13])
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "protocol_error"
+    assert peer.goodbye_code == "protocol_error"

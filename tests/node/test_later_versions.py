@@ -21,7 +21,9 @@ from tests.node.test_compact_blocks import push_compact_block
 from tests.support.puppet import BLOCK, TRANSACTION, ChainPuppet, Puppet, forge_chain
 from tests.support.vocabulary import ACCEPTED, NETWORK, Blocks, NodeWithChain, txid
 
-TYPE_9_TRANSACTION = wire.later(9, bytes(300))
+UNKNOWN_TYPE_TRANSACTION = wire.later(9, bytes(300))
+MAX_EXTRA_BYTES = 100
+"""The most extra data that this version allows in a coinbase."""
 
 
 def coinbase(height: int, *, extra_bytes: int = 32) -> bytes:
@@ -29,8 +31,8 @@ def coinbase(height: int, *, extra_bytes: int = 32) -> bytes:
 
 
 LATER_VERSION_TRANSACTIONS = {
-    "a transaction has type 9": [coinbase(3), TYPE_9_TRANSACTION],
-    "the coinbase marks new rules by 101 bytes of extra": [coinbase(3, extra_bytes=101)],
+    "a transaction has type 9": [coinbase(3), UNKNOWN_TYPE_TRANSACTION],
+    "the coinbase marks new rules by 101 bytes of extra": [coinbase(3, extra_bytes=MAX_EXTRA_BYTES + 1)],
 }
 """The transactions of a block at height 3, by the reason for which the node refuses it."""
 
@@ -78,10 +80,10 @@ def test_later_version_chain_is_tracked_but_not_followed() -> None:
     blocks = Blocks("genesis - a1..a34")
     node = NodeWithChain()
     node.sync(blocks.up_to("a2"))
-    first = blocks.add("later", on="a2", transactions=[coinbase(3), TYPE_9_TRANSACTION])
+    first = blocks.add("later", on="a2", transactions=[coinbase(3), UNKNOWN_TYPE_TRANSACTION])
     peer = node.connect_chain_peer(blocks.up_to("a2"))
     peer.follow(blocks.up_to("later"))
-    peer.announce(first)
+    peer.announce(first)  # the node downloads the block, and finds the unknown type
 
     # The later chain grows to height 33. The node stores its headers, but even in two minutes fetches no more bodies.
     rest = forge_chain(NETWORK, first, 30, "newer")
@@ -112,10 +114,10 @@ def test_headers_after_an_unknown_mark_are_not_penalised() -> None:
     blocks = Blocks("genesis - a1..a2")
     node = NodeWithChain()
     node.sync(blocks.up_to("a2"))
-    marked = blocks.add("later", on="a2", transactions=[coinbase(3, extra_bytes=101)])
+    marked = blocks.add("later", on="a2", transactions=[coinbase(3, extra_bytes=MAX_EXTRA_BYTES + 1)])
     peer = node.connect_chain_peer(blocks.up_to("a2"))
     peer.follow(blocks.up_to("later"))
-    peer.announce(marked)
+    peer.announce(marked)  # the node downloads the block, whose oversized coinbase marks rules that it does not know
 
     # After a mark, the difficulty may follow another rule.
     peer.announce(forge(NETWORK, "harder", marked, bits=0x1F7FFFFF))
@@ -123,18 +125,17 @@ def test_headers_after_an_unknown_mark_are_not_penalised() -> None:
 
     # Before the mark, the same difficulty gets the peer disconnected.
     peer.announce(forge(NETWORK, "harder", blocks["a2"], bits=0x1F7FFFFF))
-    assert peer.farewell is not None
-    assert "bad-diffbits" in peer.farewell[1]
+    assert "bad-diffbits" in peer.goodbye_text
 
 
 def test_later_version_block_is_checked_again_after_a_restart() -> None:
     blocks = Blocks("genesis - a1..a2")
     node = NodeWithChain()
     node.sync(blocks.up_to("a2"))
-    block = blocks.add("later", on="a2", transactions=[coinbase(3), TYPE_9_TRANSACTION])
+    block = blocks.add("later", on="a2", transactions=[coinbase(3), UNKNOWN_TYPE_TRANSACTION])
     peer = node.connect_chain_peer(blocks.up_to("a2"))
     peer.follow(blocks.up_to("later"))
-    peer.announce(block)
+    peer.announce(block)  # the node downloads the block, and refuses it
     node.wait_until_saved()
 
     # The refusal is not stored, because the restarted program may be a later version.
@@ -153,7 +154,7 @@ def test_submitted_later_version_block_returns_needs_newer_version() -> None:
     blocks = Blocks("genesis - a1..a2")
     node = NodeWithChain()
     node.sync(blocks.up_to("a2"))
-    block = blocks.add("later", on="a2", transactions=[coinbase(3), TYPE_9_TRANSACTION])
+    block = blocks.add("later", on="a2", transactions=[coinbase(3), UNKNOWN_TYPE_TRANSACTION])
     assert node.request(SubmitBlock(block.raw)) == "needs-newer-version"
     child = blocks.add("child", on="later")
     assert node.request(SubmitBlock(child.raw)) == "needs-newer-version"
@@ -171,7 +172,7 @@ class Relayer(ChainPuppet):
 
     def on_message(self, message: ReceivedMessage) -> None:
         if message.name == "want" and message.fields[0] == TRANSACTION:
-            self.send_transfers(TYPE_9_TRANSACTION)
+            self.send_transfers(UNKNOWN_TYPE_TRANSACTION)
         else:
             super().on_message(message)
 
@@ -184,7 +185,7 @@ def test_later_transaction_type_is_fetched_once_without_a_penalty() -> None:
 
     # Three peers announce the same transaction, each with enough time for the node to request it.
     for relayer in relayers:
-        relayer.say("inv", TRANSACTION, [txid(TYPE_9_TRANSACTION)])
+        relayer.say("inv", TRANSACTION, [txid(UNKNOWN_TYPE_TRANSACTION)])
         node.wait(5)
         assert_not_penalised(relayer)
     assert sum(len(relayer.wanted(TRANSACTION)) for relayer in relayers) == 1
@@ -196,7 +197,7 @@ def test_submitted_later_transaction_type_is_refused_with_a_reason() -> None:
     node = NodeWithChain()
     node.sync(blocks.up_to("a2"))
 
-    refusal = node.refusal_of(TYPE_9_TRANSACTION)
+    refusal = node.refusal_of(UNKNOWN_TYPE_TRANSACTION)
     assert refusal == Refused("needs-newer-version", "transaction type 9 needs a newer pychain")
 
 
@@ -208,11 +209,9 @@ def test_malformed_later_transaction_is_still_penalised() -> None:
 
     # A transaction of any type must have a minimum length, and this one is too short.
     peer.say("txs", [wire.later(9, bytes(151))])
-    assert peer.farewell is not None
-    assert "bad-tx-encoding" in peer.farewell[1]
+    assert "bad-tx-encoding" in peer.goodbye_text
 
     block = blocks.add("short", on="a2", transactions=[coinbase(3), wire.later(9, bytes(151))])
     peer = node.connect_chain_peer(blocks.up_to("a2"))
     peer.send_block(block)
-    assert peer.farewell is not None
-    assert "bad-blk-encoding" in peer.farewell[1]
+    assert "bad-blk-encoding" in peer.goodbye_text

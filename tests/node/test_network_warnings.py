@@ -68,9 +68,8 @@ def test_inbound_old_peer_gets_a_plaintext_goodbye() -> None:
     assert [received.name for received in old.said] == ["goodbye"], (
         "the node sends no hello, which would complete the handshake"
     )
-    assert old.farewell is not None
-    assert old.farewell[0] == "old_protocol"
-    assert old.farewell[1].startswith(NEWER_VERSION_TEXT)
+    assert old.goodbye_code == "old_protocol"
+    assert old.goodbye_text.startswith(NEWER_VERSION_TEXT)
 
     [warning] = node.queries.warnings()
     assert warning == (
@@ -91,8 +90,7 @@ def test_outbound_old_peer_gets_its_goodbye_on_a_second_connection() -> None:
     assert second.raw == b"", "the old peer must send first"
     second.send(HELLO_0_1)
     assert [received.name for received in second.said] == ["goodbye"]
-    assert second.farewell is not None
-    assert second.farewell[1].startswith(NEWER_VERSION_TEXT)
+    assert second.goodbye_text.startswith(NEWER_VERSION_TEXT)
     assert node.effects.count(Dial(REMOTE)) == 2, "no third dial follows at once"
 
     assert len(node.logged_warnings()) == len(node.queries.warnings()) == 1
@@ -120,7 +118,7 @@ def test_address_of_an_old_peer_is_not_forgotten() -> None:
                 node.connect(OldNode, REMOTE.address.host, inbound=False, ready=False).send(HELLO_0_1)
             dials = node.effects.count(Dial(REMOTE))
 
-    assert dials > 100
+    assert dials > 100, "the node must keep dialling throughout the four hours"
     assert [known.address for known in node.queries.addresses()] == [REMOTE.address]
 
 
@@ -152,8 +150,7 @@ def test_old_peer_of_another_network_gets_only_wrong_network() -> None:
     old = node.connect_peer(ready=False)
 
     old.send(HELLO_0_1.replace(RECORDED_NETWORK.genesis_hash, bytes(32)))
-    assert old.farewell is not None
-    assert old.farewell[0] == "wrong_network"
+    assert old.goodbye_code == "wrong_network"
     assert node.queries.warnings() == []
 
 
@@ -163,7 +160,7 @@ def test_hello_of_version_0_2_is_accepted() -> None:
 
     peer.send(HELLO_0_2)
     assert peer.closed is None
-    assert peer.all("ping")
+    assert peer.all("ping"), "the first ping shows that the handshake is complete"
 
 
 def test_plaintext_peer_of_0_2_is_asked_to_encrypt() -> None:
@@ -228,7 +225,7 @@ def test_miner_that_reaches_none_of_its_peers_warns() -> None:
     node.wait(70)  # more than 60 seconds without a peer
     assert node.queries.warnings() == [MINES_ALONE]
 
-    node.wait(700)
+    node.wait(700)  # so long that the node no longer counts as mining
     assert node.queries.warnings() == [NO_PEER], "no miner has requested a template recently"
     assert node.queries.sync_problem() == "no-peers"
 

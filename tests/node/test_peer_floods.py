@@ -72,9 +72,8 @@ def test_flood_of_small_messages_disconnects_the_peer(name: str) -> None:
     # The limit for all messages together allows a burst of 2,000.
     data = b"".join(FLOOD_MESSAGES[name](number) for number in range(2_100))
     peer.send(data)
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "misbehaviour"
-    assert "more messages than allowed" in peer.farewell[1]
+    assert peer.goodbye_code == "misbehaviour"
+    assert "more messages than allowed" in peer.goodbye_text
 
 
 @pytest.mark.parametrize("name", ["unknown types", "a known block", "a known header", "inv of a known block"])
@@ -172,7 +171,7 @@ def test_wants_beyond_the_queue_limit_are_answered_as_missing() -> None:
     assert refused == requested[2_000:]
 
     node.release()
-    assert [wire.sha256d(fields[0][:80]) for fields in peer.all("block")] == requested[:2_000]
+    assert peer.received_block_hashes() == requested[:2_000]
     assert peer.closed is None
 
 
@@ -255,7 +254,7 @@ def test_block_serving_pauses_until_the_peer_reads() -> None:
     # Serving stops when a megabyte is unread.
     peer.reads = False
     peer.say("want", BLOCK, [block.hash for block in blocks])
-    assert PAUSE_BYTES <= peer.unread < PAUSE_BYTES + 100_000
+    assert PAUSE_BYTES <= peer.unread < PAUSE_BYTES + 100_000, "only one block of about 90 KB may exceed the limit"
 
     served = len(peer.all("block"))
 
@@ -276,7 +275,7 @@ def test_transactions_are_not_served_to_a_peer_that_does_not_read() -> None:
     blocks = large_blocks(count=14)
     node = NodeWithChain()
     node.sync(blocks)
-    raw = ALICE.pay(ALICE, amount=0, sequence=14 * 135)
+    raw = ALICE.pay(ALICE, amount=0, sequence=node.queries.account(ALICE.key).sequence)
     node.connect_peer().send_transfers(raw)
     peer = node.connect_peer()
 
@@ -305,7 +304,7 @@ def test_header_serving_pauses_until_the_peer_reads() -> None:
     assert PAUSE_BYTES <= peer.unread < PAUSE_BYTES + 170_000
 
     answered = len(peer.all("headers"))
-    assert answered < 10
+    assert answered < 10, "about seven answers fill the megabyte"
 
     peer.read()
     answers = peer.all("headers")
@@ -320,7 +319,7 @@ def test_stalled_readers_are_disconnected_to_make_room_for_others() -> None:
     node.sync(blocks)
     requested = [block.hash for block in blocks]
 
-    # Forty stalled peers would hold 45 MB, so the last ones must wait.
+    # Each stalled peer holds a little over 1 MiB. All peers share about 32 MiB, so after 30 of them the others wait.
     stalled = [node.connect_peer() for _ in range(40)]
     for peer in stalled:
         peer.reads = False
@@ -372,6 +371,8 @@ def test_address_flood_fills_only_part_of_the_table() -> None:
 def test_unrequested_addresses_are_limited_to_one_in_ten_seconds() -> None:
     node = restarted_on_long_chain()
     peer = node.connect_peer()
+
+    # A new peer may send one address at once.
     peer.say("addrs", address_entries(count=1000))
     assert node.queries.known_addresses() == 1
 

@@ -24,6 +24,8 @@ from tests.support.vocabulary import NETWORK, Blocks, NodeWithChain
 
 FRAME_LIMIT_BEFORE_HELLO = 4096
 """Payload bytes allowed before hello (docs/wire.md)."""
+SMALL_ALLOCATION_BYTES = 100_000
+"""Enough memory to handle one input, but far less than the largest frame."""
 
 
 def node_nonce(peer: Puppet) -> int:
@@ -88,8 +90,7 @@ def test_wrong_network_is_reported_before_an_old_protocol() -> None:
 
     # Both the genesis hash and the protocol version are wrong.
     peer.send(puppet.hello(bytes(32), protocol=0))
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "wrong_network"
+    assert peer.goodbye_code == "wrong_network"
 
 
 def test_old_protocol_is_refused_and_a_newer_one_accepted() -> None:
@@ -110,8 +111,7 @@ def test_self_connection_is_refused_and_not_redialled() -> None:
 
     # A node recognises itself by the nonce in its own `hello`.
     peer.greet(nonce=node_nonce(peer))
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "self_connection"
+    assert peer.goodbye_code == "self_connection"
     assert node.effects.count(Dial(own)) == 1
 
     # An address in `connect` would otherwise be dialled again long before ten minutes are over.
@@ -127,8 +127,7 @@ def test_duplicate_dial_keeps_the_first_connection() -> None:
     # The same host and the same nonce mean the same peer.
     second = node.connect_peer("203.0.113.9", inbound=False, ready=False)
     second.greet(nonce=77)
-    assert second.farewell is not None
-    assert second.farewell[0] == "duplicate"
+    assert second.goodbye_code == "duplicate"
     assert first.closed is None
 
 
@@ -181,8 +180,7 @@ def test_slowly_sent_hello_also_times_out_after_ten_seconds() -> None:
     for byte in puppet.hello(NETWORK.genesis_hash)[:-1]:
         peer.send(bytes([byte]))
         node.wait(0.12)
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "timeout"
+    assert peer.goodbye_code == "timeout"
 
 
 def test_missing_pong_disconnects_the_peer() -> None:
@@ -211,9 +209,8 @@ def test_oversized_frame_before_hello_is_refused_at_its_length(length: int) -> N
     peer = node.connect_peer(ready=False)
 
     # A frame begins with its length in four bytes, and the peer sends only these.
-    assert peak_allocated_bytes(lambda: peer.send(length.to_bytes(4, "big"))) < 100_000
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "protocol_error"
+    assert peak_allocated_bytes(lambda: peer.send(length.to_bytes(4, "big"))) < SMALL_ALLOCATION_BYTES
+    assert peer.goodbye_code == "protocol_error"
     assert peer.closed
 
 
@@ -223,9 +220,10 @@ def test_oversized_frame_after_hello_is_refused_at_its_length(excess: int) -> No
     peer = node.connect_peer()
 
     # A frame begins with its length in four bytes, and the peer sends only these.
-    assert peak_allocated_bytes(lambda: peer.send((node.frame_limit + excess).to_bytes(4, "big"))) < 100_000
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "protocol_error"
+    assert (
+        peak_allocated_bytes(lambda: peer.send((node.frame_limit + excess).to_bytes(4, "big"))) < SMALL_ALLOCATION_BYTES
+    )
+    assert peer.goodbye_code == "protocol_error"
     assert peer.closed
 
 
@@ -235,7 +233,7 @@ def test_partial_frame_uses_memory_only_for_received_bytes() -> None:
 
     # The peer announces the largest allowed frame, and sends only 1,000 bytes of it.
     peer.send(node.frame_limit.to_bytes(4, "big"))
-    assert peak_allocated_bytes(lambda: peer.send(bytes([99]) * 1000)) < 100_000
+    assert peak_allocated_bytes(lambda: peer.send(bytes([99]) * 1000)) < SMALL_ALLOCATION_BYTES
     assert peer.closed is None
 
 
@@ -255,8 +253,7 @@ def test_other_messages_before_hello_are_protocol_errors(name: str) -> None:
     node = NodeWithChain()
     peer = node.connect_peer(ready=False)
     peer.send(WELL_FORMED[name])
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "protocol_error"
+    assert peer.goodbye_code == "protocol_error"
 
 
 def test_unknown_message_is_refused_before_hello_and_ignored_after() -> None:
@@ -265,8 +262,7 @@ def test_unknown_message_is_refused_before_hello_and_ignored_after() -> None:
 
     # No message has the type 200.
     early.send(puppet.frame(bytes([200])))
-    assert early.farewell is not None
-    assert early.farewell[0] == "protocol_error"
+    assert early.goodbye_code == "protocol_error"
 
     late.send(puppet.frame(bytes([200])))
     assert late.closed is None
@@ -274,10 +270,12 @@ def test_unknown_message_is_refused_before_hello_and_ignored_after() -> None:
 
 def test_second_hello_is_a_protocol_error() -> None:
     node = NodeWithChain()
-    peer = node.connect_peer()
+    peer = node.connect_peer(ready=False)
     peer.greet()
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "protocol_error"
+    assert peer.closed is None
+
+    peer.greet()
+    assert peer.goodbye_code == "protocol_error"
 
 
 @pytest.mark.parametrize("ready", [False, True])

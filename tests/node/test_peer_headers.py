@@ -41,9 +41,8 @@ def test_invalid_header_disconnects_its_sender(code: str) -> None:
     peer = node.connect_peer()
 
     peer.announce(block)
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "misbehaviour"
-    assert code in peer.farewell[1]
+    assert peer.goodbye_code == "misbehaviour"
+    assert code in peer.goodbye_text
     assert not is_indexed(node, block)
     assert node.refused_blocks() == [(block.hash, code)]
 
@@ -57,9 +56,8 @@ def test_requested_invalid_header_disconnects_its_sender(code: str) -> None:
 
     # The peer's `hello` claims more work, so the node requests its headers.
     peer = node.connect_chain_peer(blocks.up_to("invalid"))
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "misbehaviour"
-    assert code in peer.farewell[1]
+    assert peer.goodbye_code == "misbehaviour"
+    assert code in peer.goodbye_text
     assert not is_indexed(node, block)
     assert node.refused_blocks() == [(block.hash, code)]
 
@@ -73,8 +71,7 @@ def test_block_with_an_invalid_header_disconnects_its_sender(code: str) -> None:
     peer = node.connect_peer()
 
     peer.send_block(block)
-    assert peer.farewell is not None
-    assert code in peer.farewell[1]
+    assert code in peer.goodbye_text
     assert not is_indexed(node, block)
 
 
@@ -84,6 +81,7 @@ def test_headers_before_an_invalid_one_are_kept() -> None:
     node.sync(blocks.up_to("a5"))
     bad = blocks.add("bad", on="a7", solved=False)
 
+    # The node requests the peer's headers, and gets a6, a7 and the invalid one in one message.
     node.connect_chain_peer(blocks.up_to("bad"))
     assert is_indexed(node, blocks["a7"])
     assert not is_indexed(node, bad)
@@ -105,8 +103,7 @@ def test_non_contiguous_headers_are_penalised() -> None:
 
     for _ in range(4):
         peer.announce(blocks["a6"], blocks["a8"])
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "misbehaviour"
+    assert peer.goodbye_code == "misbehaviour"
 
 
 def test_unconnected_announcement_triggers_header_sync_without_a_penalty() -> None:
@@ -114,7 +111,7 @@ def test_unconnected_announcement_triggers_header_sync_without_a_penalty() -> No
     node = NodeWithChain()
     node.sync(blocks.up_to("a5"))
     peer = node.connect_chain_peer(blocks.up_to("a8"), ready=False)
-    peer.greet(work=0)
+    peer.greet(work=0)  # so that the node does not ask for its chain
 
     # The node has not seen a6 and a7.
     peer.announce(blocks["a8"])
@@ -134,8 +131,7 @@ def test_long_unconnected_header_lists_are_penalised() -> None:
         assert peer.closed is None
         assert peer.misbehaviour_points == 5 * offence_count
         peer.announce(*blocks.up_to("a15", after="a6"))
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "misbehaviour"
+    assert peer.goodbye_code == "misbehaviour"
     assert not is_indexed(node, blocks["a7"])
 
 
@@ -165,7 +161,7 @@ def test_headers_arriving_faster_than_they_are_checked_are_dropped() -> None:
     # Ten messages with 2,000 known headers each arrive in one read. The node accepts two. It drops the other eight, and
     # each costs two points.
     message = puppet.message("headers", [block.header for block in blocks.up_to("a2005", after="a5")])
-    assert peak_allocated_bytes(lambda: peer.send(message * 10)) < 8_000_000
+    assert peak_allocated_bytes(lambda: peer.send(message * 10)) < 8_000_000, "dropped headers must not pile up"
     assert peer.misbehaviour_points == 2 * 8
     assert node.tip == blocks["a2005"].hash
 
@@ -178,6 +174,7 @@ def test_children_of_an_invalidated_block_are_refused_and_penalised() -> None:
     assert node.request(InvalidateBlock(blocks["a6"].hash)) is ACCEPTED
     assert node.tip == blocks["a5"].hash
 
+    # A header on an invalid parent costs its sender 5 points.
     peer = node.connect_peer()
     peer.announce(blocks["a7"])
     assert peer.misbehaviour_points == 5
@@ -203,12 +200,13 @@ def test_future_block_is_held_and_accepted_at_its_time() -> None:
     latest_allowed = node.wall_s + NETWORK.max_future_s
     block = blocks.add("future", on="a5", time=latest_allowed + 30)
     peer = node.connect_chain_peer(blocks.up_to("future"), ready=False)
-    peer.greet(work=0)
+    peer.greet(work=0)  # so that the node does not ask for its chain
 
     peer.announce(block)
     assert peer.misbehaviour_points == 0
     assert not is_indexed(node, block)
 
+    # The block is 30 s too early. When that time is over, the node stores its header and downloads it.
     node.wait(29)
     assert not is_indexed(node, block)
 
@@ -225,7 +223,7 @@ def test_future_block_is_not_delayed_by_another_peer_that_announces_it_and_leave
     latest_allowed = node.wall_s + NETWORK.max_future_s
     block = blocks.add("future", on="a5", time=latest_allowed + 30)
     honest, leaver = node.connect_chain_peer(blocks.up_to("future"), ready=False), node.connect_peer()
-    honest.greet(work=0)
+    honest.greet(work=0)  # so that the node does not ask for its chain
     peers = {"honest": honest, "leaver": leaver}
     for name in announcers:
         peers[name].announce(block)
@@ -244,7 +242,7 @@ def test_child_of_a_future_block_is_fetched_after_it() -> None:
     block = blocks.add("future", on="a5", time=latest_allowed + 30)
     following = blocks.add("following", on="future", time=node.wall_s)
     peer = node.connect_chain_peer(blocks.up_to("following"), ready=False)
-    peer.greet(work=0)
+    peer.greet(work=0)  # so that the node does not ask for its chain
 
     # The child's own time is allowed, but it must wait 30 s for its parent.
     peer.announce(block, following)

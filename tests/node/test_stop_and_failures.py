@@ -168,8 +168,7 @@ def test_full_disk_stops_the_node_with_its_durable_tip_intact(durable_tip: str, 
     node.deliver(CommitFailed(commit.job, "no space left on device"))
     assert node.stopped == Stopped(fault="no space left on device")
     assert node.tip == blocks[durable_tip].hash
-    assert peer.farewell is not None
-    assert peer.farewell[0] == "shutting_down"
+    assert peer.goodbye_code == "shutting_down"
 
     node.restart()
     assert node.tip == blocks[durable_tip].hash

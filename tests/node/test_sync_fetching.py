@@ -13,7 +13,6 @@ import pytest
 
 from pychain.node.effects import Commit, ReadBlocks, VerifyBlocks
 from pychain.node.requests import InvalidateBlock, ReconsiderBlock
-from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import Forged, forge
 from tests.support import puppet
 from tests.support.puppet import BLOCK, ChainPuppet, forge_chain
@@ -43,7 +42,7 @@ def test_peer_serves_its_chain_after_announcing_a_heavier_one() -> None:
     """)
     node = NodeWithChain()
     peer = node.connect_chain_peer(blocks.up_to("light2"), ready=False)
-    peer.greet(work=0)
+    peer.greet(work=0)  # so that the node does not ask for its chain
 
     # A block that the peer announced before verifying it may turn out to be invalid.
     peer.announce(*blocks.up_to("heavy3"))
@@ -68,7 +67,7 @@ def test_chain_is_fetched_from_all_peers_that_have_it() -> None:
             serve_blocks_in_flight(peer)
     assert node.tip == LONG_CHAIN["a600"].hash
     assert sum(len(peer.served) for peer in peers) == 600
-    assert all(len(peer.served) > 100 for peer in peers)
+    assert all(len(peer.served) > 100 for peer in peers), "an equal share would be 150 blocks"
 
 
 def test_request_quota_grows_with_deliveries_and_shrinks_with_timeouts() -> None:
@@ -99,6 +98,7 @@ def test_blocks_in_flight_are_bounded() -> None:
         node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
 
     # The 60 quotas of 16 blocks would add up to 960.
+    # The limit for all peers together is 512, and the node should use at least half of that.
     assert 256 <= node.queries.sync().in_flight <= 512
 
 
@@ -109,7 +109,7 @@ def test_unknown_block_sizes_are_assumed_to_be_the_maximum() -> None:
 
     # Before the first block comes, no more is requested than fits in memory with blocks of maximum size.
     peers = [node.connect_chain_peer(chain, ignores={"want"}) for _ in range(4)]
-    assert node.queries.sync().in_flight == 16
+    assert node.queries.sync().in_flight == 16, "with small blocks, each of the four peers would be asked for 16"
 
     while node.queries.sync().in_flight:
         for peer in peers:
@@ -156,8 +156,7 @@ def test_peer_that_keeps_stalling_is_disconnected() -> None:
     assert stalling.closed is None
 
     node.wait(2)
-    assert stalling.farewell is not None
-    assert stalling.farewell[0] == "timeout"
+    assert stalling.goodbye_code == "timeout"
 
 
 @pytest.mark.parametrize(
@@ -173,7 +172,7 @@ def test_unrequested_blocks_do_not_excuse_a_stall(unrequested_block: Callable[[B
     node = NodeWithChain()
     node.sync(blocks.up_to("a5"))
     stalling = node.connect_chain_peer(blocks.up_to("a20"), ignores={"want"})
-    assert len(blocks_in_flight(stalling)) == 15
+    assert blocks_in_flight(stalling) == [block.hash for block in blocks.up_to("a20", after="a5")]
 
     # Four timeouts in a row disconnect a peer, even if it sends some other block every second.
     for second in range(5 * TIMEOUT_S):
@@ -186,7 +185,7 @@ def test_peer_that_leaves_during_a_sync_is_replaced() -> None:
     node = NodeWithChain()
     leaver = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), inbound=False, ignores={"want"})
     serve_blocks_in_flight(leaver)
-    assert node.height == 16
+    assert node.height == 16, "a new peer is asked for 16 blocks at once"
 
     # The blocks that were in flight from the leaver go to the other peer, without a timeout.
     other = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
@@ -201,6 +200,8 @@ def test_missing_block_is_requested_from_the_next_peer_at_once() -> None:
     node = NodeWithChain()
     first = node.connect_chain_peer(blocks.up_to("a30"), inbound=False, ready=False)
     first.lacks = {blocks["a10"].hash, blocks["a11"].hash}
+
+    # After the hello, the node requests all blocks. The peer answers `missing` for a10 and a11.
     first.greet()
     assert node.height == 9
 
@@ -382,7 +383,7 @@ def test_blocks_are_served_in_the_requested_order() -> None:
 
     requested = [block.hash for block in reversed(LONG_CHAIN.up_to("a101", after="a1"))]
     reader.say("want", BLOCK, requested)
-    assert [wire.sha256d(fields[0][:80]) for fields in reader.all("block")] == requested
+    assert reader.received_block_hashes() == requested
 
 
 def test_blocks_from_the_disk_are_served_in_the_requested_order() -> None:
@@ -415,6 +416,8 @@ def test_many_silent_peers_do_not_stop_a_sync() -> None:
     node.wait(5 * TIMEOUT_S)
     assert node.tip == LONG_CHAIN["a600"].hash
     assert len(honest.served) == 600
+
+    # The silent peers that were asked for several blocks have been disconnected for stalling.
     assert all(peer.closed for peer in silent_peers if len(peer.wanted(BLOCK)) > 1)
 
 
@@ -429,9 +432,10 @@ def test_competing_branches_are_bounded_in_number() -> None:
     competitors = [forge(NETWORK, f"competing {number}", blocks["a2"]) for number in range(300)]
     for competing in competitors:
         peer.announce(competing)
-    assert len(node.node._parts.sync._competing) <= 128
-    assert node.queries.sync().in_flight <= 16
+    assert len(node.node._parts.sync._competing) <= 128, "at most 128 competing blocks wait for a download"
+    assert node.queries.sync().in_flight <= 16, "a new peer is asked for at most 16 blocks"
 
+    # The newest competitor is still fetched when another peer has it.
     announcer = node.connect_peer()
     announcer.announce(competitors[-1])
     assert announcer.wanted(BLOCK)

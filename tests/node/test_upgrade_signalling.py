@@ -44,7 +44,7 @@ def test_late_upgrader_returns_to_the_upgraded_chain() -> None:
     assert node.tip == old["a4"].hash
 
     peer = node.connect_chain_peer(new.up_to("new7"), ready=False)
-    peer.greet(named=UPGRADED_HELLO, work=2**250)
+    peer.greet(named=UPGRADED_HELLO, work=2**250)  # claims so much work that the node asks for its chain
     node.wait(5)  # for the download
     assert node.tip == new["new7"].hash
     assert not set(peer.served) & {block.hash for block in new.up_to("a4")}, "stored blocks are not fetched again"
@@ -91,8 +91,7 @@ def test_upgraded_node_disconnects_old_peers_just_before_activation() -> None:
 
     # After a4, the next block follows the new rules.
     assert node.request(SubmitBlock(blocks["a4"].raw)) is ACCEPTED
-    assert returning.farewell is not None
-    assert returning.farewell[1].startswith("the rules of this network changed at block 5")
+    assert returning.goodbye_text.startswith("the rules of this network changed at block 5")
 
     assert node.request(SubmitBlock(blocks["a5"].raw)) is ACCEPTED
     assert upgraded_peer.farewell is None
@@ -155,6 +154,7 @@ def test_warning_ends_when_the_peer_returns_with_our_rules(
     node.connect_peer("203.0.113.9", ready=False).greet(named=matching_hello, listen_port=4001)
     assert len(node.queries.warnings()) == 1
 
+    # The same peer returns, now with our rules.
     node.connect_peer("203.0.113.9", ready=False).greet(named=matching_hello, listen_port=4000)
     assert node.queries.warnings() == []
 

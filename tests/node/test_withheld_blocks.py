@@ -6,7 +6,6 @@ A withholder is a peer that ignores `want`, so it serves the headers of its chai
 from __future__ import annotations
 
 from tests.support.puppet import BLOCK, MAX_WORK
-from tests.support.upgrades import submit
 from tests.support.vocabulary import Blocks, NodeWithChain
 
 
@@ -25,6 +24,7 @@ def test_block_relay_resumes_after_withheld_blocks_time_out() -> None:
     node.wait(125)
     assert not node.queries.sync().behind
 
+    # A new block of the honest chain is relayed again. `take` returns the messages since its last call.
     listener.take("headers")
     honest.follow(blocks.up_to("a4"))
     honest.announce(blocks["a4"])
@@ -88,7 +88,7 @@ def test_headers_of_a_pruned_peer_do_not_block_a_lighter_branch() -> None:
     node = NodeWithChain()
     pruned = node.connect_chain_peer(blocks.up_to("heavy93"), ready=False)
     pruned.lacks = {block.hash for block in blocks.up_to("heavy50")}
-    pruned.greet()
+    pruned.greet()  # the node requests the heavier branch, and gets `missing` for the blocks up to heavy50
     node.connect_chain_peer(blocks.up_to("light63"))
     assert node.tip == blocks["light63"].hash
 
@@ -105,7 +105,7 @@ def test_reconnecting_withholders_do_not_block_a_lighter_branch() -> None:
         a3 - light4..light63
     """)
     node = NodeWithChain()
-    submit(node, blocks.up_to("a3"))
+    node.submit_blocks(blocks.up_to("a3"))
     peers = [node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"})]
     node.connect_chain_peer(blocks.up_to("light63"))
 
@@ -125,7 +125,7 @@ def test_several_withheld_branches_do_not_block_a_lighter_branch() -> None:
         a3 - light4..light63
     """)
     node = NodeWithChain()
-    submit(node, blocks.up_to("a3"))
+    node.submit_blocks(blocks.up_to("a3"))
     node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"})
     node.connect_chain_peer(blocks.up_to("second83"), ignores={"want"})
     node.connect_chain_peer(blocks.up_to("light63"))
@@ -142,7 +142,7 @@ def test_stalled_heavier_branch_is_fetched_once_a_peer_has_it() -> None:
         a3 - light4..light63
     """)
     node = NodeWithChain()
-    submit(node, blocks.up_to("a3"))
+    node.submit_blocks(blocks.up_to("a3"))
     node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"}).leave()
 
     # The heavier branch stalls, so the node turns to the lighter one, which is withheld too.
@@ -152,7 +152,7 @@ def test_stalled_heavier_branch_is_fetched_once_a_peer_has_it() -> None:
     # A peer with the heavier branch delivers long before the lighter one times out.
     node.connect_chain_peer(blocks.up_to("heavy93"))
     node.wait(1)
-    assert node.height > 3
+    assert node.height > blocks["a3"].height, "only the heavier branch can have moved the tip"
 
 
 def test_pending_header_request_does_not_block_the_lighter_peer() -> None:
@@ -180,7 +180,7 @@ def test_peer_that_switched_to_a_lighter_branch_is_followed() -> None:
     peer = node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"})
 
     # The peer's operator invalidates the heavier branch, whose blocks the node has not fetched yet.
-    peer.silent.clear()
+    peer.silent.clear()  # it answers new requests from now on
     peer.follow(blocks.up_to("light63"))
     peer.announce(*blocks.up_to("light63"))
 
@@ -196,7 +196,7 @@ def test_lighter_branch_is_not_fetched_while_the_best_one_arrives() -> None:
         a3 - light4..light63
     """)
     node = NodeWithChain()
-    submit(node, blocks.up_to("a3"))
+    node.submit_blocks(blocks.up_to("a3"))
     slow = node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"})
     light = node.connect_chain_peer(blocks.up_to("light63"))
 
@@ -257,7 +257,7 @@ def test_fetching_the_lighter_branch_counts_as_a_sync() -> None:
         a3 - light4..light63
     """)
     node = NodeWithChain()
-    submit(node, blocks.up_to("a3"))
+    node.submit_blocks(blocks.up_to("a3"))
     node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"}).leave()
 
     # The node stops waiting for a chain after 60 s without a block.
