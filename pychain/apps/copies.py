@@ -111,6 +111,17 @@ def set_aside(datadir: Path, name: str, contents: Mapping[int, bytes]) -> Path:
     return directory
 
 
+def set_aside_running(datadir: Path, name: str, new: VersionList) -> None:
+    """Save the copy of the running list if `new` lacks one of its versions. Raises OSError if the disk fails."""
+    running = datadir / DIRECTORY / name
+    about, contents = _read_about(running), _read_contents(running)
+    # A published list is saved when the manifest changes.
+    if about is not None and about.is_published and new.is_published:
+        return
+    if contents is not None and not contents.items() <= new.contents.items():
+        set_aside(datadir, name, contents)
+
+
 def list_unpublished(datadir: Path) -> list[Path]:
     """Returns the copies of the running lists that came from the operator's files, and not from a manifest."""
     copies = sorted((datadir / DIRECTORY).glob("[!.]*"))
@@ -124,9 +135,6 @@ def keep_previous(datadir: Path, name: str, new: VersionList, discarded: Discard
     # The administrator answers for a change of a published list, and a member has nothing to decide about it.
     if about is None or contents in (None, new.contents) or (about.is_published and new.is_published):
         return
-    # `previous-apps` holds only one list, and only for a while.
-    if contents is not None and not contents.items() <= new.contents.items():
-        set_aside(datadir, name, contents)
     about = msgspec.structs.replace(about, heads=discarded.heads)
     kept = _read_contents(previous)
     if kept == contents:  # the node has run from this directory, so its results now reach further

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pychain.apps.copies import keep_previous, set_aside, store_running
+from pychain.apps.copies import keep_previous, set_aside, set_aside_running, store_running
 from pychain.apps.jobs import Discarded
 from pychain.apps.loader import AppFile
 from pychain.apps.version_lists import VersionList
@@ -14,9 +14,10 @@ from pychain.chain.address import encode_address
 from pychain.chain.spec import parse_spec
 from pychain.daemon.closed.files import manifest_file, read_manifest, read_network_key, write_files
 from pychain.p2p.membership.signing import Change, sign_change
+from pychain.testing.chainspec.network import Network
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
-from tests.support.applications import write_office_spec
+from tests.support.applications import TROUBLE, write_office_spec
 
 
 @pytest.fixture
@@ -74,9 +75,25 @@ def test_new_key_during_a_conflict_saves_the_list_that_it_drops(shell: Shell, da
 def test_node_saves_every_file_that_it_has_run_with_app(tmp_path: Path) -> None:
     for content in (b"one", b"two", b"three"):
         source = VersionList("shop.py", {1: AppFile("shop.py", content)})
+        set_aside_running(tmp_path, "shop", source)
         keep_previous(tmp_path, "shop", source, Discarded([], has_new_files=True))
         store_running(tmp_path, "shop", source)
     assert saved_files(tmp_path) == {b"one", b"two"}
+
+
+@pytest.mark.wide
+def test_node_saves_the_old_file_even_if_its_tables_are_missing(tmp_path: Path, datadir: Path) -> None:
+    """A restored backup has no tables, for example."""
+    spec, file, old = tmp_path / "network.toml", tmp_path / "trouble.py", Path(TROUBLE).read_bytes()
+    spec.write_text(Network().toml())
+    for content in (old, old + b"# edited\n"):
+        file.write_bytes(content)
+        with Daemon(datadir, network=str(spec), apps=[str(file)]).wait_ready() as node:
+            node.rpc("getapprows", "trouble", "notes")
+            assert node.stop() == 0
+        for path in datadir.glob("apps/trouble.sqlite*"):
+            path.unlink()
+    assert saved_files(datadir) == {old}
 
 
 def test_edited_copy_is_not_overwritten(tmp_path: Path) -> None:

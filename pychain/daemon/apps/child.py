@@ -24,7 +24,7 @@ from typing import NoReturn
 from msgspec import msgpack
 
 from pychain.api.apps.worker import Worker, describe
-from pychain.apps.copies import DIRECTORY, keep_previous, store_running
+from pychain.apps.copies import DIRECTORY, keep_previous, set_aside_running, store_running
 from pychain.apps.definition import Definition
 from pychain.apps.jobs import Connect, Discarded, DryRun, Failure, Message, Read, Rewind, RunView
 from pychain.apps.loader import AppFile, load_application
@@ -142,6 +142,9 @@ class _Child:
             if request.keeps_previous:
                 keep_previous(datadir, loaded.name, source, discarded)
 
+        # `previous-apps` is not enough, because it holds only one list, and only if there were tables to discard.
+        if request.keeps_previous:
+            set_aside_running(datadir, loaded.name, source)
         path = datadir / DIRECTORY / f"{loaded.name}.sqlite"
         self._storage = open_storage(path, genesis_hash, loaded.versions, before_discard)
         store_running(datadir, loaded.name, source)
