@@ -29,6 +29,9 @@ _MEMBER_SIGNATURE = re.compile(rb'"signatures"\s*:\s*\{\s*"')
 _EXPORTED = re.compile(rb'(?im)(?:^|")(?:mnemonic|private[_ ]key)(?:  |"? *[:=])')
 _PHRASE = re.compile(rb"[\s\d.,:)]*(?:[a-z]{3,8}(?![a-z])[\s\d.,:)]*){12,24}", re.IGNORECASE)
 _KEY = re.compile(rb"(?:0x)?[0-9a-f]{64}", re.IGNORECASE)
+_PEM_KEY = re.compile(rb"(?m)^-----BEGIN [A-Z ]*PRIVATE KEY-----")
+_LINK = re.compile(rb'(?:^[\w.-]+  +|"link": ?"|<a href=")https?://[^\s"#]+#/key/[0-9a-f]{32}')
+"""Matches the text, the JSON and the sheet of `pychain network link`, but not a link in a cell of an exported table."""
 
 
 def irreplaceable_content(path: Path) -> str | None:
@@ -47,6 +50,10 @@ def irreplaceable_content(path: Path) -> str | None:
         if found[1] == b"pychain-transfer" and _MEMBER_SIGNATURE.search(text):
             return "a payment with the signatures of members"
         return _DOCUMENTS.get(found[1])
+    if b"#/key/" in text and _LINK.search(text):
+        return "cards or links with the keys of accounts"
+    if text.startswith(b"-----BEGIN") and _PEM_KEY.search(text):
+        return "a private key"
     if len(text) <= _MAX_SECRET_BYTES and (_EXPORTED.search(text) or _PHRASE.fullmatch(text) or _KEY.fullmatch(text)):
         return "what looks like a recovery phrase or a private key"
     return None

@@ -16,6 +16,7 @@ from pychain.system.files import write_whole
 
 WALLET = json.dumps({"accounts": ["x" * 100_000], "format": "pychain-wallet", "version": 9})
 PHRASE = "abandon amount liar amount expire adjust cage candy arch gather drum buyer"
+LINK = f"https://node.test:8443/#/key/{bytes(range(16)).hex()}"
 HOSTILE_NAMES = ["R&D $(date)", "../up", "it's", "-rf", "x\x1b]0;T\a", "caf\udce9", "..", "\U0001f511" * 64]
 
 
@@ -33,8 +34,12 @@ HOSTILE_NAMES = ["R&D $(date)", "../up", "it's", "-rf", "x\x1b]0;T\a", "caf\udce
         f"wallet    a\nmnemonic  {PHRASE}\n".encode(),
         json.dumps({"mnemonic": PHRASE}).encode(),
         b"ab" * 32 + b"\n",
+        f"anna  {LINK}\n".encode() * 1_000,
+        json.dumps({"links": [{"name": "anna", "link": LINK}]}).encode(),
+        f'<!doctype html>\n<a href="{LINK}">'.encode(),
+        b"-----BEGIN PRIVATE KEY-----\n",
     ],
-    ids=range(11),
+    ids=range(15),
 )
 def test_irreplaceable_file_is_not_overwritten_even_through_a_link(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "file").write_bytes(content)
@@ -50,6 +55,11 @@ def test_other_files_are_replaced(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "file").write_bytes(content)
     write_whole(tmp_path / "file", b"output")
     assert (tmp_path / "file").read_bytes() == b"output"
+
+
+def test_exported_table_is_replaced_although_a_sender_has_written_a_key_into_it(tmp_path: Path) -> None:
+    (tmp_path / "file").write_text(f"key,value\nanna,{LINK}\nben,-----BEGIN PRIVATE KEY-----\n")
+    write_whole(tmp_path / "file", b"output")
 
 
 @pytest.mark.parametrize("name", HOSTILE_NAMES, ids=range(len(HOSTILE_NAMES)))
