@@ -5,6 +5,7 @@ An append survives a crash of the process at once, and a power failure after `sy
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import threading
@@ -73,10 +74,9 @@ class FileLog:
             self._unsynced[segment] = None
 
     def sync(self) -> None:
-        """Wait until all appends are durable. Any thread may call it. Raises StoreError if a sync has ever failed."""
-        self._sync()
-        if self._sync_error is not None:
-            raise self._failure("sync", self._sync_error) from self._sync_error
+        """Wait until all appends are durable. Any thread may call it. Raises StoreError if they may not be."""
+        if (error := self._sync()) is not None:
+            raise self._failure("sync", error) from error
 
     def discard(self, before: int) -> None:
         """Delete the segments with numbers below `before`. Raises StoreError if that fails."""
@@ -102,8 +102,8 @@ class FileLog:
             self._is_timer_due = False
         self._sync()
 
-    def _sync(self) -> None:
-        """Sync the segments that were written since the last sync. An error is kept for `sync`."""
+    def _sync(self) -> OSError | None:
+        """Sync the segments that were written since the last sync. Returns the error if an append is not durable."""
         with self._sync_lock:
             with self._lock:
                 segments, self._unsynced = self._unsynced, {}
@@ -112,7 +112,12 @@ class FileLog:
                     with suppress(FileNotFoundError):  # the segment was discarded
                         self._sync_segment(segment)
             except OSError as error:
+                if error.errno in (errno.EMFILE, errno.ENFILE):  # no data is lost, so the next sync tries again
+                    with self._lock:
+                        self._unsynced.update(segments)
+                    return error
                 self._sync_error = error
+            return self._sync_error
 
     def _sync_segment(self, segment: int) -> None:
         descriptor = os.open(self._path(segment), os.O_RDONLY)

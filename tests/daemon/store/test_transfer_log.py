@@ -81,6 +81,23 @@ def test_failed_sync_is_reported_by_every_later_one(tmp_path, monkeypatch):
         log.sync()
 
 
+def test_sync_that_lacks_a_descriptor_is_made_up_for_by_the_next_one(tmp_path, monkeypatch):
+    def fail(*_):
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    sizes = []
+    monkeypatch.setattr(transfer_log, "SYNC_DELAY_S", 600)
+    monkeypatch.setattr(transfer_log, "sync_file", lambda descriptor: sizes.append(os.fstat(descriptor).st_size))
+    with closing(FileLog(tmp_path)) as log:
+        log.append(0, b"key")
+        with monkeypatch.context() as patch:
+            patch.setattr(os, "open", fail)
+            with pytest.raises(StoreError, match="Too many open files"):
+                log.sync()
+        log.sync()
+        assert sizes == [3]
+
+
 def test_write_failure_names_the_directory(tmp_path):
     with pytest.raises(StoreError, match=r"cannot write the log of local transfers in .*gone"):
         FileLog(tmp_path / "gone").append(0, b"a")
