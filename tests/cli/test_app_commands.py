@@ -17,7 +17,8 @@ import pytest
 from pychain.chain.spec import packaged_spec
 from pychain.cli.app.imported import SentCall, find_resumed_rows
 from pychain.cli.app.sheets import Row
-from pychain.client import BlockingClient
+from pychain.client import BlockingClient, UnreachableError
+from pychain.client.payments import Payer
 from pychain.testing.dev_copy import dev_copy_text
 from pychain.wallet import dev_key
 from tests.apps.chain import FILES
@@ -204,6 +205,24 @@ def test_only_the_latest_calls_in_the_order_of_the_file_count_as_its_import(
     skipped = [row for row in rows if file[: row.line + 1].count(file[row.line]) <= history.count(file[row.line])]
     found = find_resumed_rows(calls, skipped, [row for row in rows if row not in skipped])
     assert "".join(file[line] for line in sorted(found)) == resumed
+
+
+def test_interrupted_repetition_of_an_import_names_the_line_to_continue_with(
+    shell: Shell, client: BlockingClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An import without --again would send nothing, because the first import has sent every row."""
+    send = Payer.send
+
+    async def send_two(payer, sender, orders, deadline):
+        error = UnreachableError("the node has gone")
+        error.txids = await send(payer, sender, orders[:2], deadline)
+        raise error
+
+    import_visits(shell, "name,parts\na,1\nb,1\nc,1", "--dev-key=0")
+    monkeypatch.setattr(Payer, "send", send_two)
+    error = shell("app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--again").err
+    assert len(client.call("getrawmempool")) == 5
+    assert ("from line 4 on" in error, "without --again" in error) == (True, False)
 
 
 def test_import_prompts_once_with_the_total_fee(

@@ -131,7 +131,7 @@ def import_rows(
                 confirm("Send these calls?", facts, yes=yes)
             sender = importer.unlock(password_file) if dev_number is None else Sender.of(dev_key(dev_number))
             last_file.replace()
-            txids = context.query_node(lambda node: importer.send(node, sender, orders, timeout))
+            txids = context.query_node(lambda node: importer.send(node, sender, orders, timeout, new if again else ()))
             pending |= {txid: row.line for txid, row in zip(txids, new, strict=True)}
     if not context.json:
         click.echo(f"Rows: {len(rows):,}. Sent: {len(new):,}. Skipped, because sent before: {len(rows) - len(new):,}.")
@@ -238,8 +238,13 @@ class _Importer:
 
         return Sender(self._key, sign)
 
-    async def send(self, node: Client, sender: Sender, orders: Sequence[Order], timeout_s: float) -> list[str]:
-        """Send the calls in order, waiting for room in the mempool, and return their txids."""
+    async def send(
+        self, node: Client, sender: Sender, orders: Sequence[Order], timeout_s: float, repeated: Sequence[Row]
+    ) -> list[str]:
+        """Send the calls in order, waiting for room in the mempool, and return their txids.
+
+        repeated: the rows of the orders if they are sent with --again, and otherwise nothing.
+        """
         # The fees were checked against --max-fee, so the node's own limit need not apply.
         payer, txids = new_payer(self._context, node, any_fee=True, is_patient=True), list[str]()
         try:
@@ -249,7 +254,13 @@ class _Importer:
                     txids += await payer.send(sender, orders[start : start + _PROGRESS_ROWS], payer.start(timeout_s))
         except (ClientError, KeyboardInterrupt) as error:
             count = len(txids) + len(getattr(error, "txids", ()))
-            note(f"At least {count:,} of {len(orders):,} calls were sent. To send the rest, import without --again.")
+            advice = "To send the rest, import without --again"
+            if count < len(repeated):  # That would skip each row which an earlier import has sent.
+                advice = (
+                    f"Check with `pychain app receipts` which rows from line {repeated[count].line} on are missing, "
+                    "copy them into a file of their own, and import it with --again"
+                )
+            note(f"At least {count:,} of {len(orders):,} calls were sent. {advice}.")
             raise
         await warn_if_not_relayed(node)
         return txids
