@@ -5,6 +5,7 @@ Each test's docstring names the page.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -27,10 +28,11 @@ from pychain.wallet import dev_key
 from pychain.wallet.keystore import Keystore, OpenWallet
 from pychain.wallet.keystore.kdf import KdfCost
 from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
-from tests.client.test_exactly_once import PayingClient, lose_request_while, mine_and_get_shop_balance
+from tests.client.test_exactly_once import PayingClient, lose_request_while, lose_response, mine_and_get_shop_balance
 from tests.p2p.test_slots import connect_inbound_peers, node_with_addresses
 from tests.support.applications import TROUBLE
 from tests.support.puppet import PeerHarness
+from tests.surface import commands
 
 PHRASE = "legal winner thank year wave sausage worth useful legal winner thank yellow"
 PAYEE = encode_address(packaged_spec("dev").hrp, dev_key(7).public_key)
@@ -108,6 +110,42 @@ def test_uncertain_transfer_pays_once_unless_the_call_is_repeated_too(node: Node
     if is_repeated:
         payer.pay(key="order-17")
     assert mine_and_get_shop_balance(node) == paid
+
+
+@pytest.mark.parametrize(("key", "paid"), [("order-17", 500), (None, 1000)])
+def test_only_a_chosen_key_protects_a_call_that_is_repeated_after_a_power_cut(key: str | None, paid: int) -> None:
+    """payments.md"""
+    with network(2, world="virtual", seed=1) as net:
+        with pytest.raises(UnreachableError) as lost:
+            PayingClient(net[0], lose_response).pay(timeout_s=0, key=key)
+        net.sleep(0.4)  # less than the delay of a real log's sync
+        assert net[1].call("getrawmempool") == lost.value.uncertain_txids
+        net[0].kill()
+        next(iter(net.simulation.hosts.values())).store.transfer_log.cut_power()
+        net[0].restart()
+        net.wait(lambda: net[0].call("getrawmempool") == lost.value.uncertain_txids)
+        PayingClient(net[0]).pay(key=lost.value.idempotency_key)
+        assert mine_and_get_shop_balance(net[0]) == paid
+
+
+@pytest.mark.parametrize("miner", [0, 1])
+def test_paying_again_with_the_same_sequence_never_pays_twice(miner: int) -> None:
+    """payments.md"""
+    with network(2, world="virtual", seed=1) as net:
+        first = PayingClient(net[0]).pay(fee=1000)
+        net.wait(lambda: net[1].call("getrawmempool") == [first])
+        net[0].call("droptransaction", first)
+        second = PayingClient(net[0]).pay(fee=900, sequence=net[0].call("gettransferstatus", first)["sequence"])
+        assert [node.call("getrawmempool") for node in net] == [[second], [first]]
+        for node in (net[miner], net[1 - miner]):
+            assert mine_and_get_shop_balance(node) == 500
+            net.sleep(60)
+
+
+def test_no_option_takes_a_secret_of_a_wallet() -> None:
+    """wallet.md"""
+    secret = re.compile(r" --[a-z-]*(password|phrase|mnemonic|secret|private-key)\b(?!-file)")
+    assert [name for name, _ in commands() if secret.search(name)] == ["pychain miner --password"]
 
 
 def test_read_of_a_lagging_application_fails_and_is_never_out_of_date(

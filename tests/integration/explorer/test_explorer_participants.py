@@ -137,6 +137,17 @@ def test_card_in_a_new_tab_leads_once_to_the_remembered_ballot_paper(phone: Brow
 
 
 @pytest.mark.wide
+def test_link_with_all_arguments_sends_only_after_a_tap(phone: Browser, node: ClosedNetworkNode) -> None:
+    scan_card(phone, "/app/ballot/open?" + urlencode({"poll": "dinner", "options": '["soup", "rice"]'}))
+    phone.wait_for_text("dinner")
+    assert (any(phone.texts(".outcome")), node.call("getrawmempool")) == (False, [])
+    tap(phone, "Send")
+    phone.wait_for_text("pending")
+    (txid,) = node.call("getrawmempool")
+    node.call("droptransaction", txid)
+
+
+@pytest.mark.wide
 def test_link_shows_every_value_in_full_on_a_small_phone(phone: Browser) -> None:
     bags = [{"content": "tent" * 30, "kilos": -(2**63)}]
     names = [("room_with", json.dumps(address(key))) for key in (dev_key(1), dev_key(3))]
