@@ -74,7 +74,7 @@ def relayed_endpoint(world: World) -> RelayedEndpoint:
     return RelayedEndpoint(relay, identity(TARGET).peer_id)
 
 
-def peer_ids(world: World, name: str) -> set[PeerId | None]:
+def directly_connected_ids(world: World, name: str) -> set[PeerId | None]:
     """Returns the identities of the peers that have sent this host a hello. That needs a direct connection."""
     return {peer.identity for peer in world.hosts[name].node.queries.peers() if peer.hello is not None}
 
@@ -82,12 +82,13 @@ def peer_ids(world: World, name: str) -> set[PeerId | None]:
 def test_relayed_connection_is_upgraded_to_a_direct_one() -> None:
     world = start_world(target_reserves=True)
     caller, target = world.hosts["caller"], world.hosts["target"]
-    world.run_until(lambda: bool(target.node.queries.relayed_addresses()), 10)
+    world.run_until(lambda: bool(target.node.queries.relayed_addresses()), limit_s=10)
     assert [str(each) for each in target.node.queries.relayed_addresses()] == [str(relayed_endpoint(world))]
 
+    # The caller dials through the relay. Hellos are sent only on a direct connection, so one proves the upgrade.
     caller.ask(ReachPeer(relayed_endpoint(world), wanted=True))
-    world.run_until(lambda: identity(TARGET).peer_id in peer_ids(world, "caller"), 60)
-    assert identity(RELAY).peer_id not in peer_ids(world, "caller"), (
+    world.run_until(lambda: identity(TARGET).peer_id in directly_connected_ids(world, "caller"), limit_s=60)
+    assert identity(RELAY).peer_id not in directly_connected_ids(world, "caller"), (
         "the relay connection does not use the peer protocol"
     )
     assert [peer.manual for peer in caller.node.queries.peers() if peer.hello is not None] == [True]
@@ -95,21 +96,22 @@ def test_relayed_connection_is_upgraded_to_a_direct_one() -> None:
     # The caller also reconnects after the target has restarted.
     target.crash()
     target.start()
-    world.run_until(lambda: identity(TARGET).peer_id not in peer_ids(world, "caller"), 60)
-    world.run_until(lambda: identity(TARGET).peer_id in peer_ids(world, "caller"), 200)
+    world.run_until(lambda: identity(TARGET).peer_id not in directly_connected_ids(world, "caller"), limit_s=60)
+    world.run_until(lambda: identity(TARGET).peer_id in directly_connected_ids(world, "caller"), limit_s=200)
 
 
 def test_reservation_is_renewed_and_ends_with_the_relay() -> None:
     world = start_world(target_reserves=True)
     queries = world.hosts["target"].node.queries
 
+    # The target has a relayed address only while it has a reservation, which would have expired by now.
     world.run_for(RESERVATION_S * 2)
     assert queries.relayed_addresses()
 
     world.hosts["relay"].crash()
-    world.run_until(lambda: not queries.relayed_addresses(), 60)
+    world.run_until(lambda: not queries.relayed_addresses(), limit_s=60)
     world.hosts["relay"].start()
-    world.run_until(lambda: bool(queries.relayed_addresses()), 120)
+    world.run_until(lambda: bool(queries.relayed_addresses()), limit_s=120)
 
 
 def test_mutual_relays_do_not_exchange_address_updates_forever() -> None:
@@ -254,7 +256,7 @@ def test_node_reserves_a_relay_only_while_it_is_unreachable(inputs: list[PortMap
     # A change of the network makes the node check again, and it is reachable now.
     target.feed(PortMapped(target.address.port))
     target.feed(Moved((target.address,)))
-    world.run_until(lambda: not target.node.queries.relayed_addresses(), 200)  # without waiting 15 minutes
+    world.run_until(lambda: not target.node.queries.relayed_addresses(), limit_s=200)  # without waiting 15 minutes
 
 
 def test_every_stream_is_served_or_reset_on_each_connection() -> None:
@@ -322,8 +324,11 @@ def test_relayed_connection_carries_no_other_protocols() -> None:
     relayed = RelayedNode()
     relayed.open_circuit()
     (callers_end,) = relayed_world.relayed_connections(relayed.caller)
+
+    # On this connection, the node offers only libp2p's basic services and hole punching (DCUtR).
     assert callers_end.about.protocols == (*SERVICES, DCUTR)
 
+    # The caller opens a stream for each other protocol through the relay, and the node resets them all.
     refused = [callers_end.open(protocol) for protocol in (PEERS, GOSSIPSUB[0], DHT, HOP, STOP, AUTONAT)]
     relayed.caller.client.flush()
     relayed.exchange()
@@ -357,11 +362,12 @@ def test_hole_punching_dials_are_rate_limited() -> None:
         relayed.exchange()
 
     dials = [effect.endpoint.address.port for effect in relayed.node.effects if isinstance(effect, Dial)]
-    # Port 30700 is the relay's.
-    assert [port for port in dials if port < 30700] == list(range(4001, 4001 + PUNCH_RATE.burst))
+    relay_port = 30700
+    assert [port for port in dials if port != relay_port] == list(range(4001, 4001 + PUNCH_RATE.burst))
 
 
 def test_hole_punching_dials_few_addresses_per_peer() -> None:
+    """In hole punching, a caller sends its addresses through a relay, and the node then dials them directly."""
     relayed = RelayedNode()
     relayed.open_circuit()
     (callers_end,) = relayed_world.relayed_connections(relayed.caller)
@@ -372,7 +378,7 @@ def test_hole_punching_dials_few_addresses_per_peer() -> None:
     )
     for event in [event for each in relayed.caller.events_of(Relayed) for event in each.events]:
         puncher.take(event, 0)
-    for _ in range(4):
+    for _ in range(4):  # enough round trips for the exchange
         relayed.caller.events.clear()
         relayed.caller.client.flush()
         relayed.exchange()

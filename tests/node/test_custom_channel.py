@@ -77,7 +77,7 @@ def test_nodes_sync_over_a_custom_channel_and_learn_identities() -> None:
     world.start()
 
     bob.ask(AddPeer(Endpoint(alice.address, PeerId("alice"))))
-    world.run_until(lambda: bob.node.queries.tip.height >= 3, 600)
+    world.run_until(lambda: bob.node.queries.tip.height >= 3, limit_s=600)
 
     (peer_of_bob,), (peer_of_alice,) = bob.node.queries.peers(), alice.node.queries.peers()
     assert peer_of_bob.identity == "alice"

@@ -84,6 +84,7 @@ def test_slow_link_that_announces_a_transfer_first_becomes_fast() -> None:
     fast.send_transfers(second)
     slow.send_transfers(second)
 
+    # The link is fast now, so the next transfer is pushed on it.
     fast.send_transfers(third)
     assert slow.fast_link_requests == 1
     assert pushed_to(slow) == [third]
@@ -192,7 +193,7 @@ def test_push_does_not_overtake_a_large_announcement() -> None:
 def test_push_respects_the_fee_filter() -> None:
     node = NodeWithChain()
     fast, _, _ = [node.connect(LinkPeer, inbound=False) for _ in range(3)]
-    fast.say("fee_filter", 10**9)
+    fast.say("fee_filter", 10**9)  # the lowest fee for 1,000 bytes that the peer wants
 
     node.connect_peer().send_transfers(ALICE.pay(SHOP, fee=1_000))
     assert pushed_to(fast) == []
@@ -211,7 +212,8 @@ def test_steady_stream_is_pushed_in_batches_and_in_order() -> None:
     # After a burst of single pushes, the node sends five batches a second, and a last one when the stream has ended.
     node.wait(1)
     assert pushed_to(fast) == payments
-    assert len(fast.all("txs")) <= limits.PUSH_AT_ONCE_RATE.burst + 2 * 5 + 1
+    stream_s, batches_per_second = 2, 5
+    assert len(fast.all("txs")) <= limits.PUSH_AT_ONCE_RATE.burst + stream_s * batches_per_second + 1
 
 
 def test_peer_that_pushes_a_known_transfer_does_not_get_it_back() -> None:
@@ -263,10 +265,11 @@ def test_submitted_transfer_never_goes_first_to_a_slow_or_self_chosen_fast_link(
     # Only the node's own choices are candidates, and the old peer, whose link is neither fast nor slow.
     assert times_first.total() == 60
     assert set(times_first) == {*chosen_by_node, old_peer}
-    assert times_first[old_peer] < 20
+    assert times_first[old_peer] < 60 / 3, "the old peer must get less than an equal share among the three candidates"
 
 
 def test_push_of_our_transfer_by_another_peer_ends_its_head_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    """To hide its origin, a submitted transfer goes to one peer first. Here that head start never ends by itself."""
     monkeypatch.setattr(local_announcer, "HEAD_START_NS", 300 * HOUR_S * NS)
     node, payment = NodeWithChain(), ALICE.pay(SHOP)
     fast_peers = [node.connect(LinkPeer, inbound=False) for _ in range(2)]

@@ -14,7 +14,6 @@ from pychain.chain.spec import packaged_spec
 from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.store import Batch, IndexRecord, Status
 from pychain.node.requests import InvalidateBlock, PreciousBlock, ReconsiderBlock, Refused
-from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.testing.chainspec.forge import Forged
 from pychain.wallet.keys import dev_key
@@ -175,6 +174,7 @@ def test_precious_block_wins_among_tips_of_equal_work() -> None:
     node.connect_chain_peer(blocks.up_to("b6")).leave()
     assert node.tip == blocks["a6"].hash, "the tip that was seen first wins"
 
+    # Like Bitcoin Core's `preciousblock`, the request treats a block as if it had been seen first.
     for block in (blocks["b6"], blocks["a6"], blocks["b6"]):
         assert node.request(PreciousBlock(block.hash)) is ACCEPTED
         assert node.tip == block.hash
@@ -188,24 +188,20 @@ def test_precious_block_wins_among_tips_of_equal_work() -> None:
 # --- in a network
 
 
-def pruned_minority() -> tuple[World, Host, Host]:
-    """Returns two hosts that forked below the pruned height of the first one. The second has the heavier branch."""
-    world = World(Rulebook(packaged_spec("dev")), 1)
-    pruned, other = world.add("pruned"), world.add("other", ["pruned"])
+def test_pruned_node_stays_on_its_lighter_branch_without_request_loops() -> None:
+    world = World(Rulebook(packaged_spec("dev")), seed=1)
+    pruned, other = world.add("pruned"), world.add("other", connect=["pruned"])
     world.start()
-    world.run_for(5)
+    world.run_for(5)  # the nodes connect
     pruned.api.call("generatetoaddress", 5, ADDRESS)
-    world.run_until(world.agree, 10)
+    world.run_until(world.agree, limit_s=10)
+
+    # The chains fork after block 5. The node with the lighter branch prunes the blocks that it would have to undo.
     world.cut([pruned], [other])
     pruned.api.call("generatetoaddress", 20, ADDRESS)
     other.api.call("generatetoaddress", 30, ADDRESS)
-    assert pruned.store.prune(20, 0) == 20
+    assert pruned.store.prune(below=20, keep_bytes=0) == 20
     world.heal()
-    return world, pruned, other
-
-
-def test_pruned_node_stays_on_its_lighter_branch_without_request_loops() -> None:
-    world, pruned, other = pruned_minority()
     own_tip = pruned.node.queries.tip
 
     # The nodes reconnect, and the pruned node learns of the heavier branch. Then count its messages for ten minutes.

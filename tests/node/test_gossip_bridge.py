@@ -27,6 +27,8 @@ from tests.node.libp2p_client import Libp2pClient
 from tests.support.vocabulary import NETWORK, Blocks, NodeWithChain
 
 BLOCKS_TOPIC, TXS_TOPIC = topics(NETWORK.genesis_hash)
+DELIVERY_S = 2
+"""Enough time for a message to reach a guest."""
 
 
 def bridge_node() -> NodeWithChain:
@@ -39,7 +41,7 @@ class GossipGuest(Libp2pClient):
     """A libp2p peer that supports gossipsub but not the peer protocol. The node calls such a peer a guest.
 
     It subscribes to both topics, and then lets `settling_s` seconds pass, so that the node adds it to its mesh.
-    `arrived` lists the messages that it has received. A message takes up to two seconds of the guest's `wait`.
+    `arrived` lists the messages that it has received. They arrive during its `wait`.
     """
 
     def __init__(self, node: NodeWithChain, *, number: int = 3, settling_s: int = 3) -> None:
@@ -95,7 +97,7 @@ def test_guest_stays_connected_and_receives_new_blocks() -> None:
 
     block = Blocks("genesis - a1")["a1"]
     node.deliver(BlockMined(block.raw))
-    guest.wait(2)
+    guest.wait(DELIVERY_S)
     assert [(each.topic, each.data) for each in guest.arrived] == [(BLOCKS_TOPIC, gossip_message(block))]
     assert decode_header(guest.arrived[0].data[:80]).hash == block.hash
 
@@ -110,7 +112,7 @@ def test_reconnected_guest_receives_blocks_whichever_connection_dies() -> None:
     def receives_when_mined(guest: GossipGuest, block: Forged) -> bool:
         guest.arrived.clear()
         node.deliver(BlockMined(block.raw))
-        guest.wait(2)
+        guest.wait(DELIVERY_S)
         return len(guest.arrived) == 1
 
     silent, reconnected = GossipGuest(node, number=3), GossipGuest(node, number=3)
@@ -155,12 +157,13 @@ def test_invalid_message_is_not_forwarded_and_lowers_the_score(spoil: Callable[[
     block = Blocks("genesis - a1")["a1"]
 
     publisher.publish(BLOCKS_TOPIC, spoil(gossip_message(block)))
-    other.wait(2)
+    other.wait(DELIVERY_S)
     assert other.arrived == []
 
     bridge = node.node._parts.bridge
     assert bridge is not None
-    assert bridge._router.scores.score(identity(3).peer_id) < 0
+    publisher_id = identity(3).peer_id
+    assert bridge._router.scores.score(publisher_id) < 0
 
 
 @pytest.mark.parametrize("lie", ["wrong body", "no body"])
@@ -202,6 +205,7 @@ def test_reconnecting_guest_cannot_use_up_the_guest_slots() -> None:
 
 
 def test_number_of_guests_is_limited() -> None:
+    """A guest is a libp2p peer that uses only gossipsub. Each `number` gives it another identity."""
     node = bridge_node()
 
     guests = [GossipGuest(node, number=10 + number, settling_s=0) for number in range(MAX_GUESTS + 1)]

@@ -62,7 +62,8 @@ def test_upgrade_template_fits_the_new_size_including_the_mark(limit: int) -> No
     assert isinstance(template, BlockTemplate)
     miner, longest_extra_data = bytes(32), bytes(100)
     block = template.block(template.coinbase(miner, longest_extra_data), template.time, 0)
-    assert limit - 200 < len(block.raw) <= limit
+    assert len(block.raw) <= limit
+    assert limit - len(block.raw) < 200, "the unused room must be little more than one transfer"
 
 
 def test_blocks_are_pushed_under_the_rules_of_their_own_height() -> None:

@@ -50,7 +50,7 @@ def test_nodes_sync_over_libp2p() -> None:
     world.start()
 
     b.ask(AddPeer(Endpoint(a.address, identity(1).peer_id)))
-    world.run_until(lambda: b.node.queries.tip.height >= 30, 6000)
+    world.run_until(lambda: b.node.queries.tip.height >= 30, limit_s=6000)
     (peer,) = a.node.queries.peers()
     assert (peer.state, peer.identity, peer.channel.transport) == (PeerState.READY, identity(2).peer_id, "libp2p")
     assert PROTOCOL in peer.channel.protocols
@@ -64,7 +64,7 @@ def test_libp2p_only_node_is_redialled_with_libp2p() -> None:
 
     # The first dial uses the native channel, which node a does not understand.
     b.ask(AddPeer(Endpoint(a.address)))
-    world.run_until(lambda: any(peer.hello for peer in b.node.queries.peers()), 30)
+    world.run_until(lambda: any(peer.hello for peer in b.node.queries.peers()), limit_s=30)
     (peer,) = b.node.queries.peers()
     assert peer.channel.transport == "libp2p"
 
@@ -146,7 +146,7 @@ def test_flood_of_streams_disconnects_the_peer() -> None:
     client.open_peer_stream()
 
     # The client makes 2,000 more attempts than the node allows in a burst, 20 at a time.
-    for _ in range(100 + OVERHEAD_RATE.burst // 20):
+    for _ in range((OVERHEAD_RATE.burst + 2_000) // 20):
         for _ in range(20):
             if (stream := client.connection.open("/nothing/1")) is not None:
                 client.connection.reset(stream)
@@ -160,7 +160,7 @@ def test_flood_of_pings_disconnects_the_peer() -> None:
     client.open_peer_stream()
 
     # The client makes 2,000 more attempts than the node allows in a burst, 20 at a time.
-    for _ in range(100 + OVERHEAD_RATE.burst // 20):
+    for _ in range((OVERHEAD_RATE.burst + 2_000) // 20):
         for _ in range(20):
             client.connection.ping()
         client.exchange()
@@ -185,5 +185,7 @@ def test_serving_pauses_when_the_peers_window_is_full() -> None:
         client.connection.send(stream, want)
         client.exchange()
         max_buffered = max(max_buffered, peer.channel.held)
+
+    # Serving pauses at `UNSENT_PAUSE` buffered bytes, so at most one frame can exceed that limit.
     assert 0 < max_buffered < UNSENT_PAUSE + node.frame_limit
     assert client.wire.closed is None

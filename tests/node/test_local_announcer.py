@@ -13,6 +13,8 @@ from pychain.p2p.transfers import local_announcer
 from tests.support.puppet import TRANSACTION
 from tests.support.vocabulary import ALICE, HOUR_S, SHOP, NodeWithChain, txid
 
+LONGER_THAN_THE_TEST_NS = 300 * HOUR_S * NS
+
 
 def test_local_transfers_are_announced_to_one_outbound_peer_first() -> None:
     node = NodeWithChain()
@@ -44,7 +46,7 @@ def test_steady_stream_reaches_the_first_peer_in_ordered_batches() -> None:
     # After ten single announcements, the node sends one batch every 0.2 s.
     node.wait(0.2)
     assert first_peer.received_inventory(TRANSACTION) == [txid(payment) for payment in payments]
-    assert len(first_peer.all("inv")) < 20
+    assert len(first_peer.all("inv")) < 20, "without batches, there would be 60 messages"
 
 
 def test_first_peer_stays_the_same_for_minutes() -> None:
@@ -92,7 +94,7 @@ def test_node_without_outbound_peers_announces_to_all_peers() -> None:
 
 
 def test_mempool_request_does_not_reveal_a_held_transfer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(local_announcer, "HEAD_START_NS", 300 * HOUR_S * NS)
+    monkeypatch.setattr(local_announcer, "HEAD_START_NS", LONGER_THAN_THE_TEST_NS)
     node = NodeWithChain()
     node.connect_peer(inbound=False)
     node.submit(ALICE.pay(SHOP))
@@ -105,7 +107,7 @@ def test_mempool_request_does_not_reveal_a_held_transfer(monkeypatch: pytest.Mon
 
 
 def test_held_transfers_keep_their_order_when_the_first_peer_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(local_announcer, "HEAD_START_NS", 300 * HOUR_S * NS)
+    monkeypatch.setattr(local_announcer, "HEAD_START_NS", LONGER_THAN_THE_TEST_NS)
     node = NodeWithChain()
     listener, first_peer = node.connect_peer(inbound=True), node.connect_peer(inbound=False)
     held, later = ALICE.pay(SHOP, sequence=0), ALICE.pay(SHOP, sequence=1)

@@ -62,7 +62,7 @@ def test_unfunded_transfer_stays_pending_and_returns_with_its_funding(shutdown):
     # Once the funding is mined again, the spending enters the mempool and is announced.
     peer = node.connect_peer()
     node.mine(funding)
-    node.wait(30)
+    node.wait(30)  # longer than the random delay of an announcement
     assert node.mempool() == [spending]
     assert peer.all("inv") == [[TRANSACTION, [txid(spending)]]]
 
@@ -146,7 +146,7 @@ def test_fee_bump_of_the_funding_drops_nothing_else():
     node = NodeWithChain()
     funding = ALICE.pay(NEWCOMER, amount=500_000, sequence=0, fee=1_000)
     spending = NEWCOMER.pay(SHOP, amount=100_000)
-    node.defer(spending, funded_by=funding)
+    node.defer(spending, funded_by=funding)  # mines both, and then disconnects their blocks
 
     # The replacement pays the newcomer the same amount, so it funds the spending too.
     node.submit_and_mine(ALICE.pay(NEWCOMER, amount=500_000, sequence=0, fee=5_000))
@@ -159,7 +159,7 @@ def test_fee_bump_of_the_funding_drops_nothing_else():
 def test_third_party_cannot_get_an_unfunded_transfer_dropped(shutdown, amount, new_recipient):
     node = NodeWithChain()
     funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
-    node.defer(spending, funded_by=funding)
+    node.defer(spending, funded_by=funding)  # mines both, and then disconnects their blocks
     node.drop(funding)
     if shutdown:
         node.restart(after=shutdown)
@@ -175,7 +175,7 @@ def test_third_party_cannot_get_an_unfunded_transfer_dropped(shutdown, amount, n
 def test_third_party_payment_does_not_mask_missing_funding():
     node = NodeWithChain()
     funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
-    node.defer(spending, funded_by=funding)
+    node.defer(spending, funded_by=funding)  # mines both, and then disconnects their blocks
 
     # The funding disappears, while an unrelated payment to the newcomer is pending.
     node.submit(BOB.pay(NEWCOMER, amount=900_000, sequence=0, fee=1_000))
@@ -235,7 +235,7 @@ def test_replacement_of_a_deferred_transfer_releases_the_later_ones():
 def test_deferred_transfer_is_not_offered_before_the_tip_is_durable():
     node = NodeWithChain()
     funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
-    node.defer(spending, funded_by=funding)
+    node.defer(spending, funded_by=funding)  # mines both, and then disconnects their blocks
 
     # The funding is mined again, but its block is not on the disk yet.
     node.hold(Commit)
@@ -285,7 +285,7 @@ def test_disconnected_transfer_of_a_peer_returns_with_its_funding():
 def test_deferred_transfer_expires_after_72_hours(shutdown):
     node = NodeWithChain()
     funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
-    node.defer(spending, funded_by=funding)
+    node.defer(spending, funded_by=funding)  # mines both, and then disconnects their blocks
 
     node.move_clock(node.wall_s + 71 * HOUR_S)
     if shutdown:
@@ -334,7 +334,7 @@ def test_expiry_after_a_start_waits_ten_minutes_for_a_peer():
     node.mono_ns += 96 * HOUR_S * NS
     node.restart(after="stop")
 
-    node.wait(599)
+    node.wait(10 * 60 - 1)
     assert node.mempool() == [payment]
 
     node.wait(2)
@@ -366,7 +366,7 @@ def test_expiry_after_a_start_waits_for_the_end_of_the_sync(seconds_per_block):
 def test_expiry_after_a_sleep_waits_until_the_node_has_caught_up(monotonic_clock_counts_sleep):
     node, mined_meanwhile, never_mined = NodeWithChain(), ALICE.pay(SHOP), BOB.pay(SHOP)
     node.connect_chain_peer().silent = {"get_headers"}  # the only peer stops answering after the first sync
-    node.wait(61)
+    node.wait(61)  # the node catches up with the peer, and runs for a minute
     node.submit(mined_meanwhile, never_mined)
 
     # The machine sleeps for four days. Afterwards the node knows that its chain may be out of date.
@@ -374,12 +374,12 @@ def test_expiry_after_a_sleep_waits_until_the_node_has_caught_up(monotonic_clock
         node.move_clock(node.wall_s + 96 * HOUR_S)
     else:
         node.wall_s += 96 * HOUR_S
-    node.wait(61)
+    node.wait(61)  # the node checks for expiry once a minute
     assert node.queries.peer_outage() is not None
 
     # A new peer brings the missed block. If only the wall clock has moved, the other transfer has not aged either.
     node.connect_chain_peer([Blocks().add("a1", on="genesis", transfers=[mined_meanwhile])])
-    node.wait(6)
+    node.wait(6)  # the node waits 5 s for the new peer's mempool
     assert node.published_drops() == ([(never_mined, "expired")] if monotonic_clock_counts_sleep else [])
     assert node.queries.peer_outage() is None
 
@@ -387,13 +387,13 @@ def test_expiry_after_a_sleep_waits_until_the_node_has_caught_up(monotonic_clock
 def test_expiry_after_a_sleep_waits_ten_minutes_for_a_peer():
     node, payment = NodeWithChain(), ALICE.pay(SHOP)
     node.connect_chain_peer().silent = {"get_headers"}  # the only peer stops answering after the first sync
-    node.wait(61)
+    node.wait(61)  # the node catches up with the peer, and runs for a minute
     node.submit(payment)
 
     # The machine sleeps for four days, which is longer than the 72 hours for which a transfer is kept.
     node.move_clock(node.wall_s + 96 * HOUR_S)
 
-    node.wait(591)
+    node.wait(10 * 60 - 9)
     assert node.mempool() == [payment]
 
     node.wait(10)
@@ -452,7 +452,7 @@ def test_dropped_transfer_is_relayed_for_a_peer_and_then_stays_pending(shutdown)
     node.wait(5)
     assert source.wanted(TRANSACTION) == [txid(payment)]
     source.send_transfers(payment)
-    node.wait(30)
+    node.wait(30)  # longer than the random delay of an announcement
     assert listener.all("inv") == [[TRANSACTION, [txid(payment)]]]
 
     node.restart(after="crash")
@@ -490,7 +490,7 @@ def test_discarded_transfer_stays_discarded_despite_a_stale_checkpoint(discarded
     if discarded == "one transfer":
         node.drop(payment)
     else:
-        node.request(DropTransfers(accounts=10))
+        node.request(DropTransfers(accounts=10))  # of up to ten accounts, so all transfers
     reason = node.drop_reason(payment)
 
     # A start finds that the checkpoint's block is disconnected, but must not make the payment pending again.
@@ -538,7 +538,7 @@ def test_replaced_transfer_that_was_mined_after_all_is_kept(crashes):
 def test_operator_drops_a_deferred_transfer():
     node = NodeWithChain()
     funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
-    node.defer(spending, funded_by=funding)
+    node.defer(spending, funded_by=funding)  # mines both, and then disconnects their blocks
 
     # After the drop, the spending does not return with its funding.
     node.drop(spending)
@@ -550,9 +550,9 @@ def test_operator_drops_a_deferred_transfer():
 def test_dropping_all_transfers_forgets_local_ones_even_after_a_crash():
     node = NodeWithChain()
     funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
-    node.defer(spending, funded_by=funding)
+    node.defer(spending, funded_by=funding)  # mines both, and then disconnects their blocks
 
-    node.request(DropTransfers(accounts=10))
+    node.request(DropTransfers(accounts=10))  # of up to ten accounts, so all transfers
     node.restart(after="crash")
     assert node.pending(NEWCOMER) == node.mempool() == []
 
@@ -575,7 +575,7 @@ def test_evicted_transfer_has_its_reason_and_does_not_return():
 def test_deferred_transfers_count_against_the_limit():
     node = NodeWithChain(mempool=MempoolLimits(max_bytes=3 * TRANSFER_BYTES))
     funding, spending = ALICE.pay(NEWCOMER, amount=500_000, sequence=0), NEWCOMER.pay(SHOP, amount=100_000)
-    node.defer(spending, funded_by=funding)
+    node.defer(spending, funded_by=funding)  # mines both, and then disconnects their blocks
     node.submit(ALICE.pay(SHOP, sequence=1, fee=1_000))
 
     # The mempool has only two transfers, but the deferred one is the third.
@@ -742,7 +742,7 @@ def test_checkpoints_keep_the_log_short_and_a_stop_empties_it(monkeypatch):
     for sequence in range(60):
         node.submit_and_mine(ALICE.pay(SHOP, sequence=sequence))
         log_bytes = sum(len(data) for data in node.store.transfer_log.segments().values())
-        assert log_bytes < 2_500
+        assert log_bytes < 2_500, "the log may exceed its 2,000 bytes only by the latest entries"
 
     # The checkpoints and the rest of the log still have every transfer.
     node.restart(after="crash")
@@ -776,7 +776,7 @@ def test_reorganisation_missing_from_the_log_is_detected_at_startup():
 
     # The reorganisation reaches the disk, but every segment of the log is lost.
     node.reorganise(depth=2)
-    node.store.transfer_log.discard(2**32)
+    node.store.transfer_log.discard(2**32)  # deletes the segments below this number
     node.restart(after="crash")
 
     node.wait(1)

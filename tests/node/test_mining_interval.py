@@ -49,7 +49,7 @@ def mine_externally(world: World, host: Host, *, extra_nonce: int = 0) -> bytes:
     """
     answers: list[Answer] = []
     host.ask(GetTemplate(), answers.append)
-    world.run_until(lambda: bool(answers), 10)
+    world.run_until(lambda: bool(answers), limit_s=10)
     (template,) = answers
     assert isinstance(template, BlockTemplate)
     coinbase = template.coinbase(MINER, extra_nonce.to_bytes(32, "big"))
@@ -79,12 +79,14 @@ def test_built_in_miner_keeps_the_interval(
 ) -> None:
     world, host = start_node(mine_to=MINER, interval_s=interval_s)
 
+    # With an interval, the height is about the duration divided by it. The bounds allow for the randomness of mining.
     world.run_for(duration_s)
     assert min_height <= height(host) <= max_height
     assert host.api.call("getmininginfo")["interval"] == reported_interval
 
 
 def test_retargeting_network_has_no_mining_interval() -> None:
+    """`quick_spec` adjusts its difficulty, which sets the pace of its blocks."""
     _, host = start_node(spec=quick_spec(), mine_to=MINER)
     assert host.api.call("getmininginfo")["interval"] is None
 
@@ -104,7 +106,7 @@ def test_several_miners_share_the_interval_and_rarely_fork() -> None:
     world.run_for(100)
     assert 85 <= height(hosts[0]) <= 117
     reorganisations = [event for event in hosts[0].events if isinstance(event, NewTip) and event.disconnected]
-    assert len(reorganisations) < 30
+    assert len(reorganisations) < 30, "most of the about 100 blocks must have no competitor"
 
 
 def test_paced_mining_is_reproducible_from_the_seed() -> None:
@@ -128,7 +130,7 @@ def test_generated_blocks_are_not_paced() -> None:
     # Automatic mining keeps its own interval: ten seconds add about a hundred blocks.
     host.api.call("dev_automine", 0.1)
     world.run_for(10)
-    assert height(host) > 180
+    assert height(host) > 100 + 80
 
 
 # --- external miners
@@ -146,6 +148,7 @@ def test_external_miner_is_slowed_to_the_interval() -> None:
         assert host.api.call("submitblock", raw_block.hex()) is ACCEPTED
         accepted_at_s.append(world.heap.now_ns / NS)
 
+    # The default interval is one second.
     gaps_s = [after - before for before, after in pairwise(accepted_at_s)]
     assert min(gaps_s) >= 0.9
     assert sum(gaps_s) / len(gaps_s) < 1.3

@@ -83,6 +83,7 @@ def test_premature_transfer_is_refused_by_the_api_but_held_from_peers(rules, ref
     assert node.mempool() == []
     assert peer.closed is None
 
+    # The next block is block 4, the first that may have the payment.
     node.mine_up_to(height=3)
     assert node.mempool() == [payment]
 
@@ -104,6 +105,7 @@ def test_transfer_leaves_the_mempool_on_a_rewind_and_returns_later(rules, refusa
     assert node.queries.mempool.shared == {}, "the index of multisig transfers must be empty too"
     assert txid(payment) in node.queries.pending
 
+    # The next block is block 4, the first that may have the payment.
     node.mine_up_to(height=3)
     assert node.mempool() == [payment]
 

@@ -110,6 +110,7 @@ def test_job_size_and_unchecked_transfers_are_bounded() -> None:
     deadline = node.node.deadline()
     assert deadline is None or deadline > node.mono_ns
 
+    # As jobs finish, at most two run at a time, with at most 256 signatures each.
     for _ in range(4):
         node.execute_oldest_held()
         assert len(node.held) <= 2
@@ -158,7 +159,8 @@ def test_flood_does_not_starve_another_peer() -> None:
             flooder.send_transfers(*messages.pop(0))
 
     # About four jobs' worth of signatures were waiting already. After those, the peers take turns.
-    assert finished_jobs <= 4 + 3
+    jobs_already_waiting, jobs_until_its_turn = 4, 3
+    assert finished_jobs <= jobs_already_waiting + jobs_until_its_turn
 
 
 def test_flood_does_not_delay_answers_to_other_peers() -> None:
@@ -191,8 +193,9 @@ def test_turn_handles_a_bounded_number_of_transfers() -> None:
             peer.send_transfers(*payments[start : start + 700])
 
     handled_per_turn = [after - before for before, after in pairwise(handled_so_far)]
-    assert max(handled_per_turn) == 256
-    assert handled_so_far[-1] > 2 * 256
+    limit_per_turn = 256
+    assert max(handled_per_turn) == limit_per_turn
+    assert handled_so_far[-1] > 2 * limit_per_turn, "the test must cover more than two turns"
 
 
 # --- the queue of arrivals, which has the bytes that each peer has sent until a turn handles them

@@ -193,6 +193,7 @@ def test_known_transfers_are_acknowledged_at_once():
     peer = node.connect(RecoveryPeer)
     peer.send_transfers(payment)
 
+    # The node acknowledges announcements in batches of at least 1,000. These need no download.
     peer.say("inv", TRANSACTION, [txid(payment)] * 1000)
     assert peer.all("inv_ack") == [[1000]]
 
@@ -238,6 +239,7 @@ def test_old_transfer_left_out_of_a_block_is_announced_again(age_s, transfers_in
     node.connect_peer().send_transfers(left_out)
     node.wait(age_s)
 
+    # If a block has room for a transfer that is over 20 s old, its miner probably lacks the transfer.
     node.mine(*[BOB.pay(BOB, sequence=sequence, network=network) for sequence in range(transfers_in_block)])
     assert node.height == 1
     node.wait_for_announcements()
@@ -261,6 +263,7 @@ def test_transfer_from_a_time_of_a_wrong_clock_is_announced_again():
 
 
 def test_mined_transfer_causes_no_replay():
+    """The node announces its mempool again only if a block leaves out a transfer that is over 20 s old."""
     node, old, young = NodeWithChain(), ALICE.pay(BOB), BOB.pay(SHOP)
     listener = node.connect_peer()
     node.connect_peer().send_transfers(old)
@@ -279,6 +282,7 @@ def test_empty_blocks_cause_at_most_one_replay_in_twenty_seconds():
     listener = node.connect_peer()
     node.connect_peer().send_transfers(payment)
 
+    # Each block leaves the payment out, which is a reason for a replay: the node announces its mempool again.
     for _ in range(100):
         node.mine()
         node.wait(1)
