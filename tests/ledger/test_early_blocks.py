@@ -47,6 +47,8 @@ def test_block_too_far_ahead_is_not_kept() -> None:
 
 def test_full_pool_refuses_new_blocks_but_adds_bodies_to_its_headers() -> None:
     pool = EarlyBlocks(max_future_s=100)
+
+    # The pool has room for 64 blocks.
     for nonce in range(64):
         assert pool.set_aside(early_block(time=NOW + 150, nonce=nonce), NOW)
     assert not pool.set_aside(early_block(time=NOW + 150, nonce=64), NOW)

@@ -6,7 +6,7 @@ row findable, and `fill` the first rows all at once.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from hashlib import sha256
 
 import pytest
@@ -66,18 +66,18 @@ def test_table_growth_is_spread_over_the_additions() -> None:
     insertions = 0
 
     class CountingTable(HashTable):
-        def _insert_rows(self, block_hash: bytes, row: int) -> None:
+        def _insert_rows(self, hashes: Sequence[bytes], first: int) -> None:
             nonlocal insertions
-            insertions += 1
-            super()._insert_rows(block_hash, row)
+            insertions += len(hashes)
+            super()._insert_rows(hashes, first)
 
     table = CountingTable(bytearray(b"".join(HASHES)))
 
     for block_hash in HASHES:
         before = insertions
         table.add(block_hash)
-        assert insertions - before <= 5
-    assert insertions < 3 * len(HASHES)
+        assert insertions - before <= 1 + 4, "an addition inserts its own row, and moves at most four old ones"
+    assert insertions < 3 * len(HASHES), "the table doubles, so a row moves less than twice on average"
 
 
 def test_truncated_rows_free_their_slots() -> None:
@@ -99,4 +99,4 @@ def test_truncated_rows_free_their_slots() -> None:
         table.truncate(30)
         assert [table.find(each) for each in removed] == [None] * len(removed)
 
-    assert len(table._slots) <= 512
+    assert len(table._slots) <= 512, "8,000 rows were added, but the 256 initial slots may double only once"

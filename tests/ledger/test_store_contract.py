@@ -145,6 +145,7 @@ def test_only_bodies_are_visible_before_advance(store: WritableStore) -> None:
     store.commit(first)
     store.advance()
 
+    # Each batch has one block, and writes its own number to the table "counter". Reads still show batch 0.
     store.commit(second)
     (block_hash,) = second.bodies
     assert store.body(block_hash) == second.bodies[block_hash]
@@ -460,10 +461,10 @@ def test_body_may_be_stored_again(harness: StoreHarness) -> None:
 # --- crashes
 
 
-def commit_series(harness: StoreHarness, *, last: int) -> tuple[BatchSeries, MemoryStore]:
-    """Commit the series up to `last` to the store and to a model. Returns the series and the model."""
+def fill_store_and_model(harness: StoreHarness, *, last_batch: int) -> tuple[BatchSeries, MemoryStore]:
+    """Commit the batches 0 to `last_batch` to the store and to a memory store. Returns the series and that model."""
     series, model = BatchSeries(), MemoryStore()
-    for number in range(last + 1):
+    for number in range(last_batch + 1):
         harness.store.commit(series.batch(number))
         model.commit(series.batch(number))
     harness.store.advance()
@@ -473,7 +474,7 @@ def commit_series(harness: StoreHarness, *, last: int) -> tuple[BatchSeries, Mem
 
 @pytest.mark.parametrize("advanced", [True, False])
 def test_crash_loses_no_committed_batch(harness: StoreHarness, advanced: bool) -> None:
-    series, model = commit_series(harness, last=7)
+    series, model = fill_store_and_model(harness, last_batch=7)
     harness.store.commit(series.batch(8))
     model.commit(series.batch(8))
     if advanced:
@@ -488,7 +489,7 @@ def test_crash_loses_no_committed_batch(harness: StoreHarness, advanced: bool) -
 @pytest.mark.parametrize("bodies_written", [True, False])
 def test_crash_during_a_commit_leaves_no_visible_change(harness: StoreHarness, bodies_written: bool) -> None:
     """The batch's bodies may be stored without an index entry. The same batch can be committed again afterwards."""
-    series, model = commit_series(harness, last=5)
+    series, model = fill_store_and_model(harness, last_batch=5)
     interrupted = series.batch(6)
 
     harness.crash_in_commit(interrupted, bodies_written=bodies_written)
@@ -506,7 +507,7 @@ def test_crash_during_a_commit_leaves_no_visible_change(harness: StoreHarness, b
 
 
 def test_repeated_crashes_change_nothing(harness: StoreHarness) -> None:
-    series, model = commit_series(harness, last=4)
+    series, model = fill_store_and_model(harness, last_batch=4)
 
     for _ in range(2):
         harness.crash()
@@ -515,7 +516,7 @@ def test_repeated_crashes_change_nothing(harness: StoreHarness) -> None:
 
 
 def test_full_disk_refuses_this_and_all_later_batches(harness: StoreHarness) -> None:
-    series, model = commit_series(harness, last=5)
+    series, model = fill_store_and_model(harness, last_batch=5)
 
     harness.fill_disk()
     with pytest.raises(StoreFullError) as full:
@@ -533,14 +534,14 @@ def test_full_disk_refuses_this_and_all_later_batches(harness: StoreHarness) -> 
 
     harness.reopen()
     assert_same(harness.store, model, series)
-    commit_and_assert_same(harness.store, model, series, 6)
+    commit_and_assert_same(harness.store, model, series, number=6)
 
 
 # --- damage
 
 
 def test_damaged_body_raises_an_error_on_every_read(harness: StoreHarness) -> None:
-    series, _ = commit_series(harness, last=20)
+    series, _ = fill_store_and_model(harness, last_batch=20)
     block_hash = series.record(3).hash
 
     harness.corrupt_body(block_hash)
@@ -554,7 +555,7 @@ def test_damaged_body_raises_an_error_on_every_read(harness: StoreHarness) -> No
 
 
 def test_damaged_body_is_repaired_by_committing_it_again(harness: StoreHarness) -> None:
-    series, model = commit_series(harness, last=20)
+    series, model = fill_store_and_model(harness, last_batch=20)
     block_hash = series.record(3).hash
     harness.corrupt_body(block_hash)
 
@@ -565,7 +566,7 @@ def test_damaged_body_is_repaired_by_committing_it_again(harness: StoreHarness) 
 
 
 def test_damaged_newest_body_is_reported_on_opening(harness: StoreHarness) -> None:
-    series, model = commit_series(harness, last=20)
+    series, model = fill_store_and_model(harness, last_batch=20)
     newest = series.record(20).hash
     harness.corrupt_body(newest)
 
@@ -641,7 +642,7 @@ def test_pruning_removes_the_oldest_bodies_until_the_rest_fits(
 def test_pruning_keeps_blocks_above_the_given_height(store: WritableStore, blocks: list[Block]) -> None:
     assert store.prune(below=15, keep_bytes=0) > 0
     kept = heights_with_bodies(store, blocks)
-    assert 0 < kept[0] <= 15
+    assert 0 < kept[0] <= 15, "a store may keep some lower blocks, because it removes whole files"
     assert kept == list(range(kept[0], 40))
     assert store.prune(below=15, keep_bytes=0) == 0
 
@@ -662,7 +663,7 @@ def test_pruning_spares_a_body_that_was_stored_again(
     store.prune(below=30, keep_bytes=0)
     kept = heights_with_bodies(store, blocks)
     assert kept[0] == 1
-    assert store.pruned_below == kept[1] > 2
+    assert store.pruned_below == kept[1] > 2, "the blocks after block 1 are pruned, and `pruned_below` ignores it"
     assert store.body(blocks[1].hash) == blocks[1].raw
 
 
@@ -678,7 +679,7 @@ def test_pruned_body_can_be_stored_again(store: WritableStore, blocks: list[Bloc
 
 
 def test_reads_still_work_after_maintenance_and_memory_release(harness: StoreHarness) -> None:
-    series, model = commit_series(harness, last=20)
+    series, model = fill_store_and_model(harness, last_batch=20)
 
     harness.store.prefetch([digest("nobody"), *series.batch(3).accounts])
     while harness.store.tend(quiet=True):
@@ -686,11 +687,11 @@ def test_reads_still_work_after_maintenance_and_memory_release(harness: StoreHar
     harness.store.release_memory()
 
     assert_same(harness.store, model, series)
-    commit_and_assert_same(harness.store, model, series, 21)
+    commit_and_assert_same(harness.store, model, series, number=21)
 
 
 def test_closed_store_refuses_every_operation(harness: StoreHarness) -> None:
-    series, model = commit_series(harness, last=3)
+    series, model = fill_store_and_model(harness, last_batch=3)
     store, block_hash = harness.store, series.record(3).hash
     (key, *_) = series.batch(3).accounts
 

@@ -22,11 +22,14 @@ def test_warning_lasts_over_a_restart_until_the_tip_has_as_much_work(damaged: Ac
     # The payer's stored balance is too low, or its sequence too high, so the node refuses the valid block 1.
     store.commit(Batch(accounts={PAYER.public_key: damaged}))
     store.advance()  # makes the commit visible to reads
+
+    # Each `connect` restarts the ledger. The first run receives the blocks, and the second only reads the store.
     for new_blocks in ([block_with_payments, empty_block], []):
         (warning,) = connect(store, new_blocks).suspects.warnings()
         assert warning.startswith("block 1 ")
         assert "pychain chain reindex" in warning
 
+    # Another block 1 gives the tip as much work as the refused block has.
     competitor = Blocks("genesis - b1", NETWORK)["b1"]
     assert connect(store, [decode_block(competitor.raw)]).suspects.warnings() == []
 

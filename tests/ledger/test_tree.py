@@ -96,6 +96,7 @@ def test_fork_point_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree,
         for other in (trunk[-1], trunk[fork], trunk[min(fork + 5, LENGTH)]):
             CountedHeaders.steps = 0
             assert long_tree.fork_point(branch_tip, other) is long_tree.fork_point(other, branch_tip) is trunk[fork]
+            # Each of the two lookups has four walks: both blocks to the same height, and both to the fork point.
             assert CountedHeaders.steps <= 2 * 4 * MAX_STEPS
 
 
@@ -166,7 +167,7 @@ def test_locator_finds_a_block_near_the_fork_point(long_tree: BlockTree, trunk: 
     long_tree.activate(trunk[-1])
     unknown = b"\x07" * 32
 
-    # The steps of a locator double, so it overshoots the fork point by at most about the branch's length.
+    # After ten single steps, the steps of a locator double. So it overshoots by at most the branch's length plus ten.
     for branch_tip in long_tree.leaves():
         fork = long_tree.fork_point(branch_tip, trunk[-1])
         found = long_tree.find_locator([unknown, *long_tree.locator(branch_tip)])
@@ -236,7 +237,7 @@ def test_invalidating_the_tip_falls_back_and_reconsidering_returns() -> None:
     a1, a2, a3 = grow(tree, on=tree.genesis, length=3, bodies=True)
     b1, b2 = grow(tree, on=tree.genesis, length=2, nonce=1, bodies=True)
     tree.activate(a3)
-    tree.pop_changes()  # the records that must be stored, from now on
+    tree.pop_changes()  # the next call returns only the index records that change from now on
 
     # Only a1 is stored as invalid. Its descendants are invalid because of it.
     tree.invalidate(a1)

@@ -11,4 +11,5 @@ from tests.support.differential import DifferentialDriver
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
 def test_node_and_reference_agree_on_the_case(case: Case) -> None:
+    # The driver runs each step of the case on both, and fails the test if their results differ.
     play(case.make(), DifferentialDriver)

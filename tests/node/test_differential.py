@@ -48,11 +48,16 @@ def networks(draw: st.DrawFn) -> Network:
 @settings(max_examples=examples(40), phases=PHASES_WITHOUT_SHRINKING)
 @given(networks(), st.data())
 def test_node_matches_the_reference_on_random_block_trees(network: Network, data: st.DataObject) -> None:
-    """Blocks arrive in nearly the order in which they were made, and some arrive several times."""
+    """Blocks arrive in nearly the order in which they were made, and some arrive several times.
+
+    The driver makes each call on both the node and the reference, and fails the test if their results differ.
+    """
     driver = DifferentialDriver(network.toml(), CLOCK)
     world, blocks = World(network, CLOCK), [root(network)]
     for number in range(data.draw(st.integers(1, 14))):
         blocks.append(data.draw(blocks_with_faults(world, blocks, number)))
+
+    # Submit the blocks. Now and then, the clock moves first, or the operator invalidates or reconsiders a block.
     clock = CLOCK
     queue = blocks[1:]
     while queue:
@@ -64,6 +69,7 @@ def test_node_matches_the_reference_on_random_block_trees(network: Network, data
         elif action in ("invalidate", "reconsider"):
             _invalidate_or_reconsider(driver, action, data.draw(st.sampled_from(blocks[1:])))
         _submit(driver, block, block.raw)
+        # If the bytes were corrupted on the way, the block's real bytes follow.
         if action == "again" or block.raw != block.block.raw:
             _submit(driver, block, block.block.raw)
 

@@ -112,8 +112,8 @@ def test_accounts_of_large_blocks_are_read_in_slices(monkeypatch: pytest.MonkeyP
 
     node.connect_chain_peer(blocks.up_to("a2"))
     assert node.tip == blocks["a2"].hash
-    assert sum(accounts_per_turn) >= 24_000
-    assert max(accounts_per_turn) <= 8_192
+    assert sum(accounts_per_turn) >= len(transfers), "each transfer has another recipient"
+    assert max(accounts_per_turn) <= 2 * 4_096, "a turn has a budget of 4,096 accounts, and must stay near it"
     assert heights_during_reads == {0, 1}, "the tip must move to a1 without waiting for a2"
 
 
@@ -133,7 +133,7 @@ def test_two_thousand_headers_are_checked_in_slices(monkeypatch: pytest.MonkeyPa
     node.connect_peer().announce(*blocks.up_to("a2000"))
     assert node.queries.best_header.hash == blocks["a2000"].hash
     assert sum(headers_per_turn) == 2_000
-    assert max(headers_per_turn) <= 100
+    assert max(headers_per_turn) <= 100, "this is the most that one turn may check"
 
 
 @pytest.mark.parametrize("count", [2_000, 20_000])
@@ -143,7 +143,7 @@ def test_turn_cost_does_not_grow_with_block_size(count: int) -> None:
 
     with counting_calls(node) as calls_per_turn:
         node.connect_chain_peer([block])
-    assert max(calls_per_turn) < 15_000
+    assert max(calls_per_turn) < MAX_CALLS_PER_TURN // 4
     assert node.tip == block.hash
 
 
@@ -276,7 +276,7 @@ def test_large_commit_with_many_peers_keeps_turns_within_budget() -> None:
     # The blocks have piled up behind the held commit, and now reach the disk together.
     with counting_calls(node) as calls_per_turn:
         node.release()
-    assert max(calls_per_turn) < 15_000
+    assert max(calls_per_turn) < MAX_CALLS_PER_TURN // 4
     assert node.height == 2_000
 
 

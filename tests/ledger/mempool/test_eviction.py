@@ -84,7 +84,8 @@ def test_queue_ends_find_the_cheapest_transfers_after_any_change(seed: int, acco
 
 def test_heap_size_stays_proportional_to_the_number_of_accounts() -> None:
     """However often queues change and are read, there are few entries per account."""
-    queues = RandomQueues(seed=1, accounts=200)
+    accounts = 200
+    queues = RandomQueues(seed=1, accounts=accounts)
     largest_size = 0
     for step in range(30_000):
         queues.mutate()
@@ -94,6 +95,8 @@ def test_heap_size_stays_proportional_to_the_number_of_accounts() -> None:
 
     # The heap is rebuilt in steps. So the upper bound is the sum of the old heap at its largest, the entries that are
     # pushed during the rebuild, and the new heap.
-    old_heap, pushed_meanwhile, new_heap = MAX_ENTRIES_PER_ACCOUNT * 200 + 64, 2 * (200 // STEP + 1), 200
-    assert MAX_ENTRIES_PER_ACCOUNT * 200 < largest_size <= old_heap + pushed_meanwhile + new_heap
+    old_heap = MAX_ENTRIES_PER_ACCOUNT * accounts + 64  # a rebuild begins above this size
+    pushed_meanwhile = 2 * (accounts // STEP + 1)  # each push goes to both heaps, and moves `STEP` accounts
+    new_heap = accounts
+    assert MAX_ENTRIES_PER_ACCOUNT * accounts < largest_size <= old_heap + pushed_meanwhile + new_heap
     assert queues.ends.cheapest(excess=10**9) == queues.expected_victims(excess=10**9, exempt=None)

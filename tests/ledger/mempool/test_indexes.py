@@ -27,9 +27,10 @@ def test_recipient_index_forgets_removed_transfers() -> None:
         index.sweep()
         assert len(index) <= SLACK * len(pool) + LISTS
 
+    # A sweep cleans one of the index's lists, so this is enough for all of them.
     for _ in range(LISTS):
         index.sweep()
-    assert len(index) < 100
+    assert len(index) < 100, "of thousands of entries, only the ten kept ones and a few stale ones may remain"
     assert index.paying(removed[-1].transfer.recipient, limit=5) == []
     for entry in kept:
         assert index.paying(entry.transfer.recipient, limit=5) == [entry]

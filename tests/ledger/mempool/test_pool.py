@@ -70,7 +70,7 @@ def test_added_transfer_is_found() -> None:
     admit(pool, payment, wall_s=7)
 
     entry = pool.get(payment.txid)
-    assert (entry.transfer, entry.since, entry.cost) == (payment, 7, 11)
+    assert (entry.transfer, entry.since, entry.cost) == (payment, 7, payment.amount + payment.fee)
     assert entry.rate == 10 * 1000 // TRANSFER_BYTES
     assert payment.txid in pool
     assert (len(pool), pool.bytes, pool.next_sequence(ALICE)) == (1, TRANSFER_BYTES, 1)
@@ -78,7 +78,7 @@ def test_added_transfer_is_found() -> None:
     assert rejection_reason(pool, payment) is Policy.KNOWN
 
 
-@pytest.mark.parametrize(("min_fee", "memo_bytes"), [(155, 0), (667, MAX_MEMO), (156, 1)])
+@pytest.mark.parametrize(("min_fee", "memo_bytes"), [(TRANSFER_BYTES + size, size) for size in (0, MAX_MEMO, 1)])
 def test_relay_fee_is_rounded_up(min_fee: int, memo_bytes: int) -> None:
     # A relay fee of 1,000 is one unit a byte. At 999, the minimum fee is rounded up to the same value.
     for relay_fee in (1_000, 999):
@@ -92,7 +92,8 @@ def test_check_is_repeated_if_the_mempool_fills_during_verification() -> None:
     # The node checks a transfer, verifies its signature, and then asks whether the check still holds.
     pool, _ = pool_and_chain(max_bytes=2 * TRANSFER_BYTES)
     cheap = transfer(ALICE, sequence=0, fee=1)
-    index, losses = pool.check(cheap), pool.losses
+    index = pool.check(cheap)  # the position that it would have in Alice's queue
+    losses = pool.losses  # counts the tip changes and the removed transfers so far
 
     admit(pool, transfer(BOB, sequence=0, fee=500))
     assert pool.is_check_current(cheap, index, losses)
@@ -130,15 +131,11 @@ def test_balance_must_cover_all_pending_transfers() -> None:
 def test_unfunded_account_is_refused_whatever_its_fee() -> None:
     """The rejection costs no signature check, because callers verify signatures only after `check` has passed."""
     pool, _ = pool_and_chain()
-    for sequence in range(3):
-        assert rejection_reason(pool, transfer(NEWCOMER, sequence=sequence, fee=10)) in (
-            Policy.UNFUNDED,
-            Policy.SEQUENCE_GAP,
-        )
-        assert (
-            rejection_reason(pool, transfer(NEWCOMER, sequence=sequence, fee=0, amount=2**64 - 1))
-            is not Policy.SIGNATURE
-        )
+
+    # The newcomer has no coins, so sequence 0 is refused. That leaves a gap before the later sequences.
+    for sequence, reason in ((0, Policy.UNFUNDED), (1, Policy.SEQUENCE_GAP), (2, Policy.SEQUENCE_GAP)):
+        assert rejection_reason(pool, transfer(NEWCOMER, sequence=sequence, fee=10)) is reason
+        assert rejection_reason(pool, transfer(NEWCOMER, sequence=sequence, fee=0, amount=2**64 - 1)) is reason
 
 
 def test_unfunded_account_cannot_send_a_transfer_that_costs_nothing() -> None:
@@ -567,6 +564,7 @@ def test_drop_removes_all_transfers_of_some_accounts() -> None:
         for sequence in range(3):
             admit(pool, transfer(sender, sequence=sequence, fee=10))
 
+    # The two oldest queues are dropped.
     pool.drop(accounts=2)
     assert pending(pool, ALICE) == pending(pool, BOB) == []
     assert len(pending(pool, CAROL)) == 3

@@ -17,4 +17,7 @@ def test_cache_keeps_the_newest_txids(batches: list[list[bytes]], capacity: int)
         added += txids
         assert all(txid in cache for txid in added[-capacity:])
         assert len(cache) <= 2 * capacity
-    assert not any(txid in cache for txid in map(bytes, ([i] for i in range(256))) if txid not in added)
+
+    # The txids here have one byte, so all others can be tried.
+    never_added = {bytes([value]) for value in range(256)} - set(added)
+    assert not any(txid in cache for txid in never_added)
