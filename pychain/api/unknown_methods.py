@@ -1,4 +1,4 @@
-"""Advice for calls of unknown methods: the alternative to a Bitcoin Core or btcd method, or the closest name."""
+"""Advice for calls of unknown methods: the alternative to another node's method, or the closest name."""
 
 from __future__ import annotations
 
@@ -53,13 +53,35 @@ _METHODS_BY_ADVICE: dict[str, str] = {
     "a higher fee is the only priority": "prioritisetransaction getprioritisedtransactions",
     "use `pychain chain export`": "dumptxoutset loadtxoutset",
 }
+_ETHEREUM_NAMESPACES = ("eth", "evm", "hardhat", "anvil", "net", "web3")
+_FOR_ETHEREUM_METHODS = {
+    "blocknumber": "getblockcount",
+    "chainid": "getchainspec",
+    "getbalance": "getaccount",
+    "increasetime": "dev_shiftclock",
+    "mine": "generatetoaddress",
+    "revert": "dev_revert",
+    "sendtransaction": "`pychain wallet send`",
+    "setautomine": "dev_automine",
+    "setbalance": "dev_fund",
+    "snapshot": "dev_snapshot",
+}
+"""The keys have no namespace, because Hardhat and anvil offer the same methods in several."""
+
+
+def advice_for_foreign(name: str) -> str | None:
+    """Returns the alternative to a method of Bitcoin Core, btcd or an Ethereum node, or None for any other name."""
+    asked = name[:MAX_NAME].lower()
+    namespace, _, method = asked.partition("_")
+    if method and namespace in _ETHEREUM_NAMESPACES:
+        ours = _FOR_ETHEREUM_METHODS.get(method)
+        return f"use {ours}" if ours else "the API has Bitcoin Core's methods, not Ethereum's"
+    return next((text for text, names in _METHODS_BY_ADVICE.items() if asked in names.split()), None)
 
 
 def advice_for_unknown(name: str, methods: Iterable[str]) -> str:
     """Returns advice for the error message about the unknown method `name`. `methods` are the names that exist."""
-    asked = name[:MAX_NAME].lower()
-    for text, names in _METHODS_BY_ADVICE.items():
-        if asked in names.split():
-            return text
-    near = closest_names(asked, methods)
+    if advice := advice_for_foreign(name):
+        return advice
+    near = closest_names(name, methods)
     return f"did you mean '{near[0]}'?" if near else "help lists all methods"

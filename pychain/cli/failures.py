@@ -22,8 +22,6 @@ MAX_QUOTED = 40
 
 _TYPE_NAMES = re.compile("not a valid (integer|float)( range)?")
 """Matches click's messages for invalid numbers, which use Python's type names."""
-_EXTRA = re.compile(r"(Got unexpected extra arguments?) \(.*\)")
-"""Matches click's message for extra arguments, which would repeat a password given on the command line."""
 _INVITATION = re.compile(
     r"pychain:(?!NAME@HOST:PORT/CODE)[\w-]*@[^\s'\"`]*"  # but not the form, which an error explains
     r"(?:(?:[\s>]|\\[rn])+[a-z2-7]{16,})*"  # the further lines of a wrapped invitation
@@ -95,10 +93,14 @@ def _describe(error: Expected, arguments: Sequence[str]) -> tuple[int, str]:
             return WRONG_USAGE, "the input is not UTF-8 text"
         case OSError():
             return FAILED, format_os_error(error)
-    from pychain.client.errors import UnreachableError  # imported late, so that a node starts without the client
+    # These are imported late, so that a node starts without the client.
+    from pychain.cli.words import advise_on_call
+    from pychain.client.errors import RefusedError, UnreachableError
 
     if isinstance(error, UnreachableError):
-        return UNREACHABLE, str(error)
+        return UNREACHABLE, f"{error}{advise_on_call(arguments)}"
+    if isinstance(error, RefusedError):
+        return FAILED, f"{error}{advise_on_call(arguments)}"
     return WRONG_USAGE if isinstance(error, ConfigError) else FAILED, str(error)
 
 
@@ -118,7 +120,6 @@ def _format_click_error(error: click.ClickException) -> str:
     close = getattr(error, "possibilities", None)
     # `format_message` would append click's own wording of the suggestions, so it is avoided if there are any.
     text = " ".join((error.message if close else error.format_message()).split()).rstrip(".")
-    text = _EXTRA.sub(r"\1, which may be a secret and is not shown", text)
     text = _TYPE_NAMES.sub(lambda found: "not a whole number" if found[1] == "integer" else "not a number", text)
     return text[:1].lower() + text[1:] + (f"; did you mean {' or '.join(close)}?" if close else "")
 

@@ -28,6 +28,22 @@ ADVICE = {
     "evm_mine": "`pychain mine`",
     "eth_blockNumber": "`pychain getblockcount`",
     "help getbalance": "`pychain wallet balance`",
+    "listunspent": "coins are in accounts",
+    "createmultisig 2": "`pychain wallet shared --help`",
+    "hardhat_setBalance": "dev_fund",
+    "eth_getLogs": "not Ethereum's",
+    "test": "pytest",
+    "app test": "pytest",
+    "app compile": "`pychain app check`",
+    "wallet multisig": "`pychain wallet shared`",
+    "wallet help": "`pychain wallet --help`",
+    "node -dbcache=100": "use --cache-mb",
+    "node -psecret": "long options begin with two dashes",
+    "node --accounts 20": "ten funded accounts",
+    "node stop": "`pychain stop`",
+    "node dev": "--network dev",
+    "mine --blocks 5": "`pychain mine [N]`",
+    "wallet send --to secret --amount 1": "`pychain wallet send ADDRESS|NAME COINS|all`",
 }
 
 
@@ -44,6 +60,14 @@ def test_word_of_another_program_gets_advice(shell, line):
     error = shell.fails(EXIT_USAGE, *shlex.split(line))
     assert ADVICE[line] in error
     assert "secret" not in error
+
+
+def test_option_of_bitcoin_core_after_a_method_gets_advice_if_the_call_fails(shell):
+    assert "use --network dev" in shell.fails(EXIT_UNREACHABLE, "getblockcount", "-regtest")
+
+
+def test_extra_argument_is_answered_with_the_form_of_the_command(shell):
+    assert "the form is `pychain wallet balance`" in shell.fails(EXIT_USAGE, "wallet", "balance", "savings")
 
 
 @pytest.mark.parametrize("command", [(), ("wallet",), ("wallet", "send"), ("stop",)])
