@@ -10,7 +10,7 @@ from msgspec import Struct
 from pychain.base.errors import ConfigError
 
 NS = 1_000_000_000
-"""Nanoseconds in a second: deadlines are integers, so two runs can never differ by rounding."""
+"""The number of nanoseconds in a second. Deadlines are integers, so that two runs can never differ by rounding."""
 MAX_WALL_S = 2**32 - 1
 """The last Unix second that a block header can hold, in February 2106."""
 

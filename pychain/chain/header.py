@@ -26,7 +26,7 @@ _FIELDS = struct.Struct("<i32s32sIII")
 
 
 class Header(msgspec.Struct, frozen=True, gc=False):
-    """One header, its bytes and its hash. Make it with `new_header`, `decode_header` or `decode_headers`."""
+    """A block header with its 80 bytes and its hash. Create it with `new_header`, or get it from `Block.header`."""
 
     raw: bytes
     hash: bytes

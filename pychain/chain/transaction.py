@@ -73,9 +73,11 @@ class FaultySharedError(DecodeError):
 
 
 class Transfer(msgspec.Struct, frozen=True, gc=False):
-    """A signed payment from `sender`'s account; amounts in base units. Make it with `new_transfer` or a decoder.
+    """A signed payment from `sender`'s account. Amounts are in base units.
 
-    `sequence` is the sender's count of transfers so far: what Ethereum calls the account's nonce. Rarely used fields
+    Create it with `pychain.wallet.sign_transfer`, or decode it with `pychain.consensus.parse_transfer`.
+
+    `sequence` is the sender's count of transfers so far, which Ethereum calls the nonce. Rarely used fields
     are cut out of `raw` on access, since a mempool holds hundreds of thousands of these.
     """
 
@@ -146,7 +148,7 @@ class SharedTransfer(Transfer, frozen=True, gc=False):
 
 
 class Coinbase(msgspec.Struct, frozen=True, gc=False):
-    """The miner's reward, the first transaction of each block. Make it with `new_coinbase` or a decoder."""
+    """The miner's reward, the first transaction of each block. Get it from `Block.coinbase`."""
 
     raw: bytes
     txid: bytes

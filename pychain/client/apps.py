@@ -95,7 +95,9 @@ class AsyncAppClient:
         self, node: Batcher, scheduler: Scheduler, payer: Payer, tips: TipWatcher, name: str, dry_run: bool
     ) -> None:
         self._node, self._scheduler, self._payer, self._tips = node, scheduler, payer, tips
-        self.name, self._dry_run = name, dry_run
+        self.name = name
+        """The application's name."""
+        self._dry_run = dry_run
         self._actions: dict[str, Schema] = {}
         """The parameters of each action. They are fetched when a call has an idempotency key."""
 
@@ -267,6 +269,7 @@ class AppClient:
     def __init__(self, app: AsyncAppClient) -> None:
         self._app = app
         self.name = app.name
+        """The application's name."""
 
     def send(self, signer: Signer, action: str, /, **arguments: object) -> str:
         """Send a call, and return its txid without waiting for a block.

@@ -266,3 +266,4 @@ RETARGET_RULES: Registry[RetargetRule] = Registry(
     (Asert(), Fixed(), Bitcoin(), Lwma(), Bip54()),
     of_function=_wrap_function,
 )
+"""The registry of the built-in and the installed retarget rules, by name."""

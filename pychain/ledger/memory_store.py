@@ -173,6 +173,7 @@ class MemoryStore:
         return self._visible_rows.accounts.get(key, ABSENT)
 
     def accounts(self, keys: Sequence[bytes]) -> list[Account]:
+        """Returns the account of each public key in order, with `ABSENT` for a key that has none."""
         accounts = self._rows.accounts
         return [accounts.get(key, ABSENT) for key in keys]
 
@@ -219,6 +220,7 @@ class MemoryStore:
         return []
 
     def has_body(self, block_hash: bytes) -> bool:
+        """Returns True if a block's body is stored, even if it is damaged."""
         self._require_open()
         return block_hash in self._bodies
 

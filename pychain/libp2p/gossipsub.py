@@ -246,6 +246,7 @@ class Gossipsub:
         return self._send(identifier, message.raw, receivers, without={})
 
     def has_seen(self, identifier: bytes) -> bool:
+        """Returns True if a message with this id was seen recently."""
         return identifier in self._seen
 
     def judge(self, identifier: bytes, verdict: Verdict) -> None:

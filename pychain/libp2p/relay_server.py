@@ -107,6 +107,7 @@ class RelayServer:
         return sum(client.expires_s > now.wall_s for client in self._clients.values())
 
     def has_reserved(self, peer: PeerId, now: Now) -> bool:
+        """Returns True if a peer has a reservation that has not expired."""
         client = self._clients.get(peer)
         return client is not None and client.expires_s > now.wall_s
 
@@ -173,6 +174,7 @@ class RelayServer:
     # --- time
 
     def deadline(self) -> int | None:
+        """Returns the monotonic time in ns at which `poll` should be called next, or None if no circuit is open."""
         # All circuits have the same lifetime, so the first one expires first.
         return earliest(*[circuit.until_ns for circuit in self._circuits.values()][:1])
 

@@ -56,6 +56,7 @@ class Gossip:
         self._flush()
 
     def unsubscribe(self, topic: str) -> None:
+        """Leave a topic."""
         self.router.unsubscribe(topic, time.monotonic_ns())
         self._flush()
 
@@ -83,6 +84,7 @@ class Gossip:
             self._flush()
 
     def stop(self) -> None:
+        """Cancel the heartbeat. Called by the host when it closes."""
         self._timer.cancel()
 
     def _run_heartbeat(self) -> None:

@@ -28,8 +28,11 @@ from pychain.native.signatures import (
 from pychain.native.stop import StopFlag
 
 compiled: bool
+"""True if the C core is in use, and False if the functions of this package run in Python."""
 fallback_reason: str | None
-kernel: str  # the kernels in use, comma-separated; always current
+"""A sentence that says why the C core is not in use, or None if it is."""
+kernel: str
+"""The names of the kernels in use, separated by commas. Read it as `native.kernel`, because `use` changes it."""
 
 try:
     from pychain.native._compiled import (

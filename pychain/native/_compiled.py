@@ -105,7 +105,7 @@ def cpu() -> CpuInfo:
 
 
 def release_memory() -> None:
-    """Returns freed heap memory to the operating system. The C library would otherwise keep it after a large job."""
+    """Release freed heap memory to the operating system. The C library would otherwise keep it after a large job."""
     lib.pychain_release_memory()
 
 

@@ -23,4 +23,5 @@ class StopFlag:
         self.cell[0] = 0
 
     def is_set(self) -> bool:
+        """Returns True from a call of `set` until the next `clear`."""
         return self.cell[0] != 0

@@ -57,3 +57,4 @@ Effect = (
     | Publish
     | Stopped
 )
+"""Anything that `Node.handle` can ask its runtime to do."""

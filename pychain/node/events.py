@@ -9,3 +9,4 @@ __all__ = ["BlockRefused", "Event", "NewTip", "Notice", "PeerDown", "PeerUp", "T
 
 
 Event = NewTip | BlockRefused | TransferAccepted | TransferDropped | PeerUp | PeerDown | Notice
+"""Any event that a node delivers to its listeners with `Publish`."""

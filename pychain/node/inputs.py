@@ -100,3 +100,4 @@ Input = (
     | Asked
     | AskedTogether
 )
+"""Anything that a runtime can pass to `Node.handle`."""

@@ -182,7 +182,7 @@ class Queries:
         return self.tip.ancestor(height) if 0 <= height <= self.tip.height else None
 
     def fork_point(self, one: Entry, other: Entry) -> Entry:
-        """The last common block of two branches."""
+        """Returns the last common block of two branches."""
         return self._tree.fork_point(one, other)
 
     def is_active(self, entry: Entry) -> bool:
@@ -202,7 +202,7 @@ class Queries:
         return self._mining.next_bits(entry)
 
     def tips(self) -> list[ChainTip]:
-        """All tips of the tree, the active one first, then by descending height."""
+        """Returns all tips of the tree, the active one first, then by descending height."""
         others = sorted(self.other_tips(), key=lambda tip: (-tip.entry.height, tip.entry.hash))
         return [ChainTip(self.tip, 0, "active"), *others]
 
@@ -296,12 +296,13 @@ class Queries:
         return self._ledger.transfers.local.dropped.get(txid)
 
     def history(self, key: bytes, limit: int, before: bytes | None = None) -> list[TransactionPlace]:
-        """Up to `limit` transactions of an account in the active chain, newest first, all older than `before`."""
+        """Returns up to `limit` of an account's transactions in the active chain, older than `before`, newest first."""
         return self._ledger.store.history(key, limit, before)
 
     # --- peers and mining
 
     def peers(self) -> Iterable[Peer]:
+        """Returns the peers of all connections."""
         return self._peers.all()
 
     @property
@@ -344,11 +345,11 @@ class Queries:
         return self._clocks.offset_s(peer_id, now)
 
     def received(self) -> Traffic:
-        """Traffic from all peers since the start."""
+        """Returns the traffic from all peers since the start."""
         return self._peers.received()
 
     def sent(self) -> Traffic:
-        """Traffic to all peers since the start."""
+        """Returns the traffic to all peers since the start."""
         return self._peers.sent()
 
     def best_header_of(self, peer_id: int) -> Entry | None:
@@ -389,7 +390,7 @@ class Queries:
         return self._slots.is_active
 
     def known_addresses(self) -> int:
-        """Number of known addresses of nodes."""
+        """Returns the number of known addresses of nodes."""
         return len(self._addresses)
 
     def external_address(self) -> NetAddress | None:
@@ -409,7 +410,7 @@ class Queries:
         return () if self._relays is None else self._relays.wanted
 
     def addresses(self) -> list[AddressInfo]:
-        """The known addresses of nodes, in no meaningful order."""
+        """Returns the known addresses of nodes, in no meaningful order."""
         return list(self._addresses.known())
 
     def bans(self, now: Now) -> list[Ban]:

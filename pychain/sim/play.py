@@ -24,6 +24,7 @@ from pychain.sim.world import World
 
 MAX_SEED = 2**63 - 1
 Value = int | float | str
+"""The value of a scenario's parameter."""
 
 
 class Report(Struct, kw_only=True):

@@ -51,6 +51,7 @@ SCENARIOS: Registry[Scenario[Any]] = Registry(
         SWARM,
     ),
 )
+"""The registry of the built-in and the installed scenarios, by name."""
 
 
 def scenario_named(name: str) -> Scenario[Any]:
