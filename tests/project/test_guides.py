@@ -224,10 +224,13 @@ PYTHON = {
 
 
 def pages() -> dict[str, Path]:
-    """Returns every page of the documentation, by its path in the repository."""
+    """Returns every page of the documentation, by its path in the repository.
+
+    The Python reference is left out, because its blocks are signatures. test_python_reference.py checks them.
+    """
     found = [page for folder in (DOCS, ROOT / "bench", ROOT / "examples") for page in folder.rglob("*.md")]
     found += ROOT.glob("*.md")
-    return {str(page.relative_to(ROOT)): page for page in sorted(found)}
+    return {str(page.relative_to(ROOT)): page for page in sorted(found) if page.parent != DOCS / "python"}
 
 
 def test_every_page_with_commands_is_run() -> None:
@@ -258,6 +261,7 @@ def test_no_block_of_commands_is_overlooked(name: str, tmp_path: Path) -> None:
 def test_index_lists_every_page() -> None:
     index = DOCS / "README.md"
     listed = {(DOCS / link).resolve() for link in re.findall(r"\]\(([^)#:]+)\)", index.read_text("utf-8"))}
+    listed |= set(DOCS.glob("python/*.md"))  # these have their own index, which is generated
     assert set(DOCS.rglob("*.md")) <= listed | {index}
 
 

@@ -1,0 +1,83 @@
+"""docs/python has every public Python name with its signature, and nothing internal.
+
+The pages are written from the source text, and tests/surface.json from the running code, so each checks the other.
+test_surface.py checks that this record has every name of docs/promises.md. `.ci/site` also compares the docstrings.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+
+import pytest
+
+from tests.surface import INTERNAL, ROOT, is_member, recorded
+
+ADVICE = "rewrite the reference: .ci/site --write"
+PUBLIC = {
+    name: facts
+    for name, facts in recorded().items()
+    if name.startswith(("pychain.", "pytest fixture ")) and facts != INTERNAL
+}
+
+
+@pytest.fixture(scope="module")
+def sections() -> dict[str, str]:
+    """The text under each heading of the reference, by its name in the record."""
+    found = {}
+    for page in (ROOT / "docs" / "python").glob("*.md"):
+        package = "" if page.stem == "other" else f"pychain.{page.stem}."
+        for section in page.read_text("utf-8").split("\n## ")[1:]:
+            text, *methods = section.split("\n### ")
+            name = ("pytest fixture " if "@pytest.fixture" in text else package) + text.split()[0]
+            found[name] = text
+            found.update({f"{name}.{method.split()[0].partition('.')[2]}": method for method in methods})
+    return found
+
+
+def shown_parameters(section: str) -> Iterator[str]:
+    """Yields the parameters of a section's signature as the record writes them, such as `needs 1 height`."""
+    shown = re.search(r"^(?:class|def|async def) \w+(\(.*?)\n```", section, re.MULTILINE | re.DOTALL)
+    if shown is None or "@pytest.fixture" in section:
+        return
+    arguments = ast.parse(f"def shown{shown[1]}: ...").body[0].args
+    positional = [*arguments.posonlyargs, *arguments.args]
+    required = len(positional) - len(arguments.defaults)
+    for place, each in enumerate(positional, 1):
+        yield f"needs {place} {each.arg}" if place <= required else f"{place} {each.arg}"
+    if arguments.vararg:
+        yield f"*{arguments.vararg.arg}"
+    for each, default in zip(arguments.kwonlyargs, arguments.kw_defaults, strict=True):
+        yield each.arg if default else f"needs {each.arg}"
+    if arguments.kwarg:
+        yield f"**{arguments.kwarg.arg}"
+
+
+def test_reference_has_exactly_the_public_names_and_members(sections: dict[str, str]) -> None:
+    shown = set(sections)
+    for name, text in sections.items():
+        attributes = re.findall(r"^- `(\w+)", text.partition("\nAttributes:\n")[2], re.MULTILINE)
+        if "Each argument is also an attribute." in text:
+            attributes += [parameter.split()[-1] for parameter in shown_parameters(text)]
+        shown.update(f"{name}.{attribute}" for attribute in attributes)
+    enum_values = {f"{name}.{fact[4:]}" for name, facts in PUBLIC.items() for fact in facts if fact.startswith("has ")}
+    assert shown == set(PUBLIC) | enum_values, ADVICE
+
+
+def test_signatures_have_the_parameters_of_the_running_code(sections: dict[str, str]) -> None:
+    expected = {name: [fact.partition(": ")[0] for fact in facts if ": " in fact] for name, facts in PUBLIC.items()}
+    # The record has no parameters for a function behind a cache.
+    expected["pychain.chain.target_from_bits"] = expected["pychain.chain.work_from_bits"] = ["needs 1 bits"]
+    assert {name: list(shown_parameters(sections.get(name, ""))) for name in PUBLIC} == expected, ADVICE
+
+
+def test_only_coroutines_and_asynchronous_generators_are_shown_as_async(sections: dict[str, str]) -> None:
+    shown = {name for name, text in sections.items() if "\nasync def " in text and "-> Async" not in text}
+    assert shown == {name for name, facts in PUBLIC.items() if "async" in facts}, ADVICE
+
+
+def test_every_public_name_has_a_docstring(sections: dict[str, str]) -> None:
+    names = [name for name in sections if not is_member(name, PUBLIC)]
+    generated = ("Attributes:", "Derives from", "Each argument is", "Source:", "Supports")
+    assert [name for name in names if sections[name].split("\n```\n\n")[1].startswith(generated)] == []
