@@ -1,12 +1,15 @@
 """The public interface of docs/promises.md, item by item, and its record, `surface.json`.
 
     python -m tests.surface                       # show how the code differs from the record
-    python -m tests.surface --record              # record all that is new as public
+    python -m tests.surface --record              # record what is new; members that no page describes are internal
     python -m tests.surface --internal [NAME...]  # the same, but list new members of classes (or these) as internal
 
 An item is a command, flag, setting, method, field or Python name. Its facts are its type, its default and what callers
 must give. Help texts and docstrings are not public, so they are not recorded. A missing item or fact breaks the
 promise, and so does a new required argument. Anything else that is new has to be recorded.
+
+A new Python name or member is public only if a handwritten page of docs/ describes it. The Python reference does not
+count, because it is written from the record.
 """
 
 from __future__ import annotations
@@ -100,8 +103,11 @@ If a type is only wider, or spelled differently:  python -m tests.surface --same
 If it has not been released yet:                  python -m tests.surface --unreleased NAME...
 If a wrong result is corrected:                   python -m tests.surface --changelog 'What changed, and what to do.'"""
 HELP_NEW = """These are new. Whatever is recorded as public has to keep working in every later release.
-To record all of them as public:                  python -m tests.surface --record
+To record them (undescribed members as internal): python -m tests.surface --record
 To list the new members of classes as internal:   python -m tests.surface --internal [NAME...]"""
+HELP_UNDESCRIBED = """A new Python name or member is public only if a handwritten page of docs/ describes it.
+Write it as code there, and a member in the same section as its class. Otherwise remove a name from `__all__`.
+To decide again about a recorded member:          python -m tests.surface --unreleased NAME..."""
 SHOWN = 40
 """The most items that a report names for one kind of change."""
 HEADING = "### Check your programs\n\n"
@@ -385,15 +391,46 @@ def is_member(name: str, now: Surface) -> bool:
     return name.startswith("pychain.") and name.rpartition(".")[0] in now
 
 
-def updated(before: Surface, now: Surface, internal: Sequence[str] = ()) -> Surface:
-    """The next record. Members that were internal stay so, and `internal` names further ones.
+def manual() -> list[str]:
+    """Returns the handwritten pages of docs/, without the bare list of names in docs/promises.md."""
+    pages = {path: path.read_text("utf-8") for path in sorted((ROOT / "docs").rglob("*.md"))}
+    promises = ROOT / "docs" / "promises.md"
+    pages[promises] = re.sub(r"(?m)^\|.*", "", pages[promises])
+    return [text for text in pages.values() if "<!-- Written by" not in text]
 
-    Raises ValueError for a name that is not a new member of a class.
+
+def undescribed(before: Surface, now: Surface, pages: Sequence[str]) -> list[str]:
+    """Returns the Python names and members that have become public, although no page has them as code.
+
+    A member counts only in a section that also has its class, because words such as `name` occur everywhere.
+    """
+    sections = [section for page in pages for section in re.split(r"(?m)^##+ ", page)]
+    code = [set(re.findall(r"\w+", " ".join(re.findall(r"(?s)```.*?```|`[^`]+`", each)))) for each in sections]
+    found = []
+    for name, facts in now.items():
+        is_newly_public = facts != INTERNAL and before.get(name, INTERNAL) == INTERNAL
+        if is_newly_public and name.startswith(("pychain.", "pytest fixture ")):
+            *_, owner, last = re.split(r"[. ]", name)
+            needed = {owner, last} if is_member(name, now) else {last}
+            if not any(needed <= words for words in code):
+                found.append(name)
+    return found
+
+
+def updated(before: Surface, now: Surface, pages: Sequence[str], internal: Sequence[str] = ()) -> Surface:
+    """Returns the next record. A member is internal if it was so, if it is new and no page describes it, or if
+    `internal` names it.
+
+    Raises ValueError if `internal` has anything but new members, or if no page describes a new name of a package.
     """
     for name in internal:
         if not is_member(name, now) or before.get(name, INTERNAL) != INTERNAL:
             raise ValueError(f"{name} cannot be internal: it is not a new member of a public class")
-    return {name: INTERNAL if name in internal or before.get(name) == INTERNAL else now[name] for name in now}
+    missing = undescribed(before, now, pages)
+    if names := [name for name in missing if not is_member(name, now)]:
+        raise ValueError(report(dict.fromkeys(names, "is on no page"), HELP_UNDESCRIBED))
+    hidden = {*internal, *missing}
+    return {name: INTERNAL if name in hidden or before.get(name) == INTERNAL else now[name] for name in now}
 
 
 def report(found: Mapping[str, str], advice: str) -> str:
@@ -429,7 +466,7 @@ def with_line(changelog: str, line: str) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.surface", description="Compare or record what is public.")
-    parser.add_argument("--record", action="store_true", help="record what is new as public; all options imply it")
+    parser.add_argument("--record", action="store_true", help="record what is new; all options imply it")
     parser.add_argument(
         "--internal", nargs="*", metavar="NAME", help="list these new members as internal (default: all)"
     )
@@ -451,12 +488,15 @@ def main() -> None:
         sys.exit(report(new, HELP_NEW) if new else None)
     internal = chosen.internal
     if internal == []:
-        # The members of a new public class stay public.
+        # The members of a new public class stay public, if a page describes them.
         internal = [name for name in now if name not in before and is_member(name, before)]
     try:
-        record(updated(before, now, internal or ()))
+        after = updated(before, now, manual(), internal or ())
     except ValueError as error:
         sys.exit(str(error))
+    record(after)
+    for name in sorted(after.keys() - before.keys()):
+        print(f"{name}: {'internal' if after[name] == INTERNAL else 'public'}")
     if chosen.changelog:
         path = ROOT / "CHANGELOG.md"
         path.write_text(with_line(path.read_text("utf-8"), chosen.changelog), "utf-8")

@@ -19,13 +19,16 @@ from tests.surface import (
     GIVEN,
     HELP_BROKEN,
     HELP_NEW,
+    HELP_UNDESCRIBED,
     INTERNAL,
     PUBLIC_PACKAGES,
     Surface,
     broken,
+    manual,
     recorded,
     report,
     surface,
+    undescribed,
     unrecorded,
     updated,
     with_line,
@@ -33,6 +36,8 @@ from tests.surface import (
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "promises.md").read_text("utf-8")
+BEFORE_THE_RULE = "6bbecf4d"
+"""The commit of 0.5.0, the last release in which a Python name could become public without a page."""
 
 RELEASED = """
 pychain: native testing
@@ -120,6 +125,41 @@ def test_everything_new_is_recorded_or_internal(current: Surface) -> None:
     assert not found, f"\n{report(found, HELP_NEW)}"
 
 
+def test_new_public_python_names_are_described_on_a_page() -> None:
+    command = ["git", "show", f"{BEFORE_THE_RULE}:tests/surface.json"]
+    shown = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+    if shown.returncode:
+        pytest.skip(f"this clone does not have the commit {BEFORE_THE_RULE}")
+    assert undescribed(json.loads(shown.stdout), recorded(), manual()) == [], HELP_UNDESCRIBED
+
+
+@pytest.mark.parametrize(
+    ("page", "is_public"),
+    [
+        ("`Client.retry` repeats a call.", True),
+        ("A `Client` can repeat a call:\n\n```python\nnode.retry()\n```", True),
+        ("A `Client` does not retry.", False),
+        ("`Client.retry_all` repeats all calls.", False),
+        ("A `Client` calls a node.\n\n## Events\n\nThe field `retry` is a delay.", False),
+    ],
+)
+def test_new_member_is_recorded_as_public_only_if_a_page_describes_it(page: str, is_public: bool) -> None:
+    before: Surface = {"pychain.client.Client": []}
+    record = updated(before, {**before, "pychain.client.Client.retry": ["async"]}, [page])
+    assert record["pychain.client.Client.retry"] == (["async"] if is_public else INTERNAL)
+
+
+def test_new_name_cannot_be_recorded_until_a_page_describes_it() -> None:
+    now: Surface = {"pychain.client.retry": []}
+    with pytest.raises(ValueError, match=r"pychain\.client\.retry"):
+        updated({}, now, [])
+    assert updated({}, now, ["`retry` repeats a call."]) == now
+
+
+def test_generated_pages_and_the_list_of_names_describe_nothing() -> None:
+    assert not [page for page in manual() if page.startswith("# pychain.client") or "`BlockingClient` `Client`" in page]
+
+
 def test_record_has_every_name_on_the_promises_page() -> None:
     public = {name for name, facts in recorded().items() if facts != INTERNAL}
     table = re.findall(r"^\| `(pychain\.\w+)` \|.*\|(.*)\|$", PAGE, re.MULTILINE)
@@ -143,17 +183,17 @@ def test_surface_check_detects_new_members_and_ignores_help_texts(
     internal_member, public_member = "pychain.client.Client.RETRIES", "pychain.client.Client.retry"
     assert not broken(current, later)
     assert list(unrecorded(current, later)) == [internal_member, public_member]
-    record = updated(current, later, internal=[internal_member])
+    record = updated(current, later, ["`Client.retry` and `Client.RETRIES`"], internal=[internal_member])
     assert not unrecorded(record, later)
     # Going back to `current` removes both members, and only the public one breaks a promise.
     assert list(broken(record, current)) == [public_member]
-    assert updated(record, later) == record
+    assert updated(record, later, []) == record
 
 
 @pytest.mark.parametrize("name", ["pychain.client.Client.call", "pychain.client.Client", "pychain node", "unknown"])
 def test_public_name_cannot_be_made_internal(current: Surface, name: str) -> None:
     with pytest.raises(ValueError, match="not a new member"):
-        updated(current, current, internal=[name])
+        updated(current, current, [], internal=[name])
 
 
 def test_additions_are_compatible_but_changed_defaults_or_types_are_not() -> None:
