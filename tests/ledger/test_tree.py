@@ -261,6 +261,19 @@ def test_invalidating_the_tip_falls_back_and_reconsidering_returns() -> None:
     assert b1.invalid
 
 
+def test_reconsidering_a_block_leaves_its_invalidated_sibling_invalid() -> None:
+    tree = BlockTree(rulebook("most-work"))
+    a1, a2, a3 = grow(tree, on=tree.genesis, length=3, bodies=True)
+    (b2,) = grow(tree, on=a1, length=1, nonce=1, bodies=True)
+    tree.invalidate(a2)
+    tree.invalidate(a1)
+
+    # Reconsidering b2 clears its parent a1. The heavier branch stays invalid, because a2 was invalidated itself.
+    tree.reconsider(b2)
+    assert [entry.invalid for entry in (a1, b2, a2, a3)] == [False, False, True, True]
+    assert tree.best_candidate() is b2
+
+
 def test_child_of_an_invalid_block_is_invalid_when_added() -> None:
     tree = BlockTree(rulebook("most-work"))
     (a1,) = grow(tree, on=tree.genesis, length=1, bodies=True)

@@ -57,6 +57,18 @@ def test_submitted_block_is_announced_to_all_peers() -> None:
     assert all(announced_headers(peer) == [blocks["a1"].header] for peer in peers)
 
 
+def test_block_that_arrives_during_a_handshake_is_announced_after_it() -> None:
+    node = NodeWithChain()
+    peer = node.connect_peer(ready=False)
+
+    # The node has sent its hello with the old tip. It may send nothing else until the peer's hello arrives.
+    block = node.mine()
+    assert announced_headers(peer) == []
+
+    peer.greet()
+    assert announced_headers(peer) == [block.header]
+
+
 def test_each_block_is_announced_once() -> None:
     blocks = Blocks("genesis - a1..a10")
     node = NodeWithChain()
@@ -158,7 +170,7 @@ def test_inv_of_a_known_block_triggers_no_request() -> None:
     node = NodeWithChain()
     node.sync(blocks.up_to("a3"))
     peer = node.connect_peer(ready=False)
-    peer.greet(work=0)
+    peer.greet(work=0)  # so that the node does not ask for its chain
 
     peer.say("inv", BLOCK, [blocks["a2"].hash, blocks["a3"].hash])
     assert peer.all("get_headers") == []
