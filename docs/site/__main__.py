@@ -48,7 +48,7 @@ def menu_entries(links: str, folder: Path) -> list[object]:
         path = str(page.relative_to(ROOT))
         if page.parent == reference.FOLDER:
             packages = [{title: f"docs/python/{reference.file_name(title)}"} for title in reference.PURPOSES]
-            entries.append({capitalised(label): [path, *packages]})
+            entries.append({capitalised(label): [{"Packages": path}, *packages]})
         else:
             entries.append({capitalised(label): path})
     return entries
