@@ -293,6 +293,7 @@ class BlockRequests:
             return
         self._ledger.commits.forget(request.count)
         self._ledger.headers.restart()
+        self._sync.outage.forget_peers()
         self._sync.replan()
         self._awaiting_chain[request_id] = None
 

@@ -41,6 +41,10 @@ class PeerOutage:
         """A text that is different for each outage. It is None outside an outage, and on a node that runs alone."""
         return self._name if self._has_had_peer or self.expects_peers() else None
 
+    def forget_peers(self) -> None:
+        """Count as a node that never had a peer. A revert calls this, because it discards their blocks."""
+        self._has_had_peer = False
+
     def update(self, now: Now) -> None:
         """Begin or end an outage. Call this after any change of the peers, their claims or the durable tip."""
         if not any(map(_has_chain, self._sources)):

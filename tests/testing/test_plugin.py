@@ -110,6 +110,21 @@ def test_reused_nodes_have_an_empty_chain_after_restarts() -> None:
         session.close()
 
 
+@pytest.mark.parametrize("blocks", [0, 1])
+def test_reused_node_does_not_miss_the_peers_of_an_earlier_test(blocks: int) -> None:
+    """Otherwise the first payment of each client would wait ten seconds for the end of the outage."""
+    session = Session()
+    try:
+        used = session.network(2)
+        for _ in range(blocks):
+            used[0].mine()
+        used.wait_converged()
+        used.close()
+        assert session.network(1)[0].call("getblockchaininfo")["peer_outage"] is None
+    finally:
+        session.close()
+
+
 @pytest.mark.parametrize("world", ["real", "virtual"])
 def test_revert_forgets_the_transfers_since_its_snapshot(world: World) -> None:
     """The next test on these nodes signs the same transfers, and must not find them reported as dropped."""
