@@ -24,7 +24,7 @@ def main() -> None:
     requirements = [
         *project["dependencies"],
         *(each for extra in USER_EXTRAS for each in extras[extra] if name_of(each) != project["name"]),
-        *(each for each in extras["test"] if name_of(each) in PLUGIN_HOSTS),
+        *(each for each in extras["test-basic"] if name_of(each) in PLUGIN_HOSTS),
     ]
     for requirement in requirements:
         versions, separator, marker = requirement.partition(";")

@@ -24,7 +24,7 @@ jobs:
           - python: "3.11"
             stages: "" # all of them
           - python: "3.15"
-            stages: packages default compiled wide # the lowest dependencies have no wheels for a new Python
+            stages: packages default extras lint compiled wide foreign # the lowest dependencies have no wheels for a new Python
     container:
       # .ci/packages names Debian's packages, and some tests create network namespaces.
       image: python:${{ matrix.python }}-bookworm

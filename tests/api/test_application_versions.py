@@ -75,6 +75,7 @@ def test_old_row_has_the_default_of_a_new_field(pychain_network: MakeNetwork, tm
     )
 
 
+@pytest.mark.wide
 @in_both_runtimes
 @pytest.mark.usefixtures("_world")
 def test_tables_equal_a_replay_after_reorganisations_and_crashes(pychain_network: MakeNetwork, tmp_path: Path) -> None:

@@ -14,11 +14,8 @@ from urllib.parse import urlsplit
 
 import pytest
 import requests
-import schemathesis
 from bitcoinrpc.authproxy import AuthServiceProxy, JSONRPCException
 from hypothesis import HealthCheck, given, settings
-from schemathesis import Case, GenerationMode
-from schemathesis.schemas import APIOperation
 
 from pychain import __version__
 from pychain.api.methods.network import version_number
@@ -35,37 +32,39 @@ EVENTS = "/api/v1/events"
 """The event stream never ends, so each read takes a second. Only the long test covers it."""
 
 
-OPERATIONS = [
-    operation
-    for result in schemathesis.openapi.from_dict(document(RESOURCES, {})).get_all_operations()
-    if (operation := result.ok()).path != EVENTS
-]
+DOCUMENT = document(RESOURCES, {})
 
 
-def has_invalid_values(operation: APIOperation) -> bool:
+def has_invalid_values(operation: dict[str, Any]) -> bool:
     """Returns whether a parameter can be wrong. In a URL, every value is a valid string."""
-    schemas = [parameter["schema"] for parameter in operation.definition.raw["parameters"]]
+    schemas = [parameter["schema"] for parameter in operation["parameters"]]
     return any(schema.get("type") != "string" or schema.keys() - {"type", "description"} for schema in schemas)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
-    ("operation", "mode"),
+    ("path", "method", "mode"),
     [
-        pytest.param(operation, mode, id=f"{operation.path}-{mode.value}")
-        for operation in OPERATIONS
-        for mode in GenerationMode
-        if mode is GenerationMode.POSITIVE or has_invalid_values(operation)
+        (path, method, mode)
+        for path, operations in DOCUMENT["paths"].items()
+        if path != EVENTS
+        for method, operation in operations.items()
+        for mode in ("positive", "negative")
+        if mode == "positive" or has_invalid_values(operation)
     ],
 )
 @pytest.mark.seeded
-def test_every_operation_answers_as_described(node: ApiNode, operation: APIOperation, mode: GenerationMode) -> None:
+def test_every_operation_answers_as_described(node: ApiNode, path: str, method: str, mode: str) -> None:
     """Generated requests get the statuses, content types and schemas of the OpenAPI document.
 
     Valid requests are accepted, invalid ones are refused, and none causes an internal error.
     """
+    from schemathesis import Case, GenerationMode, openapi
+
+    operation = openapi.from_dict(DOCUMENT)[path][method]
     session = requests.Session()
 
-    @given(case=operation.as_strategy(generation_mode=mode))
+    @given(case=operation.as_strategy(generation_mode=GenerationMode(mode)))
     @settings(max_examples=EXAMPLES, deadline=None, suppress_health_check=list(HealthCheck), database=None)
     def check_case(case: Case) -> None:
         case.call_and_validate(base_url=node.base, session=session)

@@ -64,6 +64,7 @@ def problem_kinds(report: dict[str, Any]) -> set[tuple[str, str | None]]:
     return {(problem["kind"], problem["action"]) for problem in report["problems"]}
 
 
+@pytest.mark.wide
 def test_check_names_each_nondeterministic_action(offline: Shell) -> None:
     names = "counter", "set_order", "environment"
     report = run_check(offline, body_with_actions(*names, "innocent"))
@@ -133,6 +134,7 @@ def test_check_generates_the_memo_that_a_payment_hook_requires(offline: Shell, c
     assert problem_kinds(run_check(offline, body, "import re\nKIND = 'ticket'")) == {("nondeterministic", "buy")}
 
 
+@pytest.mark.wide
 def test_check_warns_of_unreached_code_and_of_data_files(offline: Shell) -> None:
     Path("prices.csv").write_text("1")
     module_code = "import pathlib, tomllib\nPRICE = int(pathlib.Path('prices.csv').read_text())"

@@ -211,6 +211,7 @@ def test_closed_node_refuses_settings_that_would_open_it(shell: Shell, flags: st
     assert "closed network" in shell.fails(EXIT_USAGE, "node", "--datadir", "a", *LOOPBACK_OPTIONS, *flags.split())
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("name", ["member.key", "manifest.json", "network.key"])
 @pytest.mark.parametrize("damage", ["missing", "empty", "changed", "foreign"])
 def test_damaged_membership_file_is_reported_and_new_key_repairs_it(shell: Shell, name: str, damage: str) -> None:

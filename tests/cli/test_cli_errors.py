@@ -108,6 +108,7 @@ def test_silent_listener_on_a_stale_port_counts_as_no_node(
         assert "no node runs in" in shell.fails(EXIT_UNREACHABLE, "status", "--datadir", str(tmp_path))
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "args",
     [

@@ -184,6 +184,7 @@ def test_wallets_and_their_accounts_are_completed(tmp_path: Path, complete_line:
     assert complete_line("pychain stamp con") == ["file,con"]
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("line", "expected"),
     [

@@ -131,6 +131,7 @@ def test_concurrent_sends_never_reuse_a_sequence(online: Shell, node: Daemon) ->
     assert len({out for out, _ in results}) == 4
 
 
+@pytest.mark.wide
 def test_wallets_with_the_same_account_never_reuse_a_sequence(online: Shell, node: Daemon, tmp_path: Path) -> None:
     """The lock belongs to the account and not to the wallet, so it also covers two wallets with one recovery phrase."""
     made = online.ok("wallet", "create", "first", "--kdf", "interactive", "--json").json

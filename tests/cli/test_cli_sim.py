@@ -195,6 +195,7 @@ def test_sweep_reports_medians_and_ranges(shell: Shell, tmp_path: Path) -> None:
     assert "<svg" in picture.read_text("utf-8")
 
 
+@pytest.mark.wide
 def test_digest_is_independent_of_hash_seed_and_process(shell: Shell, tmp_path: Path) -> None:
     """The digest is also the same in the worker processes of a sweep."""
     digests = set()
@@ -258,6 +259,7 @@ def test_progress_is_shown_on_a_terminal() -> None:
         assert terminal.read_until_exit() == 0
 
 
+@pytest.mark.wide
 def test_ctrl_c_ends_a_sweep_with_its_processes() -> None:
     with Terminal("sim", "sweep", "race", "--seeds", "1..500", "--set", "blocks=10", "--jobs", "2") as terminal:
         while terminal.read_number("run ") < 2:
@@ -268,6 +270,7 @@ def test_ctrl_c_ends_a_sweep_with_its_processes() -> None:
         assert "Traceback" not in terminal.output
 
 
+@pytest.mark.wide
 def test_workers_exit_when_the_sweep_is_killed() -> None:
     """A killed sweep cannot notify its workers."""
     args = ("-m", "pychain", "sim", "sweep", "race", "--seeds", "1..500", "--set", "blocks=100000", "--jobs", "2")

@@ -129,6 +129,7 @@ def trace(shell: Shell) -> str:
     return "duel.trace"
 
 
+@pytest.mark.wide
 def test_participant_is_loaded_from_a_file(shell: Shell, folder: Path) -> None:
     """The participant works in a run, a replay and a sweep. It never announces blocks, so it earns nothing."""
     (folder / "mute.py").write_text(PARTICIPANT)
@@ -240,6 +241,7 @@ class Impure(Participant):
 """
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("imports", "delay", "message"),
     [

@@ -69,6 +69,7 @@ def test_against_compares_with_the_default_value(shell: Shell) -> None:
     assert "no parameter 'colour'" in shell.fails(EXIT_USAGE, *ATTACK, "--seeds", "1..2", "--against", "colour=red")
 
 
+@pytest.mark.wide
 def test_until_stops_the_sweep_at_the_target_precision(shell: Shell) -> None:
     args = ("--participant", "honest", "--json")
     loose = shell(*ATTACK, "--seeds", "1..50", "--until", "0.9", *args)
@@ -104,6 +105,7 @@ def test_control_variate_intervals_have_their_stated_coverage() -> None:
     assert 0.935 <= covered / 2_000 <= 0.965
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(("wait", "is_repeatable"), [("min(waits)", True), ("next(iter(waits))", False)])
 def test_sweep_refuses_a_plugin_that_depends_on_set_order(shell: Shell, wait: str, is_repeatable: bool) -> None:
     Path("sets.py").write_text(SET_ORDER_PLUGIN.replace("WAIT", wait))

@@ -11,7 +11,6 @@ from math import sqrt
 from pathlib import Path
 
 import pytest
-from pyarrow import parquet
 
 from pychain import __version__
 from pychain.base.entropy import Random
@@ -39,7 +38,10 @@ def read_csv(path: str) -> list[dict[str, str]]:
         return list(csv.DictReader(file))
 
 
+@pytest.mark.wide
 def test_parquet_and_csv_tables_are_equal(shell: Shell) -> None:
+    from pyarrow import parquet
+
     for table in ("runs.csv", "runs.parquet"):
         assert shell("sim", "sweep", "race", "--seeds", "1..3", "--jobs", "1", *SMALL, "--table", table).code == 0
     written = parquet.read_table("runs.parquet").to_pylist()

@@ -22,6 +22,7 @@ def test_swarm_reports_its_runs_and_features(shell: Shell) -> None:
     assert len(result.json["features"]) > 2
 
 
+@pytest.mark.wide
 def test_swarm_prints_the_command_that_reproduces_a_failure(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RelayManager, "announce_blocks", lambda *_: None)
     result = shell("sim", "swarm", "--runs", "2")

@@ -139,6 +139,7 @@ def test_proofs_that_would_be_too_large_share_their_headers(
     assert shell.ok("verify", "one", "--json").json["txid"] == txid
 
 
+@pytest.mark.wide
 def test_proof_is_self_contained_on_a_long_chain(shell: Shell, no_node: Shell, node: Daemon, tmp_path: Path) -> None:
     names = [f"f{number}.txt" for number in range(50)]
     for name in names:

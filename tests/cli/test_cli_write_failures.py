@@ -87,6 +87,7 @@ def initial_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return before
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("name", CASES)
 def test_command_reports_success_exactly_if_the_file_changed(
     name: str,

@@ -193,6 +193,7 @@ def test_restore_reads_a_multiline_phrase_from_standard_input(tmp_path: Path) ->
     assert WORDS[12] not in refused.stderr
 
 
+@pytest.mark.wide
 def test_restore_accepts_rows_pasted_or_typed_in_turn(tmp_path: Path) -> None:
     (tmp_path / "password").write_text("secret")
     args = ("wallet", "restore", *FAST_KDF, "--network", "dev", "--password-file", str(tmp_path / "password"))

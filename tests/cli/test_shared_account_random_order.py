@@ -17,6 +17,7 @@ from tests.cli.members import Member
 from tests.cli.payer import PASSWORD, SPEC, fund, mine
 from tests.cli.run import Result
 from tests.daemon.process import Daemon
+from tests.support.examples import seeds
 
 STEPS = 130
 COINS = 1_000
@@ -170,7 +171,9 @@ class Team:
         mine(self.node)
 
 
-@pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 60))])
+@pytest.mark.parametrize(
+    "seed", [*seeds(3, quick=0), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 60))]
+)
 def test_random_member_actions_lose_no_signature_or_payment(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, node: Daemon, tmp_path: Path, seed: int
 ) -> None:

@@ -17,9 +17,8 @@ import pytest
 ROOT = Path(__file__).parents[2]
 
 
-@pytest.mark.parametrize(
-    "faults", [(errno.EINVAL, SIGINT), pytest.param((errno.EIO, errno.ENOSPC), marks=pytest.mark.wide)]
-)
+@pytest.mark.wide
+@pytest.mark.parametrize("faults", [(errno.EINVAL, SIGINT), (errno.EIO, errno.ENOSPC)])
 def test_disk_fault_during_startup_is_reported_and_recoverable(tmp_path: Path, faults: tuple[int, ...]) -> None:
     command = [sys.executable, "-m", "tests.daemon.starts", str(tmp_path), *(str(int(fault)) for fault in faults)]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=240, check=False)

@@ -159,6 +159,7 @@ def test_watchdog_detects_a_stalled_loop(run: Run[None]) -> None:
     run(scenario())
 
 
+@pytest.mark.wide
 def test_watchdog_polls_less_often_while_the_loop_is_idle(run: Run[None]) -> None:
     async def scenario() -> None:
         idle = asyncio.Event()

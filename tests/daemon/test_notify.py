@@ -61,6 +61,7 @@ def test_failing_command_is_logged(tmp_path: Path) -> None:
         assert node.stop() == 0
 
 
+@pytest.mark.wide
 def test_hanging_commands_do_not_block_others(tmp_path: Path) -> None:
     hanging = {"blocknotify": "sleep 600 # %s", "notify_timeout_s": 1}
     short_warning_delay = "from pychain.daemon import notify; notify.SLOW_S = 0.05"
@@ -71,6 +72,7 @@ def test_hanging_commands_do_not_block_others(tmp_path: Path) -> None:
         assert node.stop() == 0
 
 
+@pytest.mark.wide
 def test_log_names_the_setting_of_a_hanging_command(tmp_path: Path) -> None:
     hanging = {"blocknotify": "sleep 600", "walletnotify": "sleep 601", "watch": [MINER], "notify_timeout_s": 1}
     with Daemon(tmp_path / "node", network="dev", **hanging).wait_ready() as node:
@@ -123,6 +125,7 @@ def make_payments(count: int) -> list[Transfer]:
     ]
 
 
+@pytest.mark.wide
 def test_every_payment_of_a_full_block_is_notified(monkeypatch: pytest.MonkeyPatch) -> None:
     paid = make_payments(3000)
     assert commands_for_block(monkeypatch, paid, behind=False, age_s=0) == [

@@ -40,6 +40,7 @@ def test_inherited_ignored_signals_do_not_stop_the_node(tmp_path: Path) -> None:
         assert node.stop() == 0, "SIGTERM would have killed the node if an earlier signal had counted"
 
 
+@pytest.mark.wide
 def test_node_that_hangs_while_stopping_exits_after_a_timeout(tmp_path: Path) -> None:
     deadlock_on_close = """
 from pychain.daemon import supervisor
@@ -103,6 +104,7 @@ def full_device() -> tuple[int]:
     return (os.open("/dev/full", os.O_WRONLY),)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "output", [blocked_pipe, closed_pipe, pytest.param(full_device, marks=pytest.mark.linux("/dev/full"))]
 )

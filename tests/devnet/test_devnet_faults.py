@@ -116,6 +116,7 @@ def test_link_lag_shows_in_ping_times(tmp_path: Path) -> None:
     on_devnet(tmp_path, 2, test)
 
 
+@pytest.mark.wide
 def test_killed_node_can_be_restarted_from_another_shell(tmp_path: Path) -> None:
     other_shells: list[Devnet] = []
 
@@ -147,6 +148,7 @@ def test_killed_node_can_be_restarted_from_another_shell(tmp_path: Path) -> None
     assert not other_shells[0].nodes[1].process.is_running, "the restarted process must stop with the devnet"
 
 
+@pytest.mark.wide
 def test_paused_node_catches_up_after_resuming(tmp_path: Path) -> None:
     async def test(devnet: Devnet) -> None:
         await wait_for_peers(devnet, 1, 1)
@@ -164,6 +166,7 @@ def test_paused_node_catches_up_after_resuming(tmp_path: Path) -> None:
     on_devnet(tmp_path, 2, test)
 
 
+@pytest.mark.wide
 def test_killed_relay_is_replaced_with_the_same_links(tmp_path: Path) -> None:
     relays: list[RelayProcess] = []
 
@@ -190,6 +193,7 @@ def test_killed_relay_is_replaced_with_the_same_links(tmp_path: Path) -> None:
     assert not relays[0].is_running, "the relay that another shell started must stop with the devnet"
 
 
+@pytest.mark.wide
 def test_background_traffic_skips_a_killed_node_until_it_is_restarted(tmp_path: Path) -> None:
     async def test(devnet: Devnet) -> None:
         async def has_paid(index: int) -> bool:

@@ -58,6 +58,7 @@ async def during_restart(devnet: Devnet, command: Callable[[], Coroutine[Any, An
     await other_shell.leave()
 
 
+@pytest.mark.wide
 def test_commands_wait_for_a_restart_in_progress(tmp_path: Path) -> None:
     """Otherwise two processes would use one directory, or the new process would be stopped before it has printed
     anything.
@@ -78,6 +79,7 @@ def test_commands_wait_for_a_restart_in_progress(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
+@pytest.mark.wide
 def test_directory_runs_one_devnet_and_recovers_from_a_killed_owner(tmp_path: Path) -> None:
     """Two shells start a devnet at the same time. A third start follows after the owning process was killed."""
 
@@ -159,6 +161,7 @@ def test_refresh_follows_a_node_restarted_by_another_shell(tmp_path: Path) -> No
     asyncio.run(run())
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("stop_signal", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT])
 def test_interrupted_start_leaves_no_process_running(tmp_path: Path, stop_signal: signal.Signals) -> None:
     """The plugin hangs in the nodes, so the start cannot finish before the signal arrives."""

@@ -25,6 +25,7 @@ DEV = packaged_spec("dev")
 TIMEOUT_S = 120.0
 
 
+@pytest.mark.wide
 def test_killed_node_keeps_its_chain_and_catches_up(tmp_path: Path) -> None:
     async def run() -> None:
         devnet = Devnet(Plan(tmp_path / "devnet", "dev", DEV, 2))
@@ -81,6 +82,7 @@ def test_up_runs_for_its_duration_and_ends_in_agreement(tmp_path: Path) -> None:
     assert "all 3 nodes agree" in again.stderr
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("stop_signal", [signal.SIGINT, signal.SIGTERM])
 def test_signal_stops_up_and_all_its_nodes(tmp_path: Path, stop_signal: signal.Signals) -> None:
     directory = tmp_path / "devnet"
@@ -124,6 +126,7 @@ def test_detached_nodes_run_until_down(tmp_path: Path) -> None:
     assert (status_after_down.returncode, "no devnet runs in" in status_after_down.stderr) == (1, True)
 
 
+@pytest.mark.wide
 def test_default_directory_is_cleared_for_each_new_devnet(tmp_path: Path) -> None:
     environment = {**os.environ, "HOME": str(tmp_path), "XDG_DATA_HOME": str(tmp_path)}
     arguments = ("up", "-n", "1", "--network", "dev", "--no-mine", "--transfers", "0")

@@ -302,6 +302,7 @@ def test_transactions_move_with_a_reorganisation(store: WritableStore) -> None:
     assert found() == locations_of(root, a1) | locations_of(b1)
 
 
+@pytest.mark.wide
 def test_large_transaction_positions_are_stored_correctly(store: WritableStore) -> None:
     """The positions lie around the limits of one and two bytes."""
     block = plain_block(0, miner=CAROL, transfers=[unsigned(ALICE, BOB, number) for number in range(65_537)])

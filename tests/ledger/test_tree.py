@@ -77,6 +77,7 @@ def trunk(long_tree: BlockTree) -> list[Entry]:
 # --- walks
 
 
+@pytest.mark.wide
 def test_ancestor_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, trunk: list[Entry]) -> None:
     assert len(trunk) == LENGTH + 1
 

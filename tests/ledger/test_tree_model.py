@@ -232,6 +232,7 @@ class TreeMachine(RuleBasedStateMachine):
         assert {leaf.hash for leaf in self.tree.leaves()} == {block.header.hash for block in ends}
 
 
+@pytest.mark.wide
 @pytest.mark.seeded
 def test_tree_agrees_with_brute_force() -> None:
     run_state_machine_as_test(TreeMachine, settings=settings(max_examples=examples(200), stateful_step_count=30))

@@ -63,6 +63,7 @@ def replace_body(source, function, body):
     return source[: found.start(1)] + "\n".join([*kept, body, ""]) + source[found.end(1) :]
 
 
+@pytest.mark.wide
 @pytest.mark.skipif(not shutil.which("cc"), reason="no C compiler, so there is no C core to check")
 @pytest.mark.parametrize("kernel", [name for name in ED25519_KERNELS if name.startswith("ed25519:")])
 def test_group_formulas_keep_every_limb_within_its_bound(kernel, tmp_path):

@@ -148,6 +148,7 @@ def test_small_order_pairs_are_valid_only_with_s_zero(kernel: str) -> None:
         assert verify_batch(batch) == [valid] * len(pairs)
 
 
+@pytest.mark.wide
 def test_edge_encodings_get_the_reference_verdict(kernel: str) -> None:
     """Combines all edge values of A and R with edge values of S, and verifies them singly and in one batch."""
     batch = [
@@ -169,6 +170,7 @@ def test_edge_encodings_get_the_reference_verdict(kernel: str) -> None:
     assert verify_batch(batch) == verdicts
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("limb", range(5))
 def test_points_with_an_edge_limb_in_y_squared_decompress(kernel: str, limb: int) -> None:
     """A product can hold such a limb with or without its carry, and both forms must compare as equal."""
@@ -259,6 +261,7 @@ def check_against_libsodium(name: str, total: int, seed: int) -> None:
         done += len(batch)
 
 
+@pytest.mark.wide
 @pytest.mark.usefixtures("restore_kernels")
 @pytest.mark.parametrize("name", ED25519_KERNELS)
 def test_verdicts_on_honest_keys_match_libsodium(name: str) -> None:

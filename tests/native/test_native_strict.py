@@ -64,6 +64,7 @@ def test_small_order_pairs_are_all_refused(kernel: str) -> None:
     assert not any(verify_like_libsodium(batch))
 
 
+@pytest.mark.wide
 def test_edge_encodings_match_libsodium(kernel: str) -> None:
     rng = random.Random(1)
     honest = sign(rng, b"edge")
@@ -105,6 +106,7 @@ def test_honest_signatures_are_verified_without_libsodium(
     assert libsodium_calls == []
 
 
+@pytest.mark.wide
 def test_mixed_batch_matches_libsodium(kernel: str) -> None:
     rng = random.Random(3)
     verdicts = verify_like_libsodium([random_case(rng)[0] for _ in range(MIXED_BATCH_SIZE)])

@@ -63,6 +63,7 @@ def test_forked_child_starts_its_own_helpers() -> None:
     assert verifies_correctly(3)
 
 
+@pytest.mark.wide
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
 def test_fork_during_a_batch_does_not_hang_the_child() -> None:
     """A child that is forked while other threads verify inherits neither their tasks nor their threads."""

@@ -245,6 +245,7 @@ def test_inbound_peer_gets_a_transfer_no_sooner_on_a_fast_link() -> None:
     assert pushed_to(spy)
 
 
+@pytest.mark.wide
 def test_submitted_transfer_never_goes_first_to_a_slow_or_self_chosen_fast_link() -> None:
     node = NodeWithChain()
     chosen_by_node = [node.connect(LinkPeer, inbound=False) for _ in range(2)]

@@ -156,6 +156,7 @@ def test_wants_for_unknown_objects_get_one_missing_message() -> None:
         assert peer.take("missing") == [[kind, UNKNOWN_HASHES[:1000]]]
 
 
+@pytest.mark.wide
 def test_wants_beyond_the_queue_limit_are_answered_as_missing() -> None:
     node = restarted_on_long_chain()
     peer = node.connect_peer()

@@ -421,6 +421,7 @@ def test_long_chain_without_its_claimed_work_is_not_stored() -> None:
     assert len(liar.all("get_headers")) == 2
 
 
+@pytest.mark.wide
 def test_long_chain_that_changes_between_passes_is_not_stored() -> None:
     blocks = Blocks("""
         genesis - a1..a2600
@@ -472,6 +473,7 @@ def test_body_during_presync_is_not_mistaken_for_an_earlier_block() -> None:
     assert not last_stored.invalid
 
 
+@pytest.mark.wide
 def test_stalled_presyncs_do_not_block_an_honest_peer() -> None:
     blocks = Blocks("""
         genesis - a1..a2500

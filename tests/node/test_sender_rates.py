@@ -70,13 +70,15 @@ def submit_at_intervals(world: World, miner: Host, blocks: list[Forged], *, inte
         world.run_for(interval_s)
 
 
+@pytest.mark.wide
 def test_fast_sync_stays_within_the_rates(long_chain: Blocks) -> None:
     """The autouse fixture fails the test if either node penalises the other."""
     _, _, peer = start_synced_pair(long_chain.up_to("a6000"))
     assert peer.node.queries.tip.hash == long_chain["a6000"].hash
 
 
-@pytest.mark.parametrize("interval_s", [0.0005, pytest.param(0.02, marks=pytest.mark.wide)])
+@pytest.mark.wide
+@pytest.mark.parametrize("interval_s", [0.0005, 0.02])
 def test_block_burst_stays_within_the_rates(long_chain: Blocks, interval_s: float) -> None:
     """The autouse fixture fails the test if either node penalises the other."""
     world, miner, _ = start_synced_pair(long_chain.up_to("a1"))
@@ -87,6 +89,7 @@ def test_block_burst_stays_within_the_rates(long_chain: Blocks, interval_s: floa
     world.run_until(world.agree, limit_s=2)  # fails if the tips still differ after 2 s
 
 
+@pytest.mark.wide
 def test_paused_receiver_sees_no_rate_violation(long_chain: Blocks) -> None:
     """The autouse fixture fails the test if either node penalises the other."""
     world, miner, peer = start_synced_pair(long_chain.up_to("a1"))

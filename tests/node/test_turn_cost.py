@@ -147,6 +147,7 @@ def test_turn_cost_does_not_grow_with_block_size(count: int) -> None:
     assert node.tip == block.hash
 
 
+@pytest.mark.wide
 def test_reorganisation_returns_transfers_in_slices_and_loses_none() -> None:
     node, blocks = NodeWithoutSignatureChecks(LARGE_BLOCKS), Blocks(network=LARGE_BLOCKS)
     transfers = unsigned_transfers(count=12_000)
@@ -165,6 +166,7 @@ def test_reorganisation_returns_transfers_in_slices_and_loses_none() -> None:
     assert set(node.mempool()) == set(transfers[5_000:])
 
 
+@pytest.mark.wide
 def test_turn_cost_does_not_grow_with_mempool_size() -> None:
     # Unsigned transfers can enter the mempool only from a block that is disconnected.
     node, blocks = NodeWithoutSignatureChecks(LARGE_BLOCKS), Blocks("genesis - b1 - b2", LARGE_BLOCKS)
@@ -222,6 +224,7 @@ def test_deep_reorganisation_is_prepared_in_slices() -> None:
     assert node.tip == blocks["b2001"].hash
 
 
+@pytest.mark.wide
 def test_many_stalling_peers_keep_turns_within_the_budget() -> None:
     node, chain = NodeWithChain(), Blocks("genesis - a1..a1000").up_to("a1000")
 
@@ -267,6 +270,7 @@ def test_duplicate_announcements_from_many_peers_keep_turns_within_budget() -> N
     assert max(calls_per_turn) < MAX_CALLS_PER_TURN
 
 
+@pytest.mark.wide
 def test_large_commit_with_many_peers_keeps_turns_within_budget() -> None:
     node = NodeWithChain(held_back=(Commit,))
     for _ in range(100):

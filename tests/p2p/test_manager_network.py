@@ -232,6 +232,7 @@ def test_trace_is_determined_by_the_seed() -> None:
     assert digests[0] == digests[1] != digests[2]
 
 
+@pytest.mark.wide
 def test_trace_does_not_depend_on_the_python_hash_seed() -> None:
     program = "from tests.p2p.test_manager_network import run_network; print(run_network(5, 3).trace.hexdigest())"
     digests = {

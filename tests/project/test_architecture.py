@@ -141,14 +141,19 @@ def package_of(module: str) -> str:
     return ".".join(module.split(".")[:2])
 
 
+@cache
+def nodes_for_type_checkers(path: Path) -> set[ast.AST]:
+    """Returns everything that a file has under `if TYPE_CHECKING`."""
+    guards = [node for node in tree_of(path).body if isinstance(node, ast.If)]
+    bodies = [node.body for node in guards if ast.unparse(node.test).endswith("TYPE_CHECKING")]
+    return {node for body in bodies for statement in body for node in ast.walk(statement)}
+
+
 def modules_imported(path: Path, known: Collection[str]) -> set[str]:
     """Returns the modules that a file imports, at any depth. Imports for type checkers from the file's own package are
     left out, because classes in one package may refer to each other.
     """
-    own, shown = module_name(path), set()
-    for node in ast.walk(tree_of(path)):
-        if isinstance(node, ast.If) and ast.unparse(node.test).endswith("TYPE_CHECKING"):
-            shown.update(each for statement in node.body for each in ast.walk(statement))
+    own, shown = module_name(path), nodes_for_type_checkers(path)
     found = set()
     for node in import_statements(path):
         if isinstance(node, ast.Import):

@@ -104,6 +104,7 @@ def test_world_digest_is_the_same_without_asserts() -> None:
     assert output("-O", "-c", WORLD).split() == ["False", digest, events]
 
 
+@pytest.mark.wide
 def test_scenario_output_is_the_same_without_asserts() -> None:
     command = ("-m", "pychain", "sim", "run", "race", "--seed", "1", "--nodes", "3", "--set", "blocks=5")
     whole = output(*command)

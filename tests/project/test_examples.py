@@ -15,9 +15,11 @@ from pathlib import Path
 import pytest
 
 from tests.support.concurrency import run_concurrently, selected_values
+from tests.support.examples import cases
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 PROGRAMS = sorted(EXAMPLES.glob("*.py"))
+QUICK_PROGRAMS = [EXAMPLES / "dev_node.py", EXAMPLES / "simulate_partition.py"]
 PATIENCE_S = 120
 """An example takes a second or two, but much longer on a busy machine."""
 
@@ -53,7 +55,7 @@ def ran(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
         yield lambda program: (ended(program), folders[program])
 
 
-@pytest.mark.parametrize("program", PROGRAMS, ids=lambda program: program.stem)
+@pytest.mark.parametrize("program", cases(PROGRAMS, quick=QUICK_PROGRAMS), ids=lambda program: program.stem)
 def test_example_prints_its_documented_output(program: Path, ran: Callable[[Path], Ran]) -> None:
     done, folder = ran(program)
     assert done.returncode == 0, done.stderr

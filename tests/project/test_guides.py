@@ -25,6 +25,7 @@ from pychain.ledger.mempool import MAX_PENDING_PER_ACCOUNT, MempoolLimits, Polic
 from pychain.mining.stratum.server import limits
 from pychain.p2p.limits import MAX_BLOCKS_ONLY, MAX_INBOUND, MAX_MANUAL, MAX_OUTBOUND
 from tests.support.concurrency import run_concurrently, selected_values
+from tests.support.examples import cases
 from tests.support.guide import Guide, blocks_by_hand, commands_by_hand, shell_blocks
 
 pytestmark = pytest.mark.timeout(600)
@@ -66,7 +67,7 @@ BY_HAND = {
             "python3 -m venv .venv && .venv/bin/pip install -e . && .venv/bin/pychain devnet up -n 3",
         ],
         "this suite itself": [
-            "python3 -m venv .venv && .venv/bin/pip install -q -e '.[test]' && .venv/bin/python -m pytest -n 2",
+            "python3 -m venv .venv && .venv/bin/pip install -q -e '.[test-basic]' && .venv/bin/python -m pytest -n 3",
         ],
     },
     "CONTRIBUTING.md": {
@@ -75,9 +76,9 @@ BY_HAND = {
             ".ci/install-packages",
         ],
         "this suite itself": [
-            ".venv/bin/python -m pytest -n 2",
-            ".venv/bin/python -m pytest tests/consensus tests/ledger -x",
-            ".venv/bin/python -m pytest -m foreign -n 2",
+            ".venv/bin/python -m pytest -n 3",
+            ".venv/bin/python -m pytest -n 2 tests/{base,chain,consensus,ledger,p2p,node,apps,sim}",
+            ".venv/bin/python -m pytest -m 'wide or foreign' -n 3",
             ".venv/bin/python -m pytest -m long -n 2",
             ".venv/bin/ruff check .",
             ".venv/bin/ruff format .",
@@ -285,8 +286,6 @@ TYPED = {
     "docs/wallet.md": (),
 }
 """The pages that are typed, and what they must print in addition to the output that they show."""
-SIMULATED = ("docs/extending.md", "docs/simulation.md")
-"""The simulations of each of these pages take half a minute."""
 
 
 @pytest.fixture(scope="module")
@@ -299,9 +298,7 @@ def typed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
         yield lambda name: (guides[name], shown(name))
 
 
-@pytest.mark.parametrize(
-    "page", [pytest.param(page, marks=pytest.mark.wide) if page in SIMULATED else page for page in TYPED]
-)
+@pytest.mark.parametrize("page", cases(TYPED, quick=["README.md"]))
 def test_page_commands_print_the_expected_output(page: str, typed: Callable[[str], Typed]) -> None:
     _, shown = typed(page)
     assert [text for text in TYPED[page] if text not in shown] == []
@@ -313,6 +310,7 @@ def snippets(page: str) -> list[str]:
     return re.findall(r"```python\n(.*?)```", (ROOT / page).read_text("utf-8"), re.DOTALL)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("page", ["docs/stamps.md"])
 def test_stamp_example_verifies_without_the_package(page: str, typed: Callable[[str], Typed]) -> None:
     (example,), (guide, _) = snippets(page), typed(page)

@@ -102,6 +102,7 @@ def test_each_stage_can_fail_the_run(tmp_path: Path, lowest: str, wide: str, cod
     assert done.stdout.splitlines()[-1].startswith(last_line)
 
 
+@pytest.mark.wide
 @pytest.mark.linux("the list of processes in /proc")
 def test_hanging_stage_fails_the_run_and_is_killed(tmp_path: Path) -> None:
     done = run_ci(tmp_path, "sleep 600 & echo $! > pid; wait", "true", CI_LIMIT_S="3")

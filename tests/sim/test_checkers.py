@@ -19,6 +19,7 @@ from pychain.sim.world import World
 from pychain.testing.chainspec.keys import dev_signer
 from tests.sim.genes import PLAIN
 from tests.sim.planted import FAULTS
+from tests.support.examples import cases
 from tests.support.networks import Payer, end_mining, line_world
 
 
@@ -74,7 +75,7 @@ MAX_RUNS = 100
 """A run takes about a third of a second of CPU time. Most faults show in one of the first three runs."""
 
 
-@pytest.mark.parametrize("name", FAULTS)
+@pytest.mark.parametrize("name", cases(FAULTS, quick=["no block relay", "coinbase + 1", "undo that skips an account"]))
 def test_planted_bug_is_detected_by_the_expected_rule(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     plant, rules = FAULTS[name]
     plant(monkeypatch)

@@ -60,7 +60,8 @@ def test_member_mines_only_while_it_has_a_peer() -> None:
     world.run_until(lambda: laptop.node.queries.is_mining, 3600)
 
 
-@pytest.mark.parametrize("laptops", [pytest.param(30, marks=pytest.mark.wide), 8])
+@pytest.mark.wide
+@pytest.mark.parametrize("laptops", [30, 8])
 def test_block_rate_stays_near_target_as_miners_join_and_leave(laptops: int) -> None:
     world, hosts = classroom(laptops)
     admin = hosts[0]

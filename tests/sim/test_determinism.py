@@ -46,6 +46,7 @@ def run_in_subprocess(seed: int, hash_seed: str) -> str:
     return result.stdout
 
 
+@pytest.mark.wide
 def test_trace_does_not_depend_on_the_python_hash_seed() -> None:
     first = run_in_subprocess(3, "1")
     assert int(first.split()[1]) > 1000

@@ -83,7 +83,8 @@ def test_nodes_fill_outbound_slots_and_stay_connected_without_the_seed(seed: int
         mine_one(world, miner, others)
 
 
-@pytest.mark.parametrize("pause_s", [1, pytest.param(20, marks=pytest.mark.wide)])
+@pytest.mark.wide
+@pytest.mark.parametrize("pause_s", [1, 20])
 def test_early_nodes_discover_nodes_that_join_later(pause_s: int) -> None:
     """The seed answers the first host before it knows the other hosts, so it has to relay their addresses later."""
     world, seed_host, others = seeded_network(seed=4)

@@ -387,6 +387,7 @@ class ZeroDelayLaggard(Laggard):
         super().__init__(0)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "control", [ZeroTimeWithholder, ImmediateReleaser, ZeroDelayAnnouncer, IdleAccountCensor, ZeroDelayLaggard]
 )

@@ -27,6 +27,7 @@ from pychain.sim.scenarios.swarm import SWARM
 from pychain.sim.swarm.plan import Plan
 from tests.sim.genes import LARGE_BLOCKS, PLAIN, episodes, gene
 from tests.sim.planted import do_nothing
+from tests.support.examples import cases
 
 MAX_RUNS = 20
 """The number of seeds to try. Each fault shows with one of the first few seeds."""
@@ -239,9 +240,7 @@ def broken_rules(seed: int, genes: str) -> list[str]:
     return [line.split(": ")[1] for line in failures]
 
 
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.wide] * (FLOOD in genes)) for name, (*_, genes, _) in FAULTS.items()]
-)
+@pytest.mark.parametrize("name", cases(FAULTS, quick=["keys are not synced", "the checkpoint wins over the log"]))
 def test_disabled_mechanism_is_detected_by_its_checker(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """With one method of the node broken, some seed must fail with the expected rule. Without the bug, it must pass."""
     owner, method, replacement, genes, rule = FAULTS[name]

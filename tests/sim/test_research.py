@@ -61,7 +61,8 @@ def test_readme_lists_each_published_value_with_its_source(studies: None) -> Non
     assert len({row.source for row in rows if not row.fitted}) >= 5
 
 
-@pytest.mark.parametrize("source", ["BIP 152", pytest.param("", marks=pytest.mark.wide)])
+@pytest.mark.wide
+@pytest.mark.parametrize("source", ["BIP 152", ""])
 def test_published_values_can_be_measured(source: str, studies: None) -> None:
     """A short measurement has only a few blocks. So only the times of single links, from BIP 152, are compared. The
     empty source selects all rows, which must only give a result.

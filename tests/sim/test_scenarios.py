@@ -86,6 +86,7 @@ def test_partition_with_equal_work_is_decided_by_the_next_block() -> None:
     pytest.fail("no seed had a tie")
 
 
+@pytest.mark.wide
 def test_crashes_lose_no_durable_block() -> None:
     figures = run("churn", nodes=4, blocks=30, up=5).figures
     assert isinstance(figures, ChurnFigures)

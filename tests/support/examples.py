@@ -6,6 +6,7 @@ quarter of them, and `--thorough` draws all.
 
 from __future__ import annotations
 
+from collections.abc import Container, Iterable
 from typing import Any
 
 import pytest
@@ -42,6 +43,11 @@ def examples(count: int) -> int:
     return max(min(count, _MINIMUM), count * settings.default.max_examples // _THOROUGH)
 
 
+def cases(values: Iterable[Any], *, quick: Container[Any]) -> list[Any]:
+    """Returns the values as pytest parameters. All that are not in `quick` are marked `wide`."""
+    return [pytest.param(value, marks=[] if value in quick else pytest.mark.wide) for value in values]
+
+
 def seeds(count: int, quick: int = 1) -> list[Any]:
     """Returns `count` seeds as pytest parameters. All but the first `quick` are marked `wide`."""
-    return [pytest.param(seed, marks=[] if seed < quick else pytest.mark.wide) for seed in range(count)]
+    return cases(range(count), quick=range(quick))

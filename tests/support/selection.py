@@ -33,3 +33,4 @@ class LeftOutTests:
         if is_default and self._counts:
             sets = ", ".join(f"{count} with `-m {name}`" for name, count in sorted(self._counts.items()))
             terminalreporter.write_line(f"Further tests were left out. Run {sets}, or all with `-m ''`.")
+            terminalreporter.write_line("Some of them need `pip install -e '.[test]'`.")

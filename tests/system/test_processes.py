@@ -95,6 +95,7 @@ def children_of(pid: int) -> list[int]:
     return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
+@pytest.mark.wide
 @pytest.mark.linux("the children of a process in /proc")
 def test_sweep_workers_exit_when_the_sweep_is_killed() -> None:
     argv = ["sim", "sweep", "race", "--seeds", "1..100000", "--jobs", "2"]

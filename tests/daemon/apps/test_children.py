@@ -224,6 +224,7 @@ def test_tables_equal_a_replay_after_random_kills(tmp_path: Path, kills: int) ->
         node.kill()
 
 
+@pytest.mark.wide
 def test_changed_file_rebuilds_the_tables(tmp_path: Path) -> None:
     file, source = tmp_path / "trouble.py", Path(TROUBLE).read_text()
     file.write_text(source)

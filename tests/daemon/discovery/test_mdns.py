@@ -28,6 +28,7 @@ def test_two_nodes_find_each_other(tmp_path: Path) -> None:
         assert one.stop() == two.stop() == 0
 
 
+@pytest.mark.wide
 def test_multiaddrs_arrive_as_they_were_announced(run: Run[None]) -> None:
     async def scenario() -> None:
         found: asyncio.Queue[list[str]] = asyncio.Queue()

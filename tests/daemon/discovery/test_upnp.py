@@ -136,6 +136,7 @@ def test_router_without_leases_gets_a_permanent_mapping(run: Run[None], igd: Igd
     run(scenario())
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("hides_mappings", [False, True])
 def test_second_node_gets_another_port(run: Run[None], igd: Igd, hides_mappings: bool) -> None:
     async def scenario() -> None:

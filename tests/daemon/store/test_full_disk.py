@@ -68,6 +68,7 @@ def test_full_disk_fails_the_commit_and_keeps_the_store(tmp_path: Path) -> None:
     assert report["next_error"] == report["error"]
 
 
+@pytest.mark.wide
 @pytest.mark.linux("/proc and an enforced RLIMIT_AS")
 def test_exhausted_address_space_raises_store_full_error(tmp_path: Path) -> None:
     """If the first map is too large, a small one grows as far as possible; written data stays readable."""

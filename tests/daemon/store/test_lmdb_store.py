@@ -184,6 +184,7 @@ def test_concurrent_commits_and_reads_agree_while_the_map_grows(
     store.close()
 
 
+@pytest.mark.wide
 def test_second_process_can_read_while_the_store_is_written(tmp_path: Path) -> None:
     """The reader's map is smaller than the written data, so it must grow."""
     store, series = LmdbStore(tmp_path, GENESIS, map_bytes=MIB), BatchSeries()

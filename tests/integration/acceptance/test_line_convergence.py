@@ -29,7 +29,6 @@ SETTLE_TIMEOUT_S = 60.0
 """Agreement usually takes under a second. The limit is high so that a busy machine does not fail the test."""
 
 
-@pytest.mark.wide
 @pytest.mark.timeout(300)
 def test_five_nodes_converge_after_a_short_run(tmp_path: Path) -> None:
     asyncio.run(mine_fork_and_converge(tmp_path, seconds=6, cut_seconds=2))

@@ -20,7 +20,6 @@ PAYER, PAYEE = 7, 8
 """Funded keys of the dev network that no node mines to."""
 
 
-@pytest.mark.wide
 @pytest.mark.timeout(300)
 def test_heavier_half_wins_and_the_losing_transfers_are_pending_again(tmp_path: Path) -> None:
     asyncio.run(partition_and_heal(tmp_path))

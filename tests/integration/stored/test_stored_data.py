@@ -23,6 +23,7 @@ from pychain.testing import network, run_schedule
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
 from tests.integration.stored.make import PASSWORD
+from tests.support.examples import cases
 
 RELEASES = sorted(path.parent for path in Path(__file__).parent.glob("*/answers.json"))
 SINCE_0_3 = [release for release in RELEASES if (release / "answers.json").read_text().count('"multisig": {')]
@@ -46,12 +47,12 @@ class ReleaseData:
         return Daemon(datadir, network=str(datadir.with_name("office.toml")), connect_only=True)
 
 
-@pytest.fixture(scope="module", params=RELEASES, ids=lambda release: release.name)
+@pytest.fixture(scope="module", params=cases(RELEASES, quick=RELEASES[-1:]), ids=lambda release: release.name)
 def stored(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> ReleaseData:
     return ReleaseData(request.param, tmp_path_factory.mktemp("stored"))
 
 
-@pytest.fixture(params=SINCE_0_3, ids=lambda release: release.name)
+@pytest.fixture(params=cases(SINCE_0_3, quick=RELEASES[-1:]), ids=lambda release: release.name)
 def stored_since_0_3(request: pytest.FixtureRequest, tmp_path: Path) -> ReleaseData:
     """A fresh copy of the data of a release that has multisig accounts."""
     return ReleaseData(request.param, tmp_path / "stored")

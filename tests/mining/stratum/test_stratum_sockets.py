@@ -260,6 +260,7 @@ def test_server_survives_a_stopped_node(run: Run[None], monkeypatch: pytest.Monk
     run(check())
 
 
+@pytest.mark.wide
 def test_flood_is_throttled_without_loss_and_others_are_served(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "LOOP_TIME", Rate(tokens=NS // 50, period_ns=NS, burst=1))
     hosts = itertools.count()
@@ -312,6 +313,7 @@ def test_client_that_does_not_read_is_dropped(run: Run[None], monkeypatch: pytes
     run(check())
 
 
+@pytest.mark.wide
 def test_full_server_evicts_the_least_useful_connection(run: Run[None]) -> None:
     async def check() -> None:
         node = FakeNode(max_connections=3)

@@ -94,6 +94,7 @@ def test_screen_is_restored_after_ctrl_c_during_the_first_frame() -> None:
         assert terminal.read_until_exit() == -signal.SIGINT
 
 
+@pytest.mark.wide
 def test_paused_terminal_does_not_block_termination() -> None:
     with Terminal(program=PROGRAM) as terminal:
         terminal.wait_for(ENTER_ALT_SCREEN)

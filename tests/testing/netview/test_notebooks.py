@@ -11,7 +11,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-import pandas
+import pytest
 
 from tests.testing.netview.recorded import recorded
 
@@ -35,6 +35,7 @@ async def run_cells(cells: list[str]) -> list[Any]:
     return values
 
 
+@pytest.mark.wide
 def test_example_notebook_runs() -> None:
     notebook = json.loads(NOTEBOOK.read_text("utf-8"))
     cells = ["".join(cell["source"]) for cell in notebook["cells"] if cell["cell_type"] == "code"]
@@ -55,7 +56,10 @@ def test_recording_rows_form_a_time_series() -> None:
     assert repr(recording).startswith("<Recording of partition, ")
 
 
+@pytest.mark.wide
 def test_recording_converts_to_a_data_frame() -> None:
+    import pandas
+
     frame = recorded("partition", blocks=3, transfers=0).recording.frame("tip")
     assert isinstance(frame, pandas.DataFrame)
     assert frame["height"].max() >= 3
