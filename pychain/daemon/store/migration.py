@@ -12,10 +12,13 @@ from __future__ import annotations
 import heapq
 import logging
 import shutil
+import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from itertools import chain, groupby, islice
 from operator import itemgetter
+
+from msgspec import structs
 
 from pychain.chain.transaction import KEY_BYTES
 from pychain.consensus.accounts import ROW
@@ -52,6 +55,9 @@ STEP_ROWS = 16_384
 """The small rows that one transaction copies. They usually become a few megabytes, and at most 84 MB."""
 STEP_LONG_ROWS = 256
 """The rows that one transaction copies from a table whose rows have kilobytes."""
+
+REPORT_S = 5.0
+"""The seconds between two log lines about the progress."""
 
 WORK_DIRECTORY = "converting"
 """The directory in `state/` that has the new file until it is complete."""
@@ -91,6 +97,9 @@ class _Copy:
         self._old, self._old_tables, self._version = old, tables, version
         self._old_blocks = OldBlockRows(old, tables)
         self._new, self._tables = new, open_tables(new, SCHEMA)
+        counts = {table.name: old.newest.count(table) for table in structs.astuple(tables)}
+        self._read_rows, self._total_rows = 0, max(1, sum(counts.values()))
+        self._reported_s = time.monotonic()
 
     def copy_all(self, files: BlockFiles) -> None:
         old, new = self._old_tables, self._tables
@@ -177,7 +186,13 @@ class _Copy:
         return ((key, table.name, value) for rows in self._slices(table, STEP_LONG_ROWS) for key, value in rows)
 
     def _slices(self, table: CheckedTable, limit: int) -> Iterator[list[Row]]:
-        return self._old.newest.complete_slices(table, limit)
+        """Yields the rows of an old table, and logs the progress."""
+        for rows in self._old.newest.complete_slices(table, limit):
+            yield rows
+            self._read_rows += len(rows)
+            if time.monotonic() - self._reported_s >= REPORT_S:
+                self._reported_s = time.monotonic()
+                _log.info("converted %d %% of the rows", min(100, 100 * self._read_rows // self._total_rows))
 
     def _put(self, table: CheckedTable, rows: list[Row]) -> None:
         self._new.write(lambda transaction: table.put(transaction, rows))

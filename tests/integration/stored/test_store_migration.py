@@ -219,6 +219,15 @@ def test_migration_survives_a_full_map_in_each_transaction(tmp_path, monkeypatch
     assert "converting the store" in caplog.text
 
 
+def test_long_migration_logs_its_progress(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(migration, "REPORT_S", 0)
+    with caplog.at_level("INFO"):
+        LmdbStore(*unpack(RELEASES[0], tmp_path)).close()
+    shares = [record.args[0] for record in caplog.records if "of the rows" in record.msg]
+    assert shares == sorted(shares)
+    assert shares[0] < shares[-1] == 100
+
+
 def test_new_store_keeps_the_empty_tables_that_old_releases_open(tmp_path):
     """An old release opens these tables first. Because they exist, it goes on to report the newer format."""
     ReleaseData(RELEASES[0], tmp_path)
