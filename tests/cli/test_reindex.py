@@ -177,6 +177,33 @@ def test_lost_end_of_the_block_files_is_refused(shell: Shell, datadir: Path) -> 
     assert f"block 12 ({hash_hex(MAIN[-1].hash)})" in assert_refused(shell, datadir)
 
 
+@pytest.mark.wide
+def test_start_with_an_older_copy_of_the_state_destroys_no_block(
+    shell: Shell, datadir: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    import_blocks(shell, datadir, MAIN[:3])
+    older = (datadir / "state" / "data.mdb").read_bytes()
+    file = import_blocks(shell, datadir, MAIN)
+    whole = file.read_bytes()
+    file.write_bytes(whole + whole[:50])  # a torn record
+    (datadir / "state" / "data.mdb").write_bytes(older)
+
+    LmdbStore(datadir, NETWORK.genesis_hash).close()
+    assert file.read_bytes() == whole
+    assert "pychain chain reindex" in caplog.text
+    import_blocks(shell, datadir, [forge(NETWORK, "mined on the older tip", MAIN[2])])
+    assert assert_rebuilt(shell, datadir, MAIN) == []
+
+
+@pytest.mark.wide
+def test_copy_that_a_killed_migration_has_left_is_removed(shell: Shell, datadir: Path) -> None:
+    import_blocks(shell, datadir, MAIN)
+    (datadir / "state" / "converting").mkdir()
+    shutil.copy(datadir / "state" / "data.mdb", datadir / "state" / "converting")
+    assert_rebuilt(shell, datadir, MAIN)
+    assert not (datadir / "state" / "converting").exists()
+
+
 def test_missing_block_file_is_refused(shell: Shell, datadir: Path) -> None:
     write_blocks(datadir, MAIN, roll_bytes=700).with_name("blk00001.dat").unlink()
     assert "blk00001.dat is missing" in assert_refused(shell, datadir)

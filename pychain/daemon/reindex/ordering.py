@@ -7,12 +7,10 @@ damaged record near the start of a long chain costs little memory.
 
 from __future__ import annotations
 
-import errno
 import io
-import os
 import zlib
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 
@@ -22,14 +20,10 @@ from pychain.chain.block import read_coinbase_height
 from pychain.chain.header import HEADER_BYTES, PREV_HASH
 from pychain.chain.spec import ChainSpec
 from pychain.daemon.store.block_files import RECORD, BlockFiles, BodyLocation
-from pychain.daemon.store.block_scanner import Gap, Record, scan_records
-
-if TYPE_CHECKING:
-    from _typeshed import WriteableBuffer
+from pychain.daemon.store.block_scanner import Gap, PatchyFile, Record, scan_records
 
 READ_BYTES: Final = 64 << 10
 """The size of the read buffer."""
-_SECTOR_BYTES: Final = 4096
 
 
 class OrphanRun(Struct, gc=False):
@@ -105,29 +99,12 @@ class OrderedBlocks:
             self.read_bytes = before + size
 
     def _scan(self, number: int, start: int, end: int) -> Iterator[Record]:
-        with io.BufferedReader(_PatchyFile(self._files.path(number)), min(READ_BYTES, end - start + 1)) as file:
+        with io.BufferedReader(PatchyFile(self._files.path(number)), min(READ_BYTES, end - start + 1)) as file:
             for found in scan_records(file, number, start, end, self._max_block_bytes):
                 if isinstance(found, Gap):
                     self.first_gap = self.first_gap or found
                 else:
                     yield found
-
-
-class _PatchyFile(io.FileIO):
-    """A file whose unreadable sectors read as zeros, so that they cost only the blocks in them."""
-
-    def readinto(self, buffer: WriteableBuffer, /) -> int:
-        view, start = memoryview(buffer), self.tell()
-        sector = view[: _SECTOR_BYTES - start % _SECTOR_BYTES]
-        for part in (view, sector):
-            try:
-                return os.readv(self.fileno(), [part])
-            except OSError as error:
-                if error.errno != errno.EIO:
-                    raise
-        sector[:] = bytes(len(sector))
-        self.seek(start + len(sector))
-        return len(sector)
 
 
 def _claimed_height(raw: bytes) -> int:

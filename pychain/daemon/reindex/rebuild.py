@@ -30,7 +30,7 @@ from pychain.daemon.reindex.feeding import Feeder
 from pychain.daemon.reindex.losses import find_loss
 from pychain.daemon.reindex.ordering import OrderedBlocks
 from pychain.daemon.settings import Settings
-from pychain.daemon.store import LmdbStore
+from pychain.daemon.store import LmdbStore, migration
 from pychain.daemon.store.block_files import BlockFiles, BodyLocation
 from pychain.daemon.store.inspection import Salvage, salvage_store
 from pychain.daemon.store.schema import SCHEMA
@@ -107,10 +107,10 @@ def _require_rebuildable(datadir: Path, old: Salvage, *, allow_loss: bool) -> No
 
 
 def _work_directory(datadir: Path) -> Path:
-    """Returns where to build the new state, after removing what a killed run has left."""
+    """Returns where to build the new state, after removing what a killed reindex or migration has left."""
     state = datadir / "state"
     beside, inside = datadir / WORK_DIRECTORY, state / WORK_DIRECTORY
-    for left in (beside, inside):
+    for left in (beside, inside, state / migration.WORK_DIRECTORY):
         if left.is_dir():
             shutil.rmtree(left)
     if state.is_symlink() and not state.exists():

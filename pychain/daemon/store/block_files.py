@@ -25,6 +25,9 @@ from pychain.system.files import sync_directory, sync_file
 ROLL_BYTES = 128 << 20
 """The default size limit of a block file. It keeps the number of files low, and the steps of pruning small."""
 
+SECTOR_BYTES = 4096
+"""The unit in which a disk becomes unreadable."""
+
 _WRITE_BUFFER_BYTES = 1 << 20
 """Small records are buffered up to this size before a system call."""
 
@@ -134,6 +137,12 @@ class BlockFiles:
         path = self.path(end.file)
         if path.exists() and path.stat().st_size > end.offset:
             os.truncate(path, end.offset)
+
+    def sync(self, number: int) -> None:
+        """Make a block file and its directory entry durable."""
+        with self.path(number).open("r+b") as file:
+            sync_file(file.fileno())
+        sync_directory(self._directory)
 
     def append(self, end: Position, bodies: Mapping[bytes, bytes]) -> AppendResult:
         """Write bodies (raw blocks by hash) starting at `end`, and sync them to disk.

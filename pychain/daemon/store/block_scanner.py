@@ -6,12 +6,18 @@ the length of a damaged record, because that length may be the damage, and could
 
 from __future__ import annotations
 
+import errno
+import io
+import os
 import zlib
 from collections.abc import Iterator
-from typing import BinaryIO, Final, NamedTuple
+from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
 
 from pychain.chain.header import HEADER_BYTES
-from pychain.daemon.store.block_files import MAGIC, RECORD, BodyLocation
+from pychain.daemon.store.block_files import MAGIC, RECORD, SECTOR_BYTES, BlockFiles, BodyLocation, Position
+
+if TYPE_CHECKING:
+    from _typeshed import WriteableBuffer
 
 SEARCH_BYTES: Final = 64 << 10
 """How much is read at a time in the search for the next magic."""
@@ -26,6 +32,23 @@ class Gap(NamedTuple):
 
 
 Record = tuple[BodyLocation, bytes]
+
+
+class PatchyFile(io.FileIO):
+    """A file whose unreadable sectors read as zeros, so that they cost only the blocks in them."""
+
+    def readinto(self, buffer: WriteableBuffer, /) -> int:
+        view, start = memoryview(buffer), self.tell()
+        sector = view[: SECTOR_BYTES - start % SECTOR_BYTES]
+        for part in (view, sector):
+            try:
+                return os.readv(self.fileno(), [part])
+            except OSError as error:
+                if error.errno != errno.EIO:
+                    raise
+        sector[:] = bytes(len(sector))
+        self.seek(start + len(sector))
+        return len(sector)
 
 
 def scan_records(source: BinaryIO, file: int, start: int, end: int, max_block_bytes: int) -> Iterator[Record | Gap]:
@@ -44,6 +67,20 @@ def scan_records(source: BinaryIO, file: int, start: int, end: int, max_block_by
         offset = source.seek(_find_magic(source, offset + 1, end))
     if intact_end < end:
         yield Gap(file, intact_end, end)
+
+
+def find_intact_end(files: BlockFiles, start: Position) -> Position:
+    """Returns the position after the last intact record that follows `start`, or `start` if there is none."""
+    for number in reversed([number for number in files.numbers() if number >= start.file]):
+        offset, size = start.offset if number == start.file else 0, files.path(number).stat().st_size
+        if offset >= size:
+            continue
+        with io.BufferedReader(PatchyFile(files.path(number))) as source:
+            found = scan_records(source, number, offset, size, size)
+            end = max((record[0].end() for record in found if not isinstance(record, Gap)), default=None)
+        if end is not None:
+            return end
+    return start
 
 
 def _find_magic(source: BinaryIO, start: int, end: int) -> int:

@@ -9,8 +9,8 @@
    (see `deferred`).
 
 A crash before the commit point leaves bytes after the recorded end of the block files. Nothing refers to them, and the
-next open truncates them. A crash after it loses nothing. So the store always holds the state after a whole commit: the
-last one that returned, or the one that was in progress. The index never points to an unsynced body.
+next open cuts off a torn record. A crash after it loses nothing. So the store always holds the state after a whole
+commit: the last one that returned, or the one that was in progress. The index never points to an unsynced body.
 
 **The journal.** Accounts, transaction locations and account histories have random keys, so writing them to their tables
 is slow. A commit only appends them to the `journal`, and keeps a copy in the `memtable`. Between commits, `tend` moves
@@ -33,6 +33,7 @@ be consistent with each other, belong to the event loop's thread.
 
 from __future__ import annotations
 
+import logging
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -46,6 +47,7 @@ from pychain.consensus.state import Account, Reward
 from pychain.daemon.store import schema
 from pychain.daemon.store.block_files import ROLL_BYTES, START, AppendResult, BlockFiles, BodyLocation, Position
 from pychain.daemon.store.block_rows import BlockReader, BlockRows
+from pychain.daemon.store.block_scanner import find_intact_end
 from pychain.daemon.store.cache import CACHED_BYTES
 from pychain.daemon.store.environment import DATA_FILE, MAP_BYTES, Environment
 from pychain.daemon.store.journal import replay
@@ -63,6 +65,8 @@ from pychain.daemon.store.transfer_log import FileLog
 from pychain.daemon.store.writing import Counters, prepare_changes, write_batch
 from pychain.ledger.store import Batch, DamagedBlockError, DamagedStoreError, IndexSlice, StoreError, TransactionPlace
 from pychain.system.files import make_directory, sync_directory
+
+_log = logging.getLogger(__name__)
 
 CACHE_BYTES = 256 << 20
 """The default memory budget. Half is for the memtable, and half for the account cache."""
@@ -175,7 +179,7 @@ class LmdbStore:
         return version
 
     def _recover(self, version: int, cached_accounts: int) -> None:
-        """Recover from a crash, by replaying the journal and truncating uncommitted blocks."""
+        """Recover from a crash, by replaying the journal and cutting off a torn block."""
         environment, tables = self._environment, self._tables
         self._blocks: BlockReader = block_reader(environment, tables, version)
         if isinstance(self._blocks, BlockRows):
@@ -192,10 +196,26 @@ class LmdbStore:
         if not self._read_only:
             # LMDB syncs the contents of its file, but not the directory entry of a new file.
             sync_directory(environment.directory)
-            # Anything after the committed end was appended by a commit that never reached its commit point. This comes
-            # last, so that a start that finds damage leaves everything to `pychain chain reindex`.
+            # This comes last, so that a start that finds damage leaves everything to `pychain chain reindex`.
             if self._stored is None:
-                self._files.truncate(self._end)
+                self._cut_torn_record()
+
+    def _cut_torn_record(self) -> None:
+        """Truncate the block files after their last intact record, and continue there.
+
+        Intact records after the committed end are usually those of an interrupted commit. But an index that was put
+        back from an older copy looks the same, and then they may be the only copy of the newest blocks.
+        """
+        committed, self._end = self._end, find_intact_end(self._files, self._end)
+        self._files.truncate(self._end)
+        if self._end != committed:
+            self._files.sync(self._end.file)
+            _log.warning(
+                "%s does not know the last blocks in %s, which is harmless after a crash or `pychain restore`. If you "
+                "have replaced state/ with an older copy, stop the node and run `pychain chain reindex`",
+                self._environment.directory / DATA_FILE,
+                self._files.path(self._end.file),
+            )
 
     def report_damage_to(self, on_damage: Callable[[DamagedStoreError], None]) -> None:
         """Call `on_damage` whenever a read or a write finds a damaged row, in the thread that has found it."""

@@ -82,6 +82,9 @@ def test_crash_at_any_point_of_a_commit_leaves_a_consistent_store(
     if crash_point in ("half of the body", "before the sync"):
         lose_power(BlockFiles(tmp_path / "blocks").path(last + 1))
     model, reached = Model(), last + 1 if crash_point == "done" else last
+    # A whole body stays, although the index lacks it.
+    is_synced = crash_point in ("before the directory", "before the index", "before the commit")
+    unindexed = [last + 1] if is_synced or (crash_point, lose_power) == ("before the sync", keep_file) else []
     for number in (reached, last + 1, last + 2):
         commit_up_to(tmp_path, number, roll_bytes=1)
         store = LmdbStore(tmp_path, GENESIS, roll_bytes=1)
@@ -89,8 +92,8 @@ def test_crash_at_any_point_of_a_commit_leaves_a_consistent_store(
         assert store.damaged == ()
         assert last_batch_number(store) == number
         assert sum(path.stat().st_size for path in (tmp_path / "blocks").iterdir()) == sum(
-            RECORD_HEAD_BYTES + len(model.series.body(stored)) for stored in range(number + 1)
-        ), "something is left of the interrupted commit"
+            RECORD_HEAD_BYTES + len(model.series.body(stored)) for stored in (*range(number + 1), *unindexed)
+        ), "a torn record is left, or a whole one is gone"
         assert_same(store, model.at(number), model.series)
         store.close()
 
