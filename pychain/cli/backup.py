@@ -50,7 +50,7 @@ def command(context: Context, file: Path) -> None:
     about = saved.description
     name = "standard output" if file == STANDARD else str(saved.file)
     if about.damage:
-        more = f" This is the first of {len(about.damage)} faults." if about.damage[1:] else ""
+        more = f" This is the first of at least {len(about.damage)} faults." if about.damage[1:] else ""
         kept = "" if saved.file == file else f", and not to {file}"
         raise PychainError(
             f"{about.damage[0]}.{more} The backup has the keys and all else that could be read. It was written to "

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import gzip
 import io
 import itertools
@@ -25,7 +26,8 @@ from pychain.base.errors import PychainError
 from pychain.daemon.backup.archive import ArchiveError, ArchiveReader, Description, small_file, write_archive
 from pychain.daemon.backup.store_copy import StoreCopy
 from pychain.daemon.datadir import DataDirectory
-from pychain.daemon.store import LmdbStore
+from pychain.daemon.store import LmdbStore, inspection
+from pychain.daemon.store.block_files import SECTOR_BYTES
 from pychain.daemon.store.inspection import check_store
 from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 from tests.cli.stopped_node import HEIGHT, MINER, SPEC, answers, copy_stopped_node, find_order, flip_bit, pay
@@ -87,7 +89,7 @@ def test_every_file_is_kept_with_its_mode_except_those_that_the_node_makes(shell
     Path("node/run.sh").chmod(0o755)
     expected = read_tree(Path("node"))
     write_files("node", ".lock", "wallets/a.lock", "contacts.lock", "node.log", "node.log.1", "ready.json", ".cookie")
-    write_files("node", "apps/shop.sqlite", "apps/shop.sqlite-wal", "lost+found/12")
+    write_files("node", "apps/shop.sqlite", "apps/shop.sqlite-wal", "apps/shop.sqlite.new", "lost+found/12")
     assert "secret keys" in shell.ok("backup", "b.tar", *DEV).out
     shell.ok("restore", "b.tar", "--datadir", "new")
     assert read_tree(Path("new")) == expected
@@ -185,6 +187,27 @@ def test_damaged_chain_goes_to_another_file_and_keeps_the_last_backup(shell: She
     assert Path("b.tar").read_bytes() == good
     assert "pychain chain reindex" in shell.ok("restore", "b.tar.damaged", "--datadir", "new").out
     assert read_tree(Path("new")) == without_log(read_tree(Path("node")))
+
+
+@pytest.mark.wide
+def test_unreadable_first_sector_of_the_state_is_saved_as_zeros_and_repaired(
+    shell: Shell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    copy_stopped_node(Path("node"))
+    index, pread = Path("node/state/data.mdb"), os.pread
+    status, content = index.stat(), index.read_bytes()
+
+    def pread_or_fail(descriptor: int, count: int, offset: int) -> bytes:
+        if offset < SECTOR_BYTES and os.path.samestat(os.fstat(descriptor), status):
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return pread(descriptor, count, offset)
+
+    monkeypatch.setattr(os, "pread", pread_or_fail)
+    monkeypatch.setattr(inspection, "run_in_child", lambda function, *args, **kwargs: function(*args, **kwargs))
+    assert "pychain chain reindex" in shell.fails(EXIT_FAILURE, "backup", "b.tar", *DEV)
+    shell.ok("restore", "b.tar.damaged", "--datadir", "new")
+    assert Path("new/state/data.mdb").read_bytes() == bytes(SECTOR_BYTES) + content[SECTOR_BYTES:]
+    assert "paid twice" in shell.ok("chain", "reindex", "--json", *DEV).json["lost"][0]
 
 
 def test_chain_on_a_missing_disk_does_not_replace_the_last_backup(shell: Shell) -> None:

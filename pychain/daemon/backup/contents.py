@@ -21,7 +21,7 @@ _LEFT_OUT: Final = re.compile(
         [
             r"(wallets/|shared/)?[^/]*\.lock|state/lock\.mdb",
             r"node\.log(\.\d+)?|ready\.json|\.cookie",
-            r"apps/[^/]+\.sqlite(-wal|-shm|-journal)?",
+            r"apps/[^/]+\.sqlite(\.new)?(-wal|-shm|-journal)?",
             r"state/converting|(state/)?reindexing|\.restoring\.part",  # what an interrupted command has left
             rf"([^/]+/)?{re.escape(LOST_AND_FOUND)}",
             rf"{re.escape(RECORD_FILE)}(\.part)?",  # the backup has a new one

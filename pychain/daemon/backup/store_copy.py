@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 from pychain.daemon.backup.archive import CHUNK_BYTES, Member
 from pychain.daemon.datadir import is_in_use
 from pychain.daemon.rlimit import raise_descriptor_limit
+from pychain.daemon.store.block_files import SECTOR_BYTES
 from pychain.daemon.store.environment import MAP_BYTES, Environment
 from pychain.daemon.store.inspection import height_reader
 from pychain.ledger.store import DamagedStoreError, StoreError
@@ -132,6 +133,18 @@ class StoreCopy:
             except OSError as error:
                 if not self._is_damaged:
                     raise OSError(error.errno, error.strerror, str(self._datadir / name)) from None
-                chunk = b""
-            # A node that starts meanwhile cuts off the blocks of an unfinished commit.
+                chunk = _read_sectors(file.descriptor, offset, offset + count)
+            # A node that starts meanwhile cuts off a torn record.
             yield chunk.ljust(count, b"\0")
+
+
+def _read_sectors(descriptor: int, start: int, end: int) -> bytes:
+    """Read a part of a file sector by sector, with zeros for those that the disk cannot read."""
+    sectors = []
+    for offset in range(start, end, SECTOR_BYTES):
+        count = min(SECTOR_BYTES, end - offset)
+        try:
+            sectors.append(os.pread(descriptor, count, offset))
+        except OSError:
+            sectors.append(bytes(count))
+    return b"".join(sectors)

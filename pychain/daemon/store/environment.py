@@ -242,9 +242,14 @@ class Environment:
             raise self._convert(error) from error
 
     def _check_header_pages(self) -> None:
-        if has_wrong_page_size(self.directory / DATA_FILE):
+        file = self.directory / DATA_FILE
+        try:
+            is_size_wrong, is_id_wrong = has_wrong_page_size(file), has_wrong_transaction_id(file)
+        except OSError as error:
+            raise self.damaged(f"its header cannot be read ({error.strerror})") from error
+        if is_size_wrong:
             raise self.damaged("its header has a wrong page size")
-        if has_wrong_transaction_id(self.directory / DATA_FILE):
+        if is_id_wrong:
             self.uncertain_commit = self.damaged("its header has a wrong transaction id")
             if self._extends:
                 raise self.uncertain_commit

@@ -6,6 +6,7 @@ can bring back the previous commit without an error, and a wrong page size looks
 
 from __future__ import annotations
 
+import errno
 import os
 import struct
 from pathlib import Path
@@ -47,7 +48,10 @@ def has_wrong_transaction_id(file: Path) -> bool:
 
 
 def _read_headers(file: Path) -> tuple[_Header | None, _Header | None]:
-    """Returns both headers, with None for one that is unreadable, because LMDB reports that itself."""
+    """Returns both headers, with None for one that is missing or invalid, because LMDB reports that itself.
+
+    Raises OSError if the disk cannot read one.
+    """
     previous = None
     try:
         with file.open("rb", buffering=0) as opened:
@@ -58,7 +62,9 @@ def _read_headers(file: Path) -> tuple[_Header | None, _Header | None]:
                 if headers == previous:
                     return headers
                 previous = headers
-    except OSError:
+    except OSError as error:
+        if error.errno == errno.EIO:
+            raise
         return None, None
 
 
