@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 import time
@@ -113,6 +114,12 @@ def test_libsodium_gives_the_verdicts_of_consensus_without_a_warning(case, monke
     faults = CoreFaults()
     play(case.make(), DifferentialDriver)
     assert faults.warnings() == []
+
+
+def test_environment_variable_turns_the_signature_kernels_off() -> None:
+    code = "from pychain.native.signatures import has_signature_kernel; print(has_signature_kernel())"
+    environment = os.environ | {"PYCHAIN_KERNEL": "ed25519:libsodium"}
+    assert subprocess.check_output([sys.executable, "-c", code], env=environment, text=True, timeout=300) == "False\n"
 
 
 REJECT_EVERYTHING = """

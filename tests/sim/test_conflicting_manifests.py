@@ -97,9 +97,11 @@ def test_conflicting_manifests_undo_no_change_and_one_decision_resolves_them(see
                     assert is_resolving or set(now.apps.get("land", ())) >= set(before.apps.get("land", ()))
                     last_manifests[host.name] = now
 
-    def submit(host: Host, change: Change) -> None:
+    def submit(host: Host, change: Change, base: ManifestSet | None = None) -> None:
         wall_s = random.choice([0, SPEC.genesis_time + random.randrange(10**6)])
-        signed = sign_change(admin.key, manifest_of(host), wall_s, change)
+        if base is not None:  # the API accepts only a serial above the node's
+            wall_s = max(each.serial for each in manifest_of(host).all) + 1
+        signed = sign_change(admin.key, base or manifest_of(host), wall_s, change)
         host.api.call("submitmanifest", signed.message.body.hex(), signed.message.signature.hex())
         revoked.update(signed.revoked)
         upgrades.update(upgrades_of(manifest_of(host)))
@@ -138,6 +140,18 @@ def test_conflicting_manifests_undo_no_change_and_one_decision_resolves_them(see
     assert (final.has_conflict, final.revoked, upgrades_of(final)) == (False, revoked, upgrades)
     assert {manifest_of(host).digest for host in members} == {final.digest}
     assert final.values.items() >= used_by_all.items()
+
+    # After a partition the nodes disagree on each contested value. Here an outdated copy contests one that all use.
+    for file, base in ((b"in use", None), (b"outdated", final)):
+        submit(random.choice(hosts[:2]), Change(apps={"shop": ((1, file),)}), base)
+        run_and_check(2)
+    submit(hosts[0], Change(revoked=["suspect"]))
+    run_and_check(2)
+    used_by_all = common_values(members)
+    assert (manifest_of(hosts[0]).has_conflict, used_by_all["app/shop"]) == (True, ((1, b"in use"),))
+    submit(hosts[0], resolving_change(hosts[0]))
+    run_and_check(2)
+    assert (manifest_of(hosts[0]).has_conflict, common_values(members)) == (False, used_by_all)
 
 
 class TwoCopies:

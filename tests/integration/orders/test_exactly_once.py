@@ -35,6 +35,16 @@ AMOUNT = 500
 ORDERS_PER_BLOCK = 10
 BATCH_PAYERS, BATCHES, BATCH = 6, 2, 20
 """A batch is so large that a worker checks its signatures, which gives a signal the time to arrive."""
+SLOW_BATCH_CHECKS = f"""
+import time
+from pychain import native
+verify = native.verify_strict_batch
+def verify_slowly(keys, *args, **options):
+    time.sleep(0.1 if len(keys) >= {BATCH} else 0)
+    return verify(keys, *args, **options)
+native.verify_strict_batch = verify_slowly
+"""
+"""Runs in the node, because a signal often misses a check that takes a millisecond."""
 
 
 class PayerProcess:
@@ -144,7 +154,7 @@ def send_batches(client: BlockingClient, batches: list[list[Call]], paid: dict[s
 def test_orders_in_batches_are_paid_exactly_once_across_stops(tmp_path: Path, signals: list[signal.Signals]) -> None:
     paid: dict[str, str] = {}
     with ExitStack() as stack:
-        node = stack.enter_context(Daemon(tmp_path, network="dev")).wait_ready()
+        node = stack.enter_context(Daemon(tmp_path, SLOW_BATCH_CHECKS, network="dev")).wait_ready()
         for number, node_signal in enumerate(signals):
             with BlockingClient.connect(datadir=tmp_path) as client, ThreadPoolExecutor(BATCH_PAYERS) as threads:
                 batches, before = [sign_batches(client, payer, str(number)) for payer in range(BATCH_PAYERS)], len(paid)
@@ -152,7 +162,7 @@ def test_orders_in_batches_are_paid_exactly_once_across_stops(tmp_path: Path, si
                 while len(paid) == before and not all(each.done() for each in sending):
                     time.sleep(0.001)
                 node.stop(node_signal)
-            node = stack.enter_context(Daemon(tmp_path, network="dev")).wait_ready()
+            node = stack.enter_context(Daemon(tmp_path, SLOW_BATCH_CHECKS, network="dev")).wait_ready()
             with BlockingClient.connect(datadir=tmp_path) as client:
                 node.rpc("generatetoaddress", 1, MINER)
                 for payer, of_payer in enumerate(batches):
