@@ -30,9 +30,9 @@ class ClientError(PychainError):
     uncertain_txids: Sequence[str] = ()
     """If this error has ended a payment: the further transfers that the node may have, because an answer was lost."""
     uncertain_transfers: Sequence[bytes] = ()
-    """The signed bytes of `uncertain_txids`. It is always safe to submit them again."""
+    """The signed bytes of `uncertain_txids`. Either submit them again or repeat the call, but not both."""
     idempotency_key: str | None = None
-    """If this error has ended `pay` or `send`: the call's key. Repeating the call with it never pays twice."""
+    """If this error has ended `pay` or `send`: the key with which to repeat the call on the same node."""
 
 
 class UnreachableError(ClientError):
