@@ -135,7 +135,10 @@ class Connection:
     async def _next_event(self) -> object:
         """Returns the next part of the response. Raises ConnectionResetError if the connection has ended."""
         while (event := self._http.next_event()) is h11.NEED_DATA:
-            self._http.receive_data(await self._transport.read())
+            data = await self._transport.read()
+            if not data and self._http.their_state is h11.SEND_RESPONSE and not self._http.trailing_data[0]:
+                raise ConnectionResetError("it sent no answer")  # h11's own error only describes its state machine.
+            self._http.receive_data(data)
         if isinstance(event, h11.ConnectionClosed):
             raise ConnectionResetError("the answer ended early")
         return event

@@ -300,7 +300,7 @@ def test_request_is_a_json_post_with_basic_auth() -> None:
         (http_response(b"[]"), "the answer is not JSON-RPC"),
         (http_response(b'{"error": 5}'), "the answer is not JSON-RPC"),
         (http_response(b"\xff"), "the answer is not JSON-RPC"),
-        (b"", "closed the connection"),
+        (b"", "closed the connection: it sent no answer"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc", "closed the connection"),
         (b"SSH-2.0-OpenSSH_9.2\r\n", "closed the connection"),
         (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", "closed the connection"),
