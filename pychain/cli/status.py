@@ -12,7 +12,7 @@ from pychain.base.text import format_age, format_hash_rate, format_offset, forma
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json
 from pychain.client import Client
-from pychain.client.endpoint import remote_url_of
+from pychain.client.endpoint import remote_url_of, serves_web, tls_of
 from pychain.client.results import ChainInfo, Connections, MempoolInfo, MiningInfo
 from pychain.daemon.backup.record import last_backup_time
 from pychain.daemon.closed import holds_network_key
@@ -50,6 +50,8 @@ def command(context: Context) -> None:
             facts | {"warnings": warnings, "explorer": explorer, "remote": remote, "datadir": str(context.datadir)}
         )
     else:
+        if serves_web(context.datadir) and (tls := tls_of(context.datadir)) is not None:
+            remote = tls.remote_url  # A card does not work on the plain port.
         print_facts(
             [
                 ("network", chain.chain),

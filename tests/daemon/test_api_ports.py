@@ -6,10 +6,13 @@ import json
 import socket
 import subprocess
 import sys
+from contextlib import redirect_stdout
+from io import StringIO
 from pathlib import Path
 
 import pytest
 
+from pychain.cli.main import run
 from pychain.client import UnreachableError, endpoint_of
 from tests.api.visitor import BrowserClient
 from tests.daemon.process import TIMEOUT_S, Daemon
@@ -63,6 +66,10 @@ def check_address_change(root: Path) -> None:
         assert (ready["api"].rpartition(":")[0], ready["api_tls"]) == ("http://127.0.0.1", "https://127.0.0.1:4001")
         assert BrowserClient(ready["api_tls_remote"], OLD_IP).get("/web/login").status == 200
         assert BrowserClient(ready["api_remote"], OLD_IP).get("/web/login").status == 403
+        # `status` must show the URL at which a card can log in.
+        with redirect_stdout(StringIO()) as status:
+            assert run(["status", "--datadir", str(specific.datadir)]) == 0
+        assert f"from other machines {ready['api_tls_remote']}" in status.getvalue()
         # A node of version 0.4 writes its LAN address into the ready file, and a client must still accept it.
         (root / ".cookie").write_text("__cookie__:secret")
         (root / "ready.json").write_text(json.dumps({"api": ready["api_remote"]}))
