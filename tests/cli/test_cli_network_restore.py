@@ -251,7 +251,9 @@ def test_revocation_reaches_a_member_on_the_other_side_of_a_hard_fork(shell: She
         shell.ok("network", "name", "carl", ADDRESS, "--datadir", "a")
         with Daemon(tmp_path / "anna", connect_only=True).wait_ready() as anna:
             anna.rpc("generatetoaddress", 4, ADDRESS)
-            assert "0 members" in shell("network", "revoke", "carl", "--datadir", "a").err
+            warning = shell("network", "revoke", "carl", "--datadir", "a").err
+            assert "0 members" in warning
+            assert "If the network has other nodes" in warning, "a restored directory cannot know that it has any"
             admin.rpc("addnode", anna.p2p, "onetry")
             admin.wait_until(lambda: "other_rules" in admin.log)
             assert read_manifest(anna.datadir).revoked == {"carl"}

@@ -89,8 +89,9 @@ class Administration:
         is_only_node = not peers and not self._may_have_members()
         if warns and not reached and not is_only_node:
             text = (
-                "the change has reached 0 members, so it applies only to this node for now. Leave the node running, or "
-                "connect it to a member with `pychain peers add HOST`, and then check `pychain status`"
+                "the change has reached 0 members, so it applies only to this node for now. If the network has other "
+                "nodes, leave this one running, or connect it to a member with `pychain peers add HOST`, and then "
+                "check `pychain status`"
             )
             warn(self.context.add_options_to_hints(text))
         return Reach(len(reached), is_only_node)
