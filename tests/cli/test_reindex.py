@@ -168,7 +168,9 @@ def test_damaged_block_is_refused_until_the_loss_is_allowed(shell: Shell, datadi
     message = assert_refused(shell, datadir)
     for part in (f"block 5 ({hash_hex(MAIN[4].hash)})", "blk00000.dat", "backup", "--allow-loss"):
         assert part in message
-    assert "block 5" in assert_rebuilt(shell, datadir, MAIN[:4], "--allow-loss")[0]
+    warning = assert_rebuilt(shell, datadir, MAIN[:4], "--allow-loss")[0]
+    for part in ("block 5", "payments are undone", "idempotency key", "Keep your last backup"):
+        assert part in warning
 
 
 def test_lost_end_of_the_block_files_is_refused(shell: Shell, datadir: Path) -> None:

@@ -45,6 +45,11 @@ from pychain.system.owners import give_to_owner
 WORK_DIRECTORY: Final = "reindexing"
 _DATA_FILE: Final = "data.mdb"
 _LOCK_FILE: Final = "lock.mdb"
+_LOSS_ADVICE: Final = (
+    "Unless a peer has the lost blocks, their payments are undone. An order that is repeated under its idempotency key "
+    "can still return the old txid without paying, so check it with `gettransferstatus`. Keep your last backup under "
+    "another name, because it may have these blocks and the next backup would replace it"
+)
 _RESTORE_ADVICE: Final = "Restore a backup with `pychain restore FILE --datadir NEW`"
 
 
@@ -164,7 +169,8 @@ async def _build(
                 f"{loss.text}; nothing was changed. {_RESTORE_ADVICE}, or run `pychain chain reindex --allow-loss`, "
                 "after which peers can supply the rest"
             )
-        lost = [*([] if loss is None else [loss.text]), *lost]
+        if loss is not None:
+            lost.insert(0, f"{loss.text}. {_LOSS_ADVICE}" if loss.is_certain else loss.text)
         lost += describe_lost_tables(old, datadir / "state", chain.rulebook)
         # Genesis is recorded again, because an intact copy may have turned up. If none has, the node now finds the
         # damage among the newest bodies at its start, and repairs it from the spec.
