@@ -203,6 +203,7 @@ def test_link_warns_about_a_host_that_will_not_work(
 ) -> None:
     result = shell("network", "link", name, "--url", f"https://{host}:8443")
     assert (result.code, "api_allowed_hosts" in result.err, "host name" in result.err) == (0, is_refused, advises_name)
+    assert ("cannot be made again" in result.err) == advises_name
 
 
 def test_revoked_account_keeps_its_name_in_tables_and_imports(shell: Shell, node: Daemon) -> None:

@@ -90,7 +90,7 @@ def create(context: Context, name: str, block_time: int, port: int | None, is_op
             _backup_advice(name),
         ]
         if web:
-            lines.append(f"The node's settings are in {datadir / CONFIG_FILE}. Add a host name before you print cards.")
+            lines.append(f"The node's settings are in {datadir / CONFIG_FILE}. Add a host name before you make cards.")
         report(context, datadir, spec, "\n".join(lines))
 
 

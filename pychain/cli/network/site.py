@@ -90,11 +90,15 @@ def site_warnings(context: Context, site: Site) -> Iterator[str]:
             f'`api_allowed_hosts = ["{host}"]` to {context.datadir / CONFIG_FILE}, and restart the node'
         )
     if is_loopback(host):
-        yield f"only this machine can open {site.url}. For phones, give a host name with --url"
+        yield (
+            f"only this machine can open {site.url}. On a phone, open the node's address, and type a card's 12 words "
+            "or paste its link. Give further links a host name with --url"
+        )
     elif is_address:
         yield (
-            f"the links stop working when the address {host} changes. If the machine has a host name, make the "
-            f"links with --url https://HOST{_port_suffix(site.url)} before you print them"
+            f"the links stop working when the address {host} changes. People then open the new address, and type "
+            "their card's 12 words or paste their link. An account's link cannot be made again, but give further "
+            f"links a host name with --url https://HOST{_port_suffix(site.url)}"
         )
 
 
