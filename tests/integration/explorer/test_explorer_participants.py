@@ -282,3 +282,64 @@ def test_empty_block_causes_no_request_and_a_waiting_call_shows_the_warning(phon
         node.rpc("generatetoaddress", 1, payee)
         phone.wait_for_text("done")
         assert "--mine" not in phone.text
+
+
+@pytest.mark.wide
+def test_page_warns_if_its_requests_fail_while_its_stream_lives(phone: Browser, node: ClosedNetworkNode) -> None:
+    """An open stream survives whatever refuses only new connections, such as a new certificate."""
+    scan_card(phone, "/app/ballot/result?poll=lunch")
+    phone.until(lambda: phone.find(".stage") and phone.find("#pulse[data-state=live]"))
+    with phone.blocking("*/api/v1/*"):
+        node.call("dev_fund", address(dev_key(1)), 1)
+        node.generate(1)
+        phone.one("#pulse[data-state=away]")
+
+
+@pytest.mark.wide
+def test_form_that_is_changed_after_sending_does_not_look_saved(phone: Browser, node: ClosedNetworkNode) -> None:
+    scan_card(phone, "/app/ballot/open?poll=tea&poll=supper")
+    phone.until(lambda: phone.find(".choice"))
+    phone.find(".choice")[0].click()
+    tap(phone, "Send")
+    phone.wait_for_text("pending")
+    node.generate(1)
+    phone.wait_for_text("You do not need to send it again")
+    phone.find(".choice input")[0].send_keys(Keys.ARROW_DOWN)
+    assert (phone.find("button.sent"), "You do not need" in phone.text) == ([], False)
+    assert "Your changes are not sent yet" in phone.text
+    phone.find(".choice")[0].click()
+    assert (phone.texts("button.sent"), "not sent yet" in phone.text) == (["Send"], False)
+    tap(phone, "Remove")
+    assert "not sent yet" in phone.text
+
+
+@pytest.mark.wide
+def test_link_with_a_name_is_not_called_wrong_before_the_names_arrive(phone: Browser) -> None:
+    scan_card(phone, "/app/ballot/admit?poll=lunch&voter=anna&voter=ben")
+    with phone.blocking("*/api/v1/events*"):  # The names are read when the stream opens.
+        phone.driver.refresh()
+        phone.until(lambda: phone.find(".choice, .problem"))
+        assert phone.texts(".choice, .problem") == ["anna", "ben"]
+
+
+@pytest.mark.wide
+def test_late_refusal_from_before_a_typed_card_does_not_leave_the_form(phone: Browser) -> None:
+    phone.pass_warning(f"{phone.base}/#{PAPER}")
+    phone.wait_for_text("Your card is needed")
+    phone.js("""
+        const { identity } = await import("/js/identity.js");
+        const original = fetch;
+        await new Promise((onHeld) => {
+          window.fetch = async (url, options) => {
+            const answer = await original(url, options);
+            if (/views/.test(url) && !identity.node) {
+              await new Promise((release) => onHeld(identity.addEventListener("change", release)));
+            }
+            return answer;
+          };
+          identity.dispatchEvent(new Event("change"));  // The page then reads again.
+        });
+    """)
+    type_into(phone, "[name=secret]", mnemonic_of(SECRET) + "\n")
+    phone.until(lambda: phone.find(".choice, [name=amount]"))
+    assert phone.driver.current_url.endswith(PAPER)

@@ -160,9 +160,14 @@ def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(
     assert [each.text for each in phone.find("main .primary") if each.is_displayed()] == ["Confirm and send"]
     tap(phone, "Confirm and send")
     phone.wait_for_text("Sent 1.5 coins to")
+    assert phone.texts(".outcome .badge") == ["pending"]
     node.generate(1)
     assert node.call("getaccount", payee["address"])["balance"] == 150_000_000
-    phone.until(lambda: phone.texts(".tile .value")[:1] == ["3.5"])
+    phone.until(lambda: phone.texts(".tile .value")[:1] == ["3.5"] and phone.texts(".outcome .badge") == ["done"])
+    type_into(phone, "[name=amount]", "4")
+    type_into(phone, "[name=to]", "payee\n")
+    tap(phone, "Confirm and send")
+    phone.wait_for_text("Not sent: you do not have enough coins.")
 
 
 def test_second_link_replaces_the_stored_key_only_after_confirmation(phone: Browser, shell: Shell) -> None:

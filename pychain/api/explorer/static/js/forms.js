@@ -74,6 +74,16 @@ export class ParameterForm {
     return { schema, first: writeJson(first), field: field(schema, isTyped ? fitDraft(schema, old.field.draft()) : first, place) };
   }
 
+  /** Returns the content of all fields as one text, for comparing it with a later one. */
+  snapshot() {
+    return writeJson([...this.#parameters.values()].map((each) => each.field.draft?.() ?? null));
+  }
+
+  /** Calls `listener` whenever a person may have changed a field. Buttons and arrow keys cause no `input` event. */
+  onEdit(listener) {
+    for (const kind of ["input", "change", "click", "keydown"]) this.#fields.addEventListener(kind, listener);
+  }
+
   /** Returns all arguments. Throws a FieldError, and marks and focuses its field. */
   values() {
     return this.#read([...this.#parameters.keys()]);

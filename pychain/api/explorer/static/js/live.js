@@ -60,9 +60,16 @@ export class Live extends EventTarget {
     return this.#isOpen ? this.status : get("status");
   }
 
-  /** Reports that a request got no answer. A browser without a stream has no other way to notice that. */
+  /**
+   * Reports that a request got no answer. A browser without a stream has no other way to notice that. An open stream
+   * proves nothing either, because it survives a new certificate that makes all further connections fail.
+   */
   onNoAnswer() {
-    if (this.state !== "locked") return;
+    if (this.state === "locked") this.#reconnect();
+    else if (this.#isOpen) get("status").catch((error) => error.isTransient && this.#isOpen && this.#reconnect());
+  }
+
+  #reconnect() {
     this.#setState("away");
     this.#connect();
   }

@@ -24,8 +24,16 @@ const OVERDUE_POLL_S = 5;
 const NOBODY_MINES = "transfers are waiting";
 /** The bytes of a memo that remain for the arguments of a call with the longest names. */
 const ARGUMENT_BYTES = 440;
+const STATUS_WORDS = { pending: "Sent, and waiting to be saved. Please wait a moment.", done: "It has arrived and is saved. You do not need to send it again." };
+const EDITED_WORDS = { pending: "What you sent before is waiting to be saved. Your changes are not sent yet.", done: "What you sent before is saved. Your changes are not sent yet." };
 
 const problem = (...parts) => h("p", { class: "problem" }, parts);
+
+/** Returns the warning that nobody mines, or null if the node's status has none. */
+export function miningWarning(status) {
+  const line = status.warnings.find((each) => each.startsWith(NOBODY_MINES));
+  return line ? `Nothing is being saved at the moment. Tell the organiser: ${line}` : null;
+}
 
 class Item {
   element;
@@ -91,6 +99,8 @@ export class ActionItem extends Item {
   /** The last call that may have been sent: its `txid`, its `receipt`, and `isUnread` if the last read of that has failed. */
   #call = null;
   #warning = null;
+  /** The snapshot of the form when it was last sent. */
+  #sentFields = null;
 
   constructor(page, name, isAlone = false) {
     const send = h("button", { class: "button primary" }, "Send");
@@ -98,7 +108,7 @@ export class ActionItem extends Item {
     super(page, name, [send, sender], isAlone);
     this.#send = send;
     this.#sender = sender;
-    this.form.element.addEventListener("input", () => this.#markSent(false));
+    this.form.onEdit(() => this.#showCall());
     // A mined call changes only in a reorganisation.
     page.on("change", () => this.#isWaiting && this.#readReceipt());
     page.on("resync reorg", () => this.#readReceipt());
@@ -138,10 +148,10 @@ export class ActionItem extends Item {
     this.report(h("p", null, "Sending …"));
     try {
       const values = this.#shorten(await this.readValues());
+      this.#sentFields = this.form.snapshot();
       const sender = this.#sender.value;
       const txid = await (sender === OWN_KEY ? identity.node.app(app).send(this.name, values) : call("dev_callapp", app, this.name, values, Number(sender)));
       this.#call = { txid, receipt: { status: "pending", height: null } };
-      this.#markSent(true);
       this.#showCall();
       // The call's block may have arrived before the answer.
       if (live.changes !== changes) this.#readReceipt();
@@ -174,7 +184,7 @@ export class ActionItem extends Item {
     if (isOverdue || this.#call.isUnread || this.#call.receipt.doubt) this.#readReceipt();
     if (!isOverdue) return;
     const status = await this.page.get("status").catch(() => null);
-    if (status !== null) this.#warning = status.warnings.find((line) => line.startsWith(NOBODY_MINES)) ?? null;
+    if (status !== null) this.#warning = miningWarning(status);
     this.#showCall();
   }
 
@@ -196,12 +206,13 @@ export class ActionItem extends Item {
     if (this.#call === null) return;
     const { txid, receipt } = this.#call;
     const { status, reason, result, height, blockhash, doubt } = receipt;
-    const words = { pending: "Sent, and waiting to be saved. Please wait a moment.", done: "It has arrived and is saved. You do not need to send it again." };
+    const isEdited = this.form.snapshot() !== this.#sentFields;
+    const words = isEdited ? EDITED_WORDS : STATUS_WORDS;
     const isPending = status === "pending";
-    if (!isPending && status !== "done") this.#markSent(false);
+    this.#markSent(!isEdited && (isPending || status === "done"));
     this.report(
-      doubt ? problem(withNames(doubt)) : h("p", { class: `verdict ${status}` }, statusBadge(status), " ", h("span", null, reason ? withNames(reason) : words[status])),
-      isPending && this.#warning && h("p", { class: "warning" }, "Nothing is being saved at the moment. Tell the organiser: ", this.#warning),
+      doubt ? problem(withNames(doubt)) : h("p", { class: `verdict ${status}${isEdited ? " earlier" : ""}` }, statusBadge(status), " ", h("span", null, reason ? withNames(reason) : words[status])),
+      isPending && this.#warning && h("p", { class: "warning" }, this.#warning),
       status === "done" && result !== null && framed(shape(result)),
       isPending && this.#status.development && this.#mineButton(),
       details(h("p", null, transactionLink(txid), height !== null && [" in block ", heightLink(height, blockhash)], " ", h("a", { href: `api/v1/${this.path}/receipts/${txid}` }, "JSON"))),
@@ -214,9 +225,11 @@ export class ActionItem extends Item {
   }
 }
 
-function reasonOf(error) {
+/** Returns why a form was not sent, in words for a participant. */
+export function reasonOf(error) {
   if (error instanceof FieldError) return `${error.message}.`;
   if (error.name === "CallError") return error.reason;
+  if (error.reason === "bad-tx-balance") return "you do not have enough coins.";
   // The error's own advice is to reload the page, which would erase the form.
   if (error.isTransient && !error.code) return "the node does not answer. Check your connection, and try again.";
   return /^unknown-sender: .* was revoked/.test(error.message) ? "your card was revoked. Ask the organiser for a new one." : error.message;

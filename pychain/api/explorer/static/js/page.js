@@ -66,7 +66,10 @@ export class Page {
 
   /** Reads a REST resource. The request is cancelled when the page ends. */
   get(path, parameters) {
-    return get(path, parameters, this.#ended.signal);
+    return get(path, parameters, this.#ended.signal).catch((error) => {
+      if (error.isTransient && !this.isEnded) this.live.onNoAnswer();
+      throw error;
+    });
   }
 
   /** Like `get`, but returns null if the node hides the resource from this reader. */
@@ -132,10 +135,12 @@ export class Page {
       }
       running = true;
       asked = false;
+      const { node } = identity;
       try {
         await load();
       } catch (error) {
-        if (!this.#ended.signal.aborted) this.#fail(error);
+        // A refusal of the previous key means nothing, and the new key has already asked for another run.
+        if (!this.isEnded && node === identity.node) this.#fail(error);
         const mayPass = !error.status || error.status === 429 || error.status >= 500;
         clearTimeout(retry);
         if (mayPass) retry = setTimeout(() => this.isEnded || this.live.state !== "live" || run(), RETRY_MS);

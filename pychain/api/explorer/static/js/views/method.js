@@ -11,6 +11,7 @@ import { findAddress } from "../forms.js";
 import { identity } from "../identity.js";
 import { linkTo, readLink, rememberLink, takeLink } from "../links.js";
 import { ActionItem, fillList, itemList } from "../methods.js";
+import { loadNames } from "../names.js";
 import { button, card, details, empty, heading, heightLink, keyed } from "../parts.js";
 import { docstring, framed, shape, withNames } from "../shapes.js";
 import { share } from "../share.js";
@@ -61,12 +62,14 @@ export function method(page) {
     return showWrongLink(home(), `${labelOf(app.name)} has no form or result "${page.part}" at the moment.`);
   };
 
-  const showAction = async () => {
+  const showAction = async ({ hasNames = false } = {}) => {
     const [schema, status] = [app.actions[page.part], await page.live.readStatus()];
     let given;
     try {
       given = readLink(schema, page.parameters, findAddress);
     } catch (error) {
+      // The link may have a name that this page has not read yet.
+      if (status.closed && !hasNames) return loadNames().then(() => showAction({ hasNames: true }));
       return showWrongLink(home(), `Nothing can be sent, because ${error.message}.`);
     }
     const obstacle = identity.isOn ? await askForKey() : status.development ? null : await findObstacle();

@@ -1,13 +1,15 @@
 /** `#/wallet`: the key of this browser, with its balance and a payment form, or the ways to get a key. */
 
+import { statusBadge } from "../calls.js";
 import { cardPrompt, homeOf, ownRevokedName, revokedCard, sentence, stableCard, takeActionLink } from "../card.js";
 import { h, patch } from "../dom.js";
 import { textField } from "../fields.js";
 import { coins, units, visible } from "../format.js";
 import { whileBusy } from "../forms.js";
 import { identity } from "../identity.js";
+import { miningWarning, reasonOf } from "../methods.js";
 import { addressOf, loadNames, nameOf } from "../names.js";
-import { accountLink, button, copyButton, facts, heading, question, transactionLink } from "../parts.js";
+import { accountLink, button, copyButton, details, facts, heading, question, transactionLink } from "../parts.js";
 import { addressCard, balanceTiles } from "./account.js";
 import { findObstacle } from "./key.js";
 
@@ -16,6 +18,7 @@ const PASSWORD_ADVICE = identity.needsPassword
   : "With a card you need no password. The people who run this site can get in with theirs, which is called an API password.";
 const KEY_ADVICE = "Your key is a list of secret words, also called the recovery phrase. This browser may forget them, so keep your card or write them down. Nothing else brings your account back.";
 const REVOKED_KEY_ADVICE = "This browser still has the words of the old card (its “recovery phrase”). You do not need them for a new card.";
+const PAYMENT_WORDS = { pending: "They are on their way.", done: "They have arrived.", unclear: "They may not have arrived. Look at “History” before you pay again." };
 
 export function wallet(page) {
   /** The page that needed a login, if one has led here. It is empty for the first page, and null if none has. */
@@ -86,7 +89,7 @@ async function withKey(page, node, status, onSent) {
     addressCard(address),
     balanceTiles(account, { isBrief: true }),
     h("p", { class: "sources" }, h("a", { href: `#/account/${address}` }, "History"), site || h("a", { href: "#/apps" }, "Applications")),
-    mayPay && paymentCard(node, onSent),
+    mayPay && paymentCard(page, node, onSent),
     keyCard(address),
   ];
 }
@@ -104,7 +107,7 @@ function unnamedCard(address) {
   return stableCard(`unnamed-${address}`, "This key has no name", h("p", null, text), h("p", { class: "hex" }, command), h("div", null, copyButton(command, "Copy the command")));
 }
 
-function paymentCard(node, onSent) {
+function paymentCard(page, node, onSent) {
   const to = textField({ name: "to", required: true, list: "names" });
   const amount = textField({ name: "amount", required: true, inputmode: "decimal" });
   const memo = h("input", { name: "memo", autocomplete: "off" });
@@ -116,8 +119,8 @@ function paymentCard(node, onSent) {
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     preparePayment(node, to.value, amount.value, memo.value).then(
-      (payment) => confirmPayment(node, payment, form, outcome, onSent),
-      (error) => outcome.replaceChildren(problem(`Not sent: ${error.message}`)),
+      (payment) => confirmPayment(page, node, payment, form, outcome, onSent),
+      (error) => outcome.replaceChildren(problem(`Not sent: ${reasonOf(error)}`)),
     );
   });
   return stableCard(`pay-${node.address}`, "Payment", form, outcome);
@@ -134,17 +137,17 @@ async function preparePayment(node, recipient, amountText, memo) {
   return { to, amount: units(amountText), memo, fee: await node.fee({ memo }) };
 }
 
-function confirmPayment(node, { to, amount, memo, fee }, form, outcome, onSent) {
+function confirmPayment(page, node, { to, amount, memo, fee }, form, outcome, onSent) {
   const send = async () => {
     outcome.replaceChildren("Sending …");
     try {
       const txid = await node.pay(to, amount, { memo });
       form.reset();
       onSent();
-      outcome.replaceChildren(`Sent ${coins(amount)} coins to `, accountLink(to), " in ", transactionLink(txid));
+      followPayment(page, outcome, { txid, to, amount });
     } catch (error) {
       if (error.txid) outcome.replaceChildren(problem("The node has not answered, so this payment may have been sent. Reload the page, and look it up before you pay again: "), transactionLink(error.txid));
-      else outcome.replaceChildren(problem(`Not sent: ${error.message}`));
+      else outcome.replaceChildren(problem(`Not sent: ${reasonOf(error)}`));
     }
   };
   const recipient = [nameOf(to) && h("strong", null, `${nameOf(to)} `), h("span", { class: "hex" }, to)];
@@ -155,6 +158,33 @@ function confirmPayment(node, { to, amount, memo, fee }, form, outcome, onSent) 
       else (outcome.replaceChildren(), form.elements.to.focus());
     }),
   );
+}
+
+/** Shows a sent payment in `outcome`, and updates its state until something else is shown there. */
+function followPayment(page, outcome, { txid, to, amount }) {
+  const element = h("div", { class: "receipt" });
+  let state = "pending", attempts = 0;
+  const show = (warning = null) => {
+    const verdict = h("p", { class: `verdict ${state}` }, statusBadge(state), ` Sent ${coins(amount)} coins to `, accountLink(to), `. ${PAYMENT_WORDS[state]}`);
+    patch(element, verdict, warning && h("p", { class: "warning" }, warning), details(h("p", null, transactionLink(txid))));
+  };
+  const update = async () => {
+    if (!element.isConnected) return;
+    const attempt = (attempts += 1);
+    // The next poll repeats a read that has failed.
+    const tx = await page.get(`tx/${txid}`, { include_dropped: true }).catch((error) => ({ error }));
+    const status = tx.confirmations === 0 && (await page.get("status").catch(() => null));
+    if (attempt !== attempts || (tx.error && tx.error.status !== 404)) return;
+    state = { 0: "pending", 1: "done" }[Math.sign(tx.confirmations)] ?? "unclear";
+    show(status && miningWarning(status));
+  };
+  const updateUnlessDone = () => state === "done" || update();
+  page.on("resync reorg", update);
+  page.on("change", updateUnlessDone);
+  page.poll(updateUnlessDone);
+  outcome.replaceChildren(element);
+  show();
+  update();
 }
 
 function keyCard(id, advice = KEY_ADVICE) {
