@@ -1,5 +1,6 @@
 /** The page about the API, from /openapi.json and /openrpc.json. All text is set as text, never as markup. */
 
+import { request } from "/js/requests.js";
 import { theme } from "/js/theming.js";
 
 const MAX_DEPTH = 8; // of nested schemas; none of ours is deeper
@@ -166,9 +167,9 @@ function filter(text) {
 }
 
 async function load(path) {
-  const response = await fetch(path);
-  if (!response.ok) throw new Error(`${path}: ${response.status} ${response.statusText}`);
-  return response.json();
+  const response = await request(path);
+  if (!response.ok) throw new Error(`${path}: status ${response.status}`);
+  return JSON.parse(response.text);
 }
 
 async function main() {

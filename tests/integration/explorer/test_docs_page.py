@@ -41,3 +41,6 @@ def test_docs_page_filters_and_fits_a_phone(node: ApiNode, browser: Browser) -> 
     assert all("tip" in words and "height" in words for words in found)
     browser.js("document.querySelectorAll('details').forEach(each => { each.open = true; })")
     assert browser.js("return document.documentElement.scrollWidth <= innerWidth")
+    style_js = "return getComputedStyle(document.querySelector(arguments[0]))[arguments[1]]"
+    assert browser.js(style_js, ".note a", "textDecorationLine") == "underline"
+    assert browser.js(style_js, ".group", "borderLeftWidth") == "0px", "the styles of forms must not apply here"

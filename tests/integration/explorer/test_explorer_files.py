@@ -56,6 +56,12 @@ def test_node_serves_the_file_under_a_strict_policy(node: ApiNode, name: str) ->
     assert "unsafe" not in policy
 
 
+def test_only_the_module_with_time_limits_sends_requests() -> None:
+    sending = re.compile(r"(?<!#)\bfetch\(|new (EventSource|XMLHttpRequest|WebSocket)")
+    scripts = (ROOT / "pychain" / "api").rglob("*.js")
+    assert [each.name for each in scripts if sending.search(each.read_text("utf-8"))] == ["requests.js"]
+
+
 def test_index_preloads_every_module() -> None:
     """Otherwise the browser discovers them one import at a time, with a round trip for each."""
     preloaded = re.findall(

@@ -57,6 +57,7 @@ def test_page_fits_every_screen_and_labels_its_elements(
         browser.view(screen)
         browser.until(lambda: browser.overflow <= 0 and browser.js(CLIPPED_TABLES_JS) == 0)
     assert browser.js(UNLABELLED_ELEMENTS_JS) == []
+    assert browser.js("return [...document.querySelectorAll('.steps a')].every(a => a.ariaLabel.includes(a.text))")
     assert browser.js("return document.querySelectorAll('h1').length") == 1
 
 

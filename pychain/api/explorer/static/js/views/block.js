@@ -46,7 +46,7 @@ async function read(page, name, offset) {
 }
 
 function top(header) {
-  const step = (hash, text, label, rel) => (hash ? h("a", { class: "button", href: `#/block/${hash}`, rel, "aria-label": label, title: `${label} (arrow key)` }, text) : null);
+  const step = (hash, text, label, rel) => (hash ? h("a", { class: "button", href: `#/block/${hash}`, rel, "aria-label": `${label}: ${text}`, title: `${label} (arrow key)` }, text) : null);
   return heading(
     `Block ${number(header.height)}`,
     chainStatus(header),
