@@ -277,3 +277,8 @@ def test_command_that_needs_the_room_of_revoked_accounts_prints_them(
         result = shell("network", "link", "new", *URL)
     assert (result.code, len(before), read_manifest(datadir).revoked_accounts) == (0, 3, {})
     assert all(f"{each['name']}  {each['address']}" in result.err for each in before)
+
+
+def test_advice_to_use_a_host_name_keeps_the_path_of_a_proxy(shell: Shell) -> None:
+    result = shell("network", "link", "proxied", "--url", "https://192.0.2.1:8443/class")
+    assert "--url https://HOST:8443/class" in result.err

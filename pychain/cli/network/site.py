@@ -98,13 +98,14 @@ def site_warnings(context: Context, site: Site) -> Iterator[str]:
         yield (
             f"the links stop working when the address {host} changes. People then open the new address, and type "
             "their card's 12 words or paste their link. An account's link cannot be made again, but give further "
-            f"links a host name with --url https://HOST{_port_suffix(site.url)}"
+            f"links a host name with --url https://HOST{_port_and_path(site.url)}"
         )
 
 
-def _port_suffix(url: str) -> str:
-    port = urlsplit(url).port
-    return "" if port is None else f":{port}"
+def _port_and_path(url: str) -> str:
+    parts = urlsplit(url)
+    port = "" if parts.port is None else f":{parts.port}"
+    return port + parts.path.rstrip("/")
 
 
 def _is_ip_address(host: str) -> bool:
