@@ -359,6 +359,7 @@ json_values = st.recursive(
 )
 
 
+@pytest.mark.wide
 @given(
     request=st.fixed_dictionaries(
         {},

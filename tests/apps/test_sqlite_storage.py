@@ -156,6 +156,7 @@ def test_write_ahead_log_shrinks_after_a_large_block(tmp_path: Path) -> None:
         assert (tmp_path / "app-wal").stat().st_size <= MAX_LOG_BYTES
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "statement",
     [

@@ -267,6 +267,7 @@ def test_invalid_settings_never_select_another_directory(shell: Shell) -> None:
 # --- a running node
 
 
+@pytest.mark.wide
 def test_node_goes_on_while_the_reader_of_a_pipe_waits(shell: Shell, tmp_path: Path) -> None:
     """The node's checkpoint replaces the log that had the first key, and its commits free the pages of the copy."""
     write_files("node", "a-large-file")
@@ -516,6 +517,7 @@ def test_backup_that_is_killed_after_any_write_leaves_a_whole_backup(shell: Shel
     assert sorted(os.listdir(states[1])) == ["b.tar", "node"]
 
 
+@pytest.mark.wide
 def test_restore_that_is_killed_after_any_write_can_be_repeated(shell: Shell) -> None:
     disk = prepare_kills(shell)
     shutil.rmtree(disk / "node")

@@ -251,6 +251,7 @@ def test_file_of_a_newer_version_is_refused_and_kept(shell: Shell, name: str) ->
     )
 
 
+@pytest.mark.wide
 def test_close_refuses_a_directory_with_another_network(shell: Shell) -> None:
     shell.ok("network", "create", "lab", "--open", "--datadir", "spec")
     LmdbStore(Path("chain"), bytes(32)).close()

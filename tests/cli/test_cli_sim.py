@@ -291,6 +291,7 @@ def kill_own_process(cell: Cell) -> Report:
     raise AssertionError(cell)
 
 
+@pytest.mark.wide
 def test_sweep_reports_a_killed_worker(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sweeps, "run_cell", kill_own_process)
     assert "a worker process was killed" in shell.fails(

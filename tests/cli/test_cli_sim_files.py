@@ -165,6 +165,7 @@ def test_replay_loads_the_recorded_plugin_files(shell: Shell, trace: str) -> Non
     assert shell("sim", "replay", trace).out == "identical\n"
 
 
+@pytest.mark.wide
 def test_replay_refuses_a_changed_plugin_unless_it_is_named(shell: Shell, trace: str) -> None:
     rules = Path("rules.py")
     rules.write_text(rules.read_text() + "\n# the same rule\n")

@@ -143,6 +143,7 @@ def test_command_reports_success_exactly_if_the_file_changed(
                 assert file.read_bytes() != before, context
 
 
+@pytest.mark.wide
 def test_create_reports_a_full_disk_and_an_unwritable_output(tmp_path: Path) -> None:
     """The disk is really full at first. Then the wallet fits, but its recovery phrase is printed to /dev/full."""
     create = f"{shlex.quote(sys.executable)} -m pychain wallet create --kdf interactive --datadir ."

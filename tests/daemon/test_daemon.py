@@ -210,6 +210,7 @@ def test_missing_c_core_is_reported_in_the_log_and_the_api(tmp_path: Path, quick
         assert node.stop() == 0
 
 
+@pytest.mark.wide
 def test_missing_c_core_needs_allow_slow_outside_dev_networks(tmp_path: Path, quick_spec: str) -> None:
     with Daemon(tmp_path / "node", HIDE_C_CORE, network=quick_spec, allow_slow=False) as refused:
         assert refused.wait() == 1
@@ -221,6 +222,7 @@ def test_missing_c_core_needs_allow_slow_outside_dev_networks(tmp_path: Path, qu
         assert dev.stop() == 0
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(("limit", "value"), [("AS", 200_000_000), ("AS", 1_000_000_000), ("NOFILE", 40)])
 def test_node_runs_under_low_resource_limits(tmp_path: Path, limit: str, value: int) -> None:
     """The directory was created by a node without limits."""

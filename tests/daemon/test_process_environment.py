@@ -31,6 +31,7 @@ def shell_prefix(line: str) -> tuple[str, ...]:
     return "sh", "-c", line, "sh"
 
 
+@pytest.mark.wide
 def test_inherited_ignored_signals_do_not_stop_the_node(tmp_path: Path) -> None:
     background = shell_prefix('trap "" INT HUP; exec "$@"')  # like `nohup` or a background job
     with Daemon(tmp_path / "node", prefix=background, network="dev").wait_ready() as node:
@@ -119,6 +120,7 @@ def test_node_runs_when_its_output_is_blocked_closed_or_full(
         os.close(each)
 
 
+@pytest.mark.wide
 def test_node_runs_with_closed_standard_streams(tmp_path: Path) -> None:
     closed = shell_prefix('exec "$@" <&- >&- 2>&-')
     datadir = tmp_path / "node"

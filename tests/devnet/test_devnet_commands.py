@@ -126,6 +126,7 @@ def test_fault_commands_work_on_a_detached_devnet(tmp_path: Path) -> None:
     assert not is_up(shell.directory)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
@@ -210,6 +211,7 @@ def test_killing_a_devnet_ends_all_its_processes(tmp_path: Path) -> None:
     wait_until(lambda: not is_up(shell.directory))
 
 
+@pytest.mark.wide
 def test_foreground_devnet_can_be_stopped_from_another_shell(tmp_path: Path) -> None:
     shell = Shell(tmp_path / "devnet")
     arguments = ["devnet", "up", "-n", "2", "--json", "--dir", str(shell.directory)]
@@ -245,6 +247,7 @@ def test_restart_works_from_another_working_directory(tmp_path: Path, monkeypatc
     assert absolute_network("race") == "race"
 
 
+@pytest.mark.wide
 def test_devnet_runs_with_a_closed_output_pipe(tmp_path: Path) -> None:
     """The output's reader exits early, as with `| head -n 1`."""
     read, write = os.pipe()

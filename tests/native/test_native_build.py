@@ -51,6 +51,7 @@ def test_unknown_attribute_raises_attribute_error() -> None:
         getattr(native, "kern" + "al")
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("name", [*KERNELS, "ed25519:libsodium"])
 def test_environment_variable_forces_a_kernel(name: str) -> None:
     done = run_python("from pychain import native; print(native.kernel)", PYCHAIN_KERNEL=f" {name} ,")
@@ -132,6 +133,7 @@ def build_command(tmp_path: Path) -> list[str]:
     return [sys.executable, "setup.py", str(ROOT / "csrc"), "build_ext", "--inplace", "--force"]
 
 
+@pytest.mark.wide
 @pytest.mark.skipif(not has_compiler(), reason="no C compiler here: nothing was built")
 def test_build_fails_if_the_module_cannot_be_loaded(tmp_path: Path, build_command: list[str]) -> None:
     """The linker accepts an undefined symbol, because Python's own symbols are resolved only at load time."""

@@ -306,6 +306,7 @@ def test_batch_finds_one_bad_signature_at_any_position(kernel: str, size: int) -
         assert verify_batch(tampered, threads=threads) == expected
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("share", [0.01, 0.1, 0.5, 0.9, 1.0])
 def test_batch_finds_many_bad_signatures(kernel: str, share: float) -> None:
     rng = random.Random(share)
@@ -326,6 +327,7 @@ def test_merging_repeated_keys_keeps_senders_apart(kernel: str) -> None:
     assert verify_batch(batch) == [i != 100 for i in range(len(batch))]
 
 
+@pytest.mark.wide
 def test_keys_that_collide_in_the_table_are_verified_correctly(kernel: str) -> None:
     """More keys hash to the same slot of the key table than the table probes."""
     keys = []

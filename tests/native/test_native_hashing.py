@@ -100,6 +100,7 @@ def test_merkle_mutation_flag_matches_the_reference(kernel: str, leaves: list[by
     assert native.merkle_root_checked(joined) == reference.merkle_root_checked(joined)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("count", [48, 256, 257, 600, 777])
 def test_equal_siblings_are_flagged_at_every_height(kernel: str, count: int) -> None:
     """One subtree is copied over its sibling: the first, a random and the last pair of each height.

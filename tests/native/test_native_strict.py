@@ -113,6 +113,7 @@ def test_mixed_batch_matches_libsodium(kernel: str) -> None:
     assert MIXED_BATCH_SIZE // 5 < verdicts.count(True) < MIXED_BATCH_SIZE
 
 
+@pytest.mark.wide
 def test_small_batches_match_libsodium(kernel: str) -> None:
     rng = random.Random(4)
     assert native.verify_strict_batch([], [], []) == []

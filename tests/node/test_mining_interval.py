@@ -65,6 +65,7 @@ def height(host: Host) -> int:
 # --- the built-in miner
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     ("interval_s", "reported_interval", "duration_s", "min_height", "max_height"),
     [

@@ -8,6 +8,7 @@ from itertools import pairwise
 from types import FunctionType, ModuleType
 
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -161,6 +162,7 @@ def test_node_survives_garbage_after_hello(garbage: list[bytes], positions: list
     assert_still_works(node)
 
 
+@pytest.mark.wide
 @given(mutants(st.permutations(SESSION[:-1]).map(lambda order: HELLO + b"".join(order))), cuts)
 @settings(max_examples=examples(200))
 def test_node_survives_a_corrupted_session(session: bytes, positions: list[int]) -> None:
@@ -172,6 +174,7 @@ def test_node_survives_a_corrupted_session(session: bytes, positions: list[int])
     assert_still_works(node)
 
 
+@pytest.mark.wide
 @given(
     st.lists(st.tuples(st.integers(0, 2), any_input), max_size=20), st.lists(st.booleans(), min_size=20, max_size=20)
 )

@@ -152,6 +152,7 @@ def test_announcements_during_a_header_request_neither_answer_it_nor_cost_points
     assert node.tip == blocks["a8"].hash
 
 
+@pytest.mark.wide
 def test_headers_arriving_faster_than_they_are_checked_are_dropped() -> None:
     blocks = Blocks("genesis - a1..a2005")
     node = NodeWithChain()

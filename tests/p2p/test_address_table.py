@@ -52,6 +52,7 @@ def test_single_source_fills_only_a_few_buckets() -> None:
     assert len(table) <= MAX_PER_SOURCE
 
 
+@pytest.mark.wide
 def test_poisoning_from_eight_sources_is_limited_to_their_buckets() -> None:
     """This is the attack of Heilman et al. 2015, which fills a table without such limits almost completely."""
     table = make_table()

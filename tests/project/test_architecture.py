@@ -16,6 +16,8 @@ import pytest
 
 from tests.support.syntax import OLDEST_PYTHON, tree_of
 
+pytestmark = pytest.mark.wide
+
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "pychain"
 

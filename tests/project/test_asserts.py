@@ -74,6 +74,7 @@ def test_pure_assert_is_allowed(line: str) -> None:
     assert list(effects(ast.parse(line))) == []
 
 
+@pytest.mark.wide
 def test_no_assert_has_an_effect() -> None:
     wrong = [
         f"{path.relative_to(ROOT)}:{line}"

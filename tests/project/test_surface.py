@@ -268,6 +268,7 @@ def test_documents_and_examples_import_what_is_promised() -> None:
     assert not wrong
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("package", ["client", "devnet", "node", "sim", "testing", "wallet"])
 def test_modules_of_a_package_are_its_attributes(package: str) -> None:
     """A program that imports only a package can still reach its modules as attributes, as in earlier releases."""

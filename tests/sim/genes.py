@@ -13,11 +13,13 @@ from pychain.sim.swarm.faults import FAULTS
 from pychain.sim.swarm.plan import Plan, plan_of
 
 
-def gene(name: str, is_wanted: Callable[[Plan], object]) -> str:
-    """Returns the first variant of a gene whose plan satisfies `is_wanted`, in the form `NAME:SEED`."""
-    return next(
-        f"{name}:{seed}" for seed in count() if is_wanted(plan_of(0, {"rules": LARGE_BLOCKS, name: seed}, len(FAULTS)))
-    )
+def gene(name: str, is_wanted: Callable[[Plan], object], *, first_seed: int = 0) -> str:
+    """Returns the first variant of a gene whose plan satisfies `is_wanted`, in the form `NAME:SEED`.
+
+    first_seed: where the search begins. Give a known result for a rare plan, because each run of pytest searches again.
+    """
+    plans = ((seed, plan_of(0, {"rules": LARGE_BLOCKS, name: seed}, len(FAULTS))) for seed in count(first_seed))
+    return next(f"{name}:{seed}" for seed, plan in plans if is_wanted(plan))
 
 
 def episodes(*names: str) -> str:

@@ -122,6 +122,7 @@ def test_seed_may_be_an_ip_address() -> None:
     world.run_until(lambda: peer_ips(hosts[1]) == {address.host}, 5)
 
 
+@pytest.mark.wide
 def test_restarted_node_dials_known_addresses_without_the_seed() -> None:
     world, seed_host, others = seeded_network(seed=2)
     world.start()

@@ -55,6 +55,7 @@ def huge_page_bytes() -> int:
     return int(found[1]) << 10
 
 
+@pytest.mark.wide
 @pytest.mark.linux("transparent huge pages")
 def test_joining_pages_uses_huge_pages_and_preserves_data() -> None:
     size = 64 << 20

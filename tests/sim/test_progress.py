@@ -50,21 +50,21 @@ NO_FAULTS = gene("faults", lambda plan: plan.rounds == 0 and not plan.rests)
 FLOOD = gene("payers", lambda plan: plan.payers.flood == 40 and not (plan.payers.episodes or plan.payers.pause_s))
 ENCRYPTED = gene("settings", lambda plan: plan.is_encrypted and not plan.discovers)
 SPOILER = gene("forgeries", lambda plan: plan.has_spoiler and not plan.forged)
-LINE = gene("links", lambda plan: plan.links == [[], [0], [1], [2]] and plan.delay_ms <= 30)
+LINE = gene("links", lambda plan: plan.links == [[], [0], [1], [2]] and plan.delay_ms <= 30, first_seed=496)
 LONG_FORK = gene("upgrade", lambda plan: plan.fork and plan.fork.past and plan.fork.upgrade.max_block_bytes)
 
 ORDERS = f"{TWO_NODES}/{NO_FAULTS}/{ENCRYPTED}"
 """A small network that is not for development, on which only the node of the programs has faults."""
 
 
-def orders(*faults: str, moves: bool = False) -> str:
+def orders(*faults: str, moves: bool = False, first_seed: int) -> str:
     """Returns the genes for a program that pays singly and one that pays in batches, with exactly these faults."""
 
     def is_wanted(plan: Plan) -> object:
         found = plan.orders
         return found and found.batches == [1, 3] and found.faults == [*faults, None, None] and found.moves == moves
 
-    return f"{gene('orders', is_wanted)}/{ORDERS}"
+    return f"{gene('orders', is_wanted, first_seed=first_seed)}/{ORDERS}"
 
 
 def save_submissions(self: TransferIntake) -> list[bytes]:
@@ -212,22 +212,28 @@ FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
         TransferIntake,
         "raws_in_transit",
         save_submissions,
-        orders("stop"),
+        orders("stop", first_seed=3310),
         "order-paid-twice",
     ),
     "keys are not synced": (
         LocalTable,
         "write_log_with_keys",
         log_without_sync,
-        orders("power cut"),
+        orders("power cut", first_seed=1655),
         "order-paid-twice",
     ),
-    "keys age by the wall clock": (RunningTime, "read", read_wall_clock, orders("clock"), "order-paid-twice"),
+    "keys age by the wall clock": (
+        RunningTime,
+        "read",
+        read_wall_clock,
+        orders("clock", first_seed=1001),
+        "order-paid-twice",
+    ),
     "an outage ends with the chain": (
         PeerOutage,
         "_download_mempool",
         lambda self, now: True,
-        orders(moves=True),
+        orders(moves=True, first_seed=2593),
         "order-lost",
     ),
     "pings count as a flood": (Buckets, "allow", refuse_pings, TWO_NODES, "honest-peer-penalised"),

@@ -24,6 +24,7 @@ def catalan(x: float) -> float:
     return (1 - sqrt(1 - 4 * x)) / (2 * x)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(("q", "gamma"), [(0.2, 0.3), (0.35, 0.7)])
 def test_stubborn_mining_revenue_matches_the_closed_forms(q: float, gamma: float) -> None:
     """Grunspan and Perez-Marco, "On profitability of stubborn mining" (arXiv:1808.01041)."""
@@ -36,6 +37,7 @@ def test_stubborn_mining_revenue_matches_the_closed_forms(q: float, gamma: float
     assert revenue(stubborn(lead=True, equal_fork=True), q, gamma) == pytest.approx(both, abs=1e-4)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(("alpha", "share"), [(0.3, 0.3), (1 / 3, 0.33707), (0.35, 0.37077)])
 def test_optimal_strategy_revenue_matches_the_paper(alpha: float, share: float) -> None:
     """See table 1 of Sapirshtein et al., for gamma 0. Their model allows longer branches."""

@@ -56,6 +56,7 @@ def test_gossip_reaches_all_hosts_with_few_duplicates() -> None:
     assert 55 < figures.spread_ms_median < 4 * 80, "the median must be one to four hops"
 
 
+@pytest.mark.wide
 def test_hard_fork_survives_a_majority_on_the_old_rules() -> None:
     """Four of ten miners upgrade in time. Three upgrade late and lose the blocks that they found in between."""
     figures = run("upgrade", after=3, blocks=4).figures
@@ -173,6 +174,7 @@ def test_selfish_mining_splits_honest_miners_by_gamma() -> None:
     assert figures.ties > 20
 
 
+@pytest.mark.wide
 def test_small_selfish_miner_earns_less_than_its_share() -> None:
     assert run_and_check_revenue("selfish", 1, blocks=150, gamma=0, alpha=0.1).revenue < 0.1
 
@@ -194,6 +196,7 @@ def test_stale_rate_matches_the_theory_long(delay: float) -> None:
     assert abs(figures.stale_rate - expected) < 3 * sqrt(expected / figures.found)
 
 
+@pytest.mark.wide
 def test_partition_heals_under_harsh_conditions() -> None:
     figures = run("partition", blocks=10, regions="internet-2019", loss=0.02, skew=30, hash_power="zipf").figures
     assert isinstance(figures, PartitionFigures)

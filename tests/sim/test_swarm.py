@@ -35,15 +35,15 @@ PINNED_PLAIN = [
 PINNED = [
     *[(seed, f"{PLAIN}/{genes}") for seed, genes in PINNED_PLAIN],
     (65, ""),
-    pytest.param(102, "", marks=pytest.mark.wide),
-    pytest.param(344, "", marks=pytest.mark.wide),
+    (102, ""),
+    (344, ""),
     (721, ""),
-    pytest.param(1568, "", marks=pytest.mark.wide),
-    pytest.param(1642, "", marks=pytest.mark.wide),
-    pytest.param(413, "", marks=pytest.mark.wide),
-    pytest.param(2367, "", marks=pytest.mark.wide),
-    pytest.param(2485, "", marks=pytest.mark.wide),
-    pytest.param(354586472, "", marks=pytest.mark.wide),
+    (1568, ""),
+    (1642, ""),
+    (413, ""),
+    (2367, ""),
+    (2485, ""),
+    (354586472, ""),
 ]
 NEW_SEEDS = 4
 LONG_RUNS = 1_000
@@ -55,6 +55,7 @@ def assert_run_passes(configuration: Configuration) -> None:
     assert report.failures == [], command_to_reproduce
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(("seed", "genes"), PINNED)
 def test_swarm_passes_with_the_pinned_seeds(seed: int, genes: str) -> None:
     assert_run_passes(Configuration(seed, genes))

@@ -18,7 +18,7 @@ PROJECT = Path(__file__).parents[2] / "examples" / "exchange"
 @pytest.mark.parametrize(
     ("world", "selection", "passed"),
     [
-        ("virtual", "not seed1 and not seed2 and not pending_limit", 14),
+        pytest.param("virtual", "not seed1 and not seed2 and not pending_limit", 14, marks=pytest.mark.wide),
         pytest.param("virtual", "", 17, marks=pytest.mark.long),
         pytest.param("real", "", 17, marks=pytest.mark.long),
     ],

@@ -90,6 +90,7 @@ def test_random_topology_has_the_links_that_steps_name() -> None:
     assert all((0, 11) in planned_links(schedule, seed) for seed in range(20))
 
 
+@pytest.mark.wide
 def test_shrinking_keeps_the_failing_step_and_removes_a_missed_step() -> None:
     """The run has two failures: a partition that never heals, and a step at height 500 that never happens.
 

@@ -71,6 +71,7 @@ def test_failure_prints_the_command_that_reproduces_it(pytester: pytest.Pytester
     assert tips[0] == tips[1] != [], "the same seed gives the same blocks"
 
 
+@pytest.mark.wide
 def test_failed_wait_shows_the_state_once(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(TIMING_OUT_TEST)
     output = pytest_output(pytester, "--pychain-world=virtual")
@@ -185,6 +186,7 @@ def test_unknown_marker(pychain_node): ...
 """
 
 
+@pytest.mark.wide
 def test_unknown_world_or_marker_argument_is_reported(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:

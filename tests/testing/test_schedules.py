@@ -60,6 +60,7 @@ def assert_converged_without_loss(report: Report, *, may_miss: bool = False) -> 
     assert (report.supply_exact, report.lost) == (True, 0)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", [1])
 def test_network_converges_after_many_faults(seed: int) -> None:
     report = run(MANY_FAULTS, seed=seed)

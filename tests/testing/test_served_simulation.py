@@ -83,6 +83,7 @@ def run_script(seed: int) -> Any:
         return sim.request(f"{sim.control}/until", {"height": height + 5})
 
 
+@pytest.mark.wide
 def test_served_simulation_is_deterministic_for_a_seed() -> None:
     first, again, other = run_script(7), run_script(7), run_script(8)
     assert first["digest"] == again["digest"] != other["digest"]

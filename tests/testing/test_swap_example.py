@@ -16,10 +16,12 @@ HOSTILE_CASES = "(flood and alice) or refused or continues"
 @pytest.mark.parametrize(
     ("selection", "passed", "world"),
     [
-        (
+        ("agreed and None", 2, "virtual"),
+        pytest.param(
             f"agreed or (cheats and None) or (loses_nothing and None and 0 and not 5000) or {HOSTILE_CASES}",
             29,
             "virtual",
+            marks=pytest.mark.wide,
         ),
         pytest.param("", 122, "virtual", marks=pytest.mark.long),
         pytest.param("cheats and None or agreed and None", 5, "real", marks=pytest.mark.long),

@@ -37,6 +37,7 @@ def test_shop_test_fails_and_then_passes_after_the_fix(world: str, tmp_path: Pat
     assert passed.returncode == 0, passed.stdout
 
 
+@pytest.mark.wide
 def test_application_example_of_the_page_passes(monkeypatch: pytest.MonkeyPatch) -> None:
     namespace: dict[str, Any] = {}
     exec(BLOCK.findall(PAGE.read_text("utf-8"))[-1][2], namespace)

@@ -67,6 +67,7 @@ def garble_file(path: Path) -> None:
         path.write_bytes(random.Random(7).randbytes(path.stat().st_size + 999))
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("crash_point", CRASH_POINTS)
 @pytest.mark.parametrize(
     "lose_power", [keep_file, delete_file, zero_file, garble_file], ids=lambda damage: damage.__name__
@@ -98,6 +99,7 @@ def test_crash_at_any_point_of_a_commit_leaves_a_consistent_store(
         store.close()
 
 
+@pytest.mark.wide
 def test_crash_at_any_point_of_a_sweep_leaves_a_consistent_store(tmp_path: Path) -> None:
     """The journal is written to the tables step by step, however often a sweep was interrupted before."""
     assert run_for_report("die_in_sweeps", tmp_path)["deaths"] > 30

@@ -99,6 +99,7 @@ def test_file_size_follows_the_data_and_not_the_map(tmp_path: Path) -> None:
     environment.close()
 
 
+@pytest.mark.wide
 def test_reader_threads_see_consistent_snapshots_while_the_map_grows(
     environment: Environment, database: CheckedTable
 ) -> None:

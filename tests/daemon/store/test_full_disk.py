@@ -61,6 +61,7 @@ def small_disk(directory: Path) -> list[str]:
     pytest.skip("this system does not let users mount a tmpfs; the size limits above test the same path")
 
 
+@pytest.mark.wide
 def test_full_disk_fails_the_commit_and_keeps_the_store(tmp_path: Path) -> None:
     report = run_for_report("fill_and_recover", tmp_path, prefix=small_disk(tmp_path))
     assert report["committed"] > 10

@@ -139,6 +139,7 @@ def test_flipped_bit_in_the_journal_is_reported_as_damage(tmp_path: Path) -> Non
 # --- threads and processes
 
 
+@pytest.mark.wide
 def test_concurrent_commits_and_reads_agree_while_the_map_grows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

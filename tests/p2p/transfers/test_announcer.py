@@ -331,6 +331,7 @@ def test_replay_completes_before_repeated_requests_restart_it():
     assert harness.announced_to(1)[: 2 * len(txids)] == txids * 2
 
 
+@pytest.mark.wide
 def test_replays_share_one_rate_and_do_not_delay_new_transactions():
     harness = AnnouncerHarness(0)
     harness.add(range(30_000))
@@ -346,6 +347,7 @@ def test_replays_share_one_rate_and_do_not_delay_new_transactions():
 # --- the log
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", range(3))
 def test_announcement_log_matches_a_dictionary_and_stays_small(seed):
     random, pending, order = StandardRandom(seed), {}, {}

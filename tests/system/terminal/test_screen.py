@@ -78,6 +78,7 @@ def test_unknown_terminal_size_defaults_to_80_by_24(monkeypatch: pytest.MonkeyPa
         terminal.wait_for("80 by 24")
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM])
 def test_screen_is_restored_when_a_signal_ends_the_program(number: signal.Signals) -> None:
     with Terminal(program=PROGRAM) as terminal:
