@@ -23,6 +23,13 @@ CLICK_TIP = """
     const box = tree.getBoundingClientRect();
     tree.dispatchEvent(new MouseEvent('click', {clientX: box.right - 26, clientY: box.top + 34, bubbles: true}));
 """
+FREEZE = """
+    const [fetch, timeout] = [window.fetch, AbortSignal.timeout];
+    window.fetch = (url, options) => new Promise((_, reject) => options?.signal.addEventListener('abort', reject));
+    AbortSignal.timeout = () => timeout.call(AbortSignal, 1);
+    window.thaw = () => { [window.fetch, AbortSignal.timeout] = [fetch, timeout]; };
+"""
+"""Until `thaw()` is called, requests get no answer, and their time limits expire at once."""
 
 
 @pytest.fixture(scope="module")
@@ -109,11 +116,19 @@ def test_page_follows_a_live_network(browser: Browser) -> None:
     try:
         browser.driver.get(site.url)
         browser.wait_for_text("No blocks yet")
+
+        # The page survives requests that are never answered.
+        browser.until(lambda: browser.texts("#title") == ["live"])
+        browser.js(FREEZE)
+        browser.until(lambda: browser.texts("#title") == ["live (ended)"])
+        browser.js("thaw()")
+
         for node in range(3):
             recording.add(TipChanged(1, node, recording.block(1, "aa", 1, "00"), 0))
         recording.add(LinkChanged(3, 0, 1, "cut"))
         browser.wait_for_text("All nodes agree")
         browser.wait_for_text("node0, node1, node2")
+        assert browser.texts("#title") == ["live"]
         browser.driver.get("about:blank")
     finally:
         loop.run(site.close())

@@ -13,8 +13,12 @@ const SPEEDS = [0.01, 0.1, 0.5, 1, 2, 5, 10, 30, 60, 300, 1800];
 /** The default speed shows a block about this often, in seconds of playback. */
 const PACE_S = 1.5;
 const POLL_MS = 250;
+/** A browser reports no error for a dead connection, so a request without a time limit could end the polling. */
+const TIMEOUT_MS = 30_000;
 /** A live network is shown with this delay, so that each message is known before its animation starts. */
 const LATE_S = 0.8;
+/** Follows the title while the server does not answer. */
+const ENDED = " (ended)";
 /** The maximum number of node names listed for a tip. */
 const NAMES = 14;
 const PLAY = "M8 5l11 7-11 7z";
@@ -202,12 +206,13 @@ function begin() {
 
 async function poll() {
   try {
-    const response = await fetch(`recording?after=${model.count}`);
+    const response = await fetch(`recording?after=${model.count}`, { signal: AbortSignal.timeout(TIMEOUT_MS) });
     const first = model.count === 0;
     model.append(await response.json());
     if (first && model.count) begin();
+    else if (part("title").textContent.endsWith(ENDED)) part("title").textContent = model.title;
   } catch {
-    part("title").textContent = `${model.title || "network"} (ended)`;
+    part("title").textContent = (model.title || "network") + ENDED;
   }
   if (model.live || !model.count) setTimeout(poll, POLL_MS);
 }
