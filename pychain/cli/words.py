@@ -199,6 +199,8 @@ def _advise_on_option(ctx: click.Context, unknown: str, arguments: Sequence[str]
     is_for_any_command = "--network" in str(advice) or name in ("rpcuser", "rpcpassword", "rpcwallet")
     if advice and (is_for_a_node or is_for_any_command):
         return f"no such option '{option}'; {advice}"
+    if name == "address" and "--to" in _options_of(ctx):
+        return f"no such option '{option}'; use --to"
     if name in _NAMES_FOR_ARGUMENTS and any(isinstance(each, click.Argument) for each in ctx.command.params):
         return f"no such option '{option}'; the form is `{_form_of(ctx)}`"
     if option != unknown:  # the whole word is not quoted, because it may be a password, as in -pSECRET

@@ -42,6 +42,7 @@ ADVICE = {
     "node --accounts 20": "ten funded accounts",
     "node stop": "`pychain stop`",
     "node dev": "--network dev",
+    "mine --address secret": "no such option '--address'; use --to",
     "mine --blocks 5": "`pychain mine [N]`",
     "wallet send --to secret --amount 1": "`pychain wallet send ADDRESS|NAME COINS|all`",
 }
