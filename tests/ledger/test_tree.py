@@ -172,9 +172,10 @@ def test_locator_finds_a_block_near_the_fork_point(long_tree: BlockTree, trunk: 
     for branch_tip in long_tree.leaves():
         fork = long_tree.fork_point(branch_tip, trunk[-1])
         found = long_tree.find_locator([unknown, *long_tree.locator(branch_tip)])
-        assert found.height <= fork.height
+        overshoot = fork.height - found.height
+        branch_length = branch_tip.height - fork.height
         assert found is trunk[found.height]
-        assert branch_tip.height - found.height <= 2 * (branch_tip.height - fork.height) + 10
+        assert 0 <= overshoot <= branch_length + 10
 
     assert long_tree.find_locator([]) is long_tree.genesis
     assert long_tree.find_locator([unknown]) is long_tree.genesis

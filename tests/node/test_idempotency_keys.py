@@ -92,7 +92,7 @@ def test_torn_log_entry_loses_the_key_together_with_its_transfer() -> None:
     # The log is one file, called a segment. Rewrite it without its last byte, which belongs to the entry of payment 1.
     log = node.store.transfer_log
     [(number, content)] = log.segments().items()
-    log.discard(number + 1)
+    log.discard(before=number + 1)  # deletes the segment, because a log cannot shorten one
     log.append(number, content[:-1])
 
     node.restart(after="crash")

@@ -18,7 +18,7 @@ from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import MINER, Forged, forge
 from pychain.testing.puppet import ReceivedMessage
 from tests.node.test_compact_blocks import push_compact_block
-from tests.support.puppet import BLOCK, TRANSACTION, ChainPuppet, Puppet, forge_chain
+from tests.support.puppet import BLOCK, TRANSACTION, ChainPuppet, Puppet
 from tests.support.vocabulary import ACCEPTED, NETWORK, Blocks, NodeWithChain, txid
 
 UNKNOWN_TYPE_TRANSACTION = wire.later(9, bytes(300))
@@ -78,24 +78,22 @@ def test_later_version_block_is_refused_without_penalising_its_sender(
 
 def test_later_version_chain_is_tracked_but_not_followed() -> None:
     blocks = Blocks("genesis - a1..a34")
+    blocks.add("later3", on="a2", transactions=[coinbase(3), UNKNOWN_TYPE_TRANSACTION])
+    blocks.extend("later3 - later4..later33")
     node = NodeWithChain()
     node.sync(blocks.up_to("a2"))
-    first = blocks.add("later", on="a2", transactions=[coinbase(3), UNKNOWN_TYPE_TRANSACTION])
     peer = node.connect_chain_peer(blocks.up_to("a2"))
-    peer.follow(blocks.up_to("later"))
-    peer.announce(first)  # the node downloads the block, and finds the unknown type
 
-    # The later chain grows to height 33. The node stores its headers, but even in two minutes fetches no more bodies.
-    rest = forge_chain(NETWORK, first, 30, "newer")
-    for number, block in enumerate(rest, 1):
-        peer.follow([*blocks.up_to("a2"), first, *rest[:number]])
-        peer.announce(block)
-    node.wait(120)
+    # The node downloads later3, and finds the unknown type. Of the following blocks it stores only the headers.
+    for height in range(3, 34):
+        peer.follow(blocks.up_to(f"later{height}"))
+        peer.announce(blocks[f"later{height}"])
+    node.wait(120)  # time for any delayed request
     assert_not_penalised(peer)
-    assert peer.served == [first.hash]
+    assert peer.served == [blocks["later3"].hash]
     assert node.queries.best_header.hash == blocks["a2"].hash
 
-    entry = node.queries.entry(rest[-1].hash)
+    entry = node.queries.entry(blocks["later33"].hash)
     assert entry is not None
     assert entry.needs_newer
 

@@ -113,10 +113,14 @@ def test_held_transfers_keep_their_order_when_the_first_peer_leaves(monkeypatch:
     held, later = ALICE.pay(SHOP, sequence=0), ALICE.pay(SHOP, sequence=1)
     node.submit(held)
 
-    # Without an outbound peer, the later payment gets no head start. It must not overtake the one that is still held.
+    # The first peer's departure does not release the payment.
     first_peer.leave()
-    node.submit(later)
     node.wait(60)  # far longer than the delay of an announcement
+    assert listener.received_inventory(TRANSACTION) == []
+
+    # Without an outbound peer, the later payment is not held. Submitting it releases the held one, which goes first.
+    node.submit(later)
+    node.wait(60)
     assert listener.received_inventory(TRANSACTION) == [txid(held), txid(later)]
 
 

@@ -13,6 +13,7 @@ import pytest
 
 from pychain.node.effects import Commit, ReadBlocks, VerifyBlocks
 from pychain.node.requests import InvalidateBlock, ReconsiderBlock
+from pychain.p2p.serving import READ_BLOCKS
 from pychain.testing.chainspec.forge import Forged, forge
 from tests.support import puppet
 from tests.support.puppet import BLOCK, ChainPuppet, forge_chain
@@ -396,14 +397,13 @@ def test_blocks_from_the_disk_are_served_in_the_requested_order() -> None:
     reader = node.connect_peer()
     reader.say("want", BLOCK, [block.hash for block in LONG_CHAIN.up_to("a50")])
 
-    # Finish the held reads one by one, and note how many blocks each has.
-    reads = []
-    while node.held:
-        (read,) = node.held  # one at a time for a peer
-        assert isinstance(read, ReadBlocks)
-        reads.append(len(read.hashes))
-        node.execute_oldest_held()
-    assert reads == [50]
+    # The node reads up to `READ_BLOCKS` of a peer's requested blocks together, so one read is enough.
+    (read,) = node.held
+    assert isinstance(read, ReadBlocks)
+    assert len(read.hashes) == 50 <= READ_BLOCKS
+
+    node.execute_oldest_held()
+    assert not node.held
     assert reader.received_blocks() == [block.raw for block in LONG_CHAIN.up_to("a50")]
 
 

@@ -91,7 +91,11 @@ def test_out_of_order_blocks_survive_a_crash() -> None:
 def test_stop_during_a_sync_keeps_every_connected_block() -> None:
     node = NodeWithChain()
     node.hold(Commit)
-    peer = serve_and_stall(node, count=60)
+
+    # The peer has 400 blocks, and stalls after the first 60.
+    peer = node.connect_chain_peer(LONG_CHAIN.up_to("a400"), ignores={"want"})
+    for block in LONG_CHAIN.up_to("a60"):
+        peer.serve(block.hash)
 
     # The stop waits for the unfinished commit.
     node.stop()
@@ -99,11 +103,11 @@ def test_stop_during_a_sync_keeps_every_connected_block() -> None:
     assert node.stopped is not None
     assert peer.closed
 
+    # The next run has these 60 blocks, and downloads only the rest.
     node.restart()
     assert node.height == 60
-    assert node.connect_chain_peer(LONG_CHAIN.up_to("a400")).served == [
-        block.hash for block in LONG_CHAIN.up_to("a400", after="a60")
-    ]
+    next_peer = node.connect_chain_peer(LONG_CHAIN.up_to("a400"))
+    assert next_peer.served == [block.hash for block in LONG_CHAIN.up_to("a400", after="a60")]
 
 
 def test_sync_recovers_from_a_crash_at_every_commit() -> None:
