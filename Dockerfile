@@ -1,5 +1,5 @@
-# A pychain node in a container. docs/operations/README.md says how to build and run it; tests/test_operations.py runs the `RUN python`
-# steps without a container.
+# A pychain node in a container. docs/operations/README.md says how to build and run it.
+# tests/project/test_operations.py runs the `RUN python` steps without a container.
 
 # The extras to install. Add `sim` for plots, Parquet and Dask, which take about 380 MB.
 ARG EXTRAS=discovery
