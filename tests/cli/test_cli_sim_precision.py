@@ -69,7 +69,6 @@ def test_against_compares_with_the_default_value(shell: Shell) -> None:
     assert "no parameter 'colour'" in shell.fails(EXIT_USAGE, *ATTACK, "--seeds", "1..2", "--against", "colour=red")
 
 
-@pytest.mark.wide
 def test_until_stops_the_sweep_at_the_target_precision(shell: Shell) -> None:
     args = ("--participant", "honest", "--json")
     loose = shell(*ATTACK, "--seeds", "1..50", "--until", "0.9", *args)

@@ -91,6 +91,7 @@ def test_ancestor_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, t
     assert most_steps <= MAX_STEPS
 
 
+@pytest.mark.wide
 def test_fork_point_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, trunk: list[Entry]) -> None:
     branch_tips = [leaf for leaf in long_tree.leaves() if leaf.header.nonce == 1]  # the branches have nonce 1
     for branch_tip, fork in zip(branch_tips, FORK_HEIGHTS, strict=True):
