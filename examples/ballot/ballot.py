@@ -18,7 +18,10 @@ class Ballot(Application):
 
     @action
     def vote(self, tx: Transaction, poll: str, option: str) -> None:
-        """Vote for one option of a poll. You cannot change your vote."""
+        """Vote for one option of a poll. You cannot change your vote.
+
+        If you have to type them, copy the poll's name and your option from the list "Polls".
+        """
         require(self.may_vote.get((poll, tx.sender)), "you have no vote in this poll")
         require(option in self.polls[poll].options, "there is no such option")
         self.may_vote[poll, tx.sender] = False

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { createPrivateKey, createPublicKey } from "node:crypto";
 import { test } from "node:test";
 
-import { splitInvisible, units } from "./js/format.js";
+import { matchName, splitInvisible, units } from "./js/format.js";
 import { entriesOf, parseJson, writeJson } from "./js/json.js";
 import { linkTo, readLink, rememberLink, takeLink } from "./js/links.js";
 import { request } from "./js/requests.js";
@@ -170,4 +170,12 @@ test("a new version is read again if the application had not reached its block y
   page.onTimer();
   page.onTip({ height: 6 });
   assert.equal(reads, 2);
+});
+
+test("a written name matches an account only if it is complete and fits no other", () => {
+  const names = ["ben-okafor", "muller-jorg", "soren-oneil", "kim-lee", "kim-lee2"];
+  const match = (text) => matchName(text, names).match;
+  assert.deepEqual([" Ben  Okafor ", "Jörg Müller", "O’Neil, Søren"].map(match), names.slice(0, 3));
+  for (const text of ["", "-", "Ben", "Ben Oka", "Ben Okafor 李", "Ben Okafor (revoked)", "Kim Lee"]) assert.equal(match(text), null, text);
+  assert.deepEqual(matchName("Kim Lee", names).similar, ["kim-lee", "kim-lee2"]);
 });

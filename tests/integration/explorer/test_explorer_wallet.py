@@ -140,7 +140,7 @@ def test_qr_codes_of_the_sheet_decode_to_the_links(chromium: Browser, shell: She
 def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(
     phone: Browser, node: ClosedNetworkNode, shell: Shell
 ) -> None:
-    (payee,) = make_links(shell, phone.base, "payee")
+    (payee,) = make_links(shell, phone.base, "ben-okafor")
     payer = open_link(phone, shell, "payer")
     node.call("dev_fund", payer["address"], 5 * 10**8)
     node.generate(1)
@@ -149,10 +149,12 @@ def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(
     type_into(phone, "[name=amount]", "1,5")
     type_into(phone, "[name=to]", "nobody\n")
     phone.wait_for_text('Not sent: "nobody" is neither a name nor an address')
-    type_into(phone, "[name=to]", "Payee\n")
+    type_into(phone, "[name=to]", "Okafor\n")
+    phone.wait_for_text("Not sent: do you mean ben-okafor?")
+    type_into(phone, "[name=to]", "Ben Okafor\n")
     tap(phone, "Cancel")
     tap(phone, "Pay")
-    phone.until(lambda: phone.texts(".outcome dd") == [f"payee {payee['address']}", "1.5 coins", "0 coins"])
+    phone.until(lambda: phone.texts(".outcome dd") == [f"ben-okafor {payee['address']}", "1.5 coins", "0 coins"])
     for screen in (SMALL_PHONE, DESKTOP, LARGE_PHONE):
         phone.view(screen)
         phone.until(lambda: phone.overflow <= 0)
@@ -165,7 +167,7 @@ def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(
     assert node.call("getaccount", payee["address"])["balance"] == 150_000_000
     phone.until(lambda: phone.texts(".tile .value")[:1] == ["3.5"] and phone.texts(".outcome .badge") == ["done"])
     type_into(phone, "[name=amount]", "4")
-    type_into(phone, "[name=to]", "payee\n")
+    type_into(phone, "[name=to]", "ben-okafor\n")
     tap(phone, "Confirm and send")
     phone.wait_for_text("Not sent: you do not have enough coins.")
 

@@ -45,7 +45,7 @@ export function cardPrompt(onKey, ...more) {
       outcome.replaceChildren(strangerWarning(() => attempt(() => adopt(phrase))));
     });
   });
-  const scan = h("p", null, "This page does not know yet who you are. Scan the QR code on your card with this phone's camera.");
+  const scan = h("p", null, "This page does not know yet who you are. Open this phone's camera app, point it at the QR code on your card, and tap the link that appears.");
   return stableCard("new", "Your card is needed", scan, form, outcome, more);
 }
 

@@ -149,3 +149,26 @@ const INVISIBLE = /([\p{C}\p{Default_Ignorable_Code_Point}\u2800]|[^\P{Z} ]|(?<!
 export function splitInvisible(text) {
   return text.split(INVISIBLE).map((piece, index) => (index % 2 ? escape(piece) : piece));
 }
+
+const LATIN = { ß: "ss", ø: "o", æ: "ae", œ: "oe", ł: "l", đ: "d", ð: "d", þ: "th", ħ: "h", ŧ: "t", ŋ: "n", ə: "e", ı: "i" };
+
+/** Returns the sorted words of a person's name, spelled as `to_latin` in cli/network/class_list.py spells them. */
+function wordsOfName(text) {
+  const plain = text.normalize("NFKD").toLowerCase().replace(/[\p{M}'\u2019\u02bb\u02bc]/gu, "");
+  return [...plain].map((letter) => LATIN[letter] ?? letter).join("").split(/[\s,._-]+/).filter(Boolean).sort();
+}
+
+/**
+ * Compares a name as people write it, such as "Ben Okafor", with the names of accounts.
+ *
+ * Returns `similar`, the names in which each typed word begins a word, and `match`. That is the only similar name if it
+ * was typed in full, and null otherwise. So `ben-okafor` is no match if there is also a `ben-okafor2`.
+ */
+export function matchName(text, names) {
+  const typed = wordsOfName(text);
+  // The length rules out an address cheaply, because an account's page looks one up for every transaction.
+  const isSimilar = (name) => typed.every((start) => start.length <= name.length && wordsOfName(name).some((word) => word.startsWith(start)));
+  const similar = typed.length ? names.filter(isSimilar) : [];
+  const isCertain = similar.length === 1 && wordsOfName(similar[0]).join() === typed.join();
+  return { similar, match: isCertain ? similar[0] : null };
+}

@@ -289,7 +289,7 @@ export class ViewItem extends Item {
   }
 
   #link(values, path = null) {
-    return h("p", { class: "sources" }, h("a", { href: linkTo(this.page.name, this.name, this.schema, values) }, "Open on a page of its own"), path && h("a", { href: `api/v1/${path}` }, "JSON"));
+    return h("p", { class: "sources" }, h("a", { href: linkTo(this.page.name, this.name, this.schema, values) }, "Open on a page of its own"), path && h("a", { href: `api/v1/${path}` }, "Data for programs"));
   }
 }
 

@@ -2,10 +2,12 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
+import { matchName } from "./format.js";
 
 let names = new Map();
 let addresses = new Map();
 let revoked = new Set();
+let currentNames = [];
 
 /** Dispatches `change` when the names have changed. */
 export const nameEvents = new EventTarget();
@@ -16,7 +18,10 @@ export const nameOf = (address) => names.get(address) ?? null;
 export const isRevoked = (address) => revoked.has(address);
 
 /** Returns the address of the account with this name, and any other text without its surrounding blanks. */
-export const addressOf = (text) => addresses.get(text.trim().toLowerCase()) ?? text.trim();
+export const addressOf = (text) => addresses.get(text.trim().toLowerCase()) ?? addresses.get(matchName(text, currentNames).match) ?? text.trim();
+
+/** Returns the names that a person may have meant by this text. */
+export const similarNames = (text) => matchName(text, currentNames).similar;
 
 /** Reads the names, and offers those that are not revoked in fields with `list="names"`. */
 export async function loadNames() {
@@ -29,7 +34,7 @@ export function setNames(list) {
   names = new Map(pairs);
   addresses = new Map(pairs.map(([address, name]) => [name, address]));
   revoked = new Set(list.filter((account) => account.revoked).map((account) => account.address));
-  const current = list.filter((account) => !account.revoked);
-  document.getElementById("names").replaceChildren(...current.map(({ name }) => h("option", { value: name })));
+  currentNames = list.filter((account) => !account.revoked).map(({ name }) => name);
+  document.getElementById("names").replaceChildren(...currentNames.map((name) => h("option", { value: name })));
   nameEvents.dispatchEvent(new Event("change"));
 }

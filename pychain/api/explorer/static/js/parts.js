@@ -133,8 +133,8 @@ export function card(title, aside, ...children) {
   return h("section", { class: "card" }, h("header", null, h("h2", null, title), aside), children);
 }
 
-/** A closed "Details", for what only a programmer needs. */
-export const details = (...children) => h("details", { class: "also" }, h("summary", null, "Details"), children);
+/** A closed "Technical details", for what only a programmer needs. */
+export const details = (...children) => h("details", { class: "also" }, h("summary", null, "Technical details"), children);
 
 /** Gives a card an identity, so that an update of the page never mistakes it for its neighbour. */
 export function keyed(key, element) {

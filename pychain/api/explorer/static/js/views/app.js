@@ -154,12 +154,12 @@ function detailsCard(details) {
     ["Source", details.published ? "published by the network's administrator" : "this node's own files"],
     ...details.versions.map(version),
   ];
-  return h("details", { class: "card raw", "data-key": "details" }, h("summary", null, "Details"), facts(rows));
+  return h("details", { class: "card raw", "data-key": "details" }, h("summary", null, "Technical details"), facts(rows));
 }
 
 // --- tables and receipts
 
-const jsonLink = (details, resource) => h("a", { class: "json", href: `api/v1/apps/${details.name}/${resource}` }, "JSON");
+const jsonLink = (details, resource) => h("a", { class: "json", href: `api/v1/apps/${details.name}/${resource}` }, "Data for programs");
 
 function tableCard(details, name, { rows, next, error }, isPreview, after) {
   const { key, value } = details.tables[name].properties;
@@ -199,7 +199,7 @@ function receiptItem(receipt, actions) {
   return h(
     "li",
     { "data-key": txid },
-    h("p", null, h("strong", null, title), h("span", { class: "quiet" }, "by"), accountLink(sender), statusBadge(status), h("a", { class: "json", href: `#/tx/${txid}` }, "Details")),
+    h("p", null, h("strong", null, title), h("span", { class: "quiet" }, "by"), accountLink(sender), statusBadge(status), h("a", { class: "json", href: `#/tx/${txid}` }, "Technical details")),
     (values.length > 0 || outcome) && h("dl", null, values, outcome && h("div", null, h("dt", null, receipt.reason === null ? "Result" : "Reason"), h("dd", null, outcome))),
   );
 }

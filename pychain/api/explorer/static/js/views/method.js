@@ -96,7 +96,7 @@ export function method(page) {
       if (error.status === 429 || error.status >= 500) throw error;
       return;
     }
-    const tools = [app && keyed("back", backLink(app)), app && keyed("share", button("Share", () => share(title, location.hash))), h("a", { href: `api/v1/${resource}` }, "JSON")];
+    const tools = [app && keyed("back", backLink(app)), app && keyed("share", button("Share", () => share(title, location.hash))), h("a", { href: `api/v1/${resource}` }, "Data for programs")];
     show(
       subject,
       keyed("result", h("section", { class: "card stage" }, framed(shape(result)))),

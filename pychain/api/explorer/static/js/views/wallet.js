@@ -8,7 +8,7 @@ import { coins, units, visible } from "../format.js";
 import { whileBusy } from "../forms.js";
 import { identity } from "../identity.js";
 import { miningWarning, reasonOf } from "../methods.js";
-import { addressOf, loadNames, nameOf } from "../names.js";
+import { addressOf, loadNames, nameOf, similarNames } from "../names.js";
 import { accountLink, button, copyButton, details, facts, heading, question, transactionLink } from "../parts.js";
 import { addressCard, balanceTiles } from "./account.js";
 import { findObstacle } from "./key.js";
@@ -16,8 +16,10 @@ import { findObstacle } from "./key.js";
 const PASSWORD_ADVICE = identity.needsPassword
   ? "This node shows its chain only to API users."
   : "With a card you need no password. The people who run this site can get in with theirs, which is called an API password.";
-const KEY_ADVICE = "Your key is a list of secret words, also called the recovery phrase. This browser may forget them, so keep your card or write them down. Nothing else brings your account back.";
+const KEY_ADVICE = "Your key is a list of secret words, also called the recovery phrase. If you have a card, these are the 12 words on it. This browser may forget them, so keep your card or write them down. Nothing else brings your account back.";
 const REVOKED_KEY_ADVICE = "This browser still has the words of the old card (its “recovery phrase”). You do not need them for a new card.";
+const ADDRESS_ADVICE = "This is your account address, as a QR code and as text. It is not secret: others use it to send you coins.";
+const MAX_SUGGESTIONS = 5;
 const PAYMENT_WORDS = { pending: "They are on their way.", done: "They have arrived.", unclear: "They may not have arrived. Look at “History” before you pay again." };
 
 export function wallet(page) {
@@ -86,10 +88,11 @@ async function withKey(page, node, status, onSent) {
   return [
     temporary,
     !mayPay && unnamedCard(address),
+    h("p", { class: "quiet", "data-key": "about-address" }, ADDRESS_ADVICE),
     addressCard(address),
     balanceTiles(account, { isBrief: true }),
     h("p", { class: "sources" }, h("a", { href: `#/account/${address}` }, "History"), site || h("a", { href: "#/apps" }, "Applications")),
-    mayPay && paymentCard(page, node, onSent),
+    mayPay && paymentCard(page, node, status.closed, onSent),
     keyCard(address),
   ];
 }
@@ -107,11 +110,15 @@ function unnamedCard(address) {
   return stableCard(`unnamed-${address}`, "This key has no name", h("p", null, text), h("p", { class: "hex" }, command), h("div", null, copyButton(command, "Copy the command")));
 }
 
-function paymentCard(page, node, onSent) {
+function paymentCard(page, node, isClosed, onSent) {
   const to = textField({ name: "to", required: true, list: "names" });
   const amount = textField({ name: "amount", required: true, inputmode: "decimal" });
   const memo = h("input", { name: "memo", autocomplete: "off" });
-  const labels = [["To (a name or an address)", to], ["Amount in coins", amount], ["Memo (public)", memo]];
+  const labels = [
+    [isClosed ? "To (a name such as Kim Lee, or an account address)" : "To (an account address)", to],
+    ["Amount in coins", amount],
+    ["Message (optional, everyone here can read it)", memo],
+  ];
   const form = h("form", null, labels.map((parts) => h("label", null, parts)), h("button", { class: "button primary" }, "Pay"));
   const outcome = h("div", { class: "outcome", role: "status" });
   // The question shows the values that were read, so it must not outlast a change of the fields.
@@ -132,9 +139,16 @@ async function preparePayment(node, recipient, amountText, memo) {
   // A name may be newer than the page.
   if (!addressOf(recipient).toLowerCase().startsWith(`${hrp}1`)) await loadNames();
   const to = addressOf(recipient).toLowerCase();
-  if (!to.startsWith(`${hrp}1`)) throw new Error(`"${recipient}" is neither a name nor an address of this network`);
+  if (!to.startsWith(`${hrp}1`)) throw new Error(explainUnknown(recipient));
   identity.client.decodeAddress(hrp, to);
   return { to, amount: units(amountText), memo, fee: await node.fee({ memo }) };
+}
+
+function explainUnknown(recipient) {
+  const similar = similarNames(recipient);
+  if (similar.length === 0) return `"${recipient}" is neither a name nor an address of this network`;
+  if (similar.length > MAX_SUGGESTIONS) return `"${recipient}" fits ${similar.length} names. Type the whole name.`;
+  return `do you mean ${similar.join(" or ")}? Type the name as it is written here.`;
 }
 
 function confirmPayment(page, node, { to, amount, memo, fee }, form, outcome, onSent) {
@@ -152,7 +166,7 @@ function confirmPayment(page, node, { to, amount, memo, fee }, form, outcome, on
   };
   const recipient = [nameOf(to) && h("strong", null, `${nameOf(to)} `), h("span", { class: "hex" }, to)];
   outcome.replaceChildren(
-    facts([["Recipient", recipient], ["Amount", `${coins(amount)} coins`], ["Fee", `${coins(fee)} coins`], memo && ["Memo", visible(memo)]]),
+    facts([["Recipient", recipient], ["Amount", `${coins(amount)} coins`], ["Fee", `${coins(fee)} coins`], memo && ["Message", visible(memo)]]),
     question("A payment cannot be taken back.", "Confirm and send", "Cancel", (isWanted) => {
       if (isWanted) whileBusy(form.querySelector("button"), send);
       else (outcome.replaceChildren(), form.elements.to.focus());
