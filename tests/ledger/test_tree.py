@@ -102,6 +102,7 @@ def test_fork_point_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree,
             assert CountedHeaders.steps <= 2 * 4 * MAX_STEPS
 
 
+@pytest.mark.wide
 def test_descends_from_is_correct_on_a_long_chain(long_tree: BlockTree, trunk: list[Entry]) -> None:
     # The tip of the branch that leaves the main chain after height 777.
     branch_tip = next(leaf for leaf in long_tree.leaves() if long_tree.fork_point(leaf, trunk[-1]) is trunk[777])

@@ -83,7 +83,6 @@ def test_long_recording_drops_old_events_but_keeps_every_block(monkeypatch: pyte
     assert 2 <= kinds.count("tip") < 150
 
 
-@pytest.mark.wide
 @pytest.mark.timeout(120)
 def test_devnet_recorder_follows_links_tips_and_kills(tmp_path: Path) -> None:
     seen: list[RecordedEvent] = []
