@@ -6,7 +6,6 @@ The generated files are also compared with their generator's output.
 from __future__ import annotations
 
 import importlib
-import os
 import shutil
 import subprocess
 from collections.abc import Iterable
@@ -32,7 +31,7 @@ SANITIZERS = ("-O1", "-g1", "-fsanitize=address,undefined", "-fno-sanitize-recov
 # Debian and Ubuntu: gcc-aarch64-linux-gnu and qemu-user (or qemu-user-static).
 ARM_COMPILER = shutil.which("aarch64-linux-gnu-gcc")
 ARM_EMULATOR = shutil.which("qemu-aarch64") or shutil.which("qemu-aarch64-static")
-COMPILERS = list({os.path.realpath(path): path for path in map(shutil.which, ("cc", "gcc", "clang")) if path}.values())
+COMPILERS = [path for path in (shutil.which("gcc") or shutil.which("cc"), shutil.which("clang")) if path]
 
 needs_compiler = pytest.mark.skipif(not COMPILERS, reason="no C compiler, so there is no C core to check")
 
