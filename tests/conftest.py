@@ -39,6 +39,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     examples.choose(seed=config.getoption("--seed"), thorough=config.getoption("--thorough"))
     collecting.keep_bytecode(config)
+    if config.getoption("dist", None) == "load":  # the default of `-n`, with which a worker cannot give tests away
+        config.option.dist = "worksteal"
     config.pluginmanager.register(selection.LeftOutTests(config))
     if not config.getoption("--cold"):
         warm.install()
@@ -55,8 +57,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         for item in items:
             if item.get_closest_marker("timeout") is None:
                 item.add_marker(pytest.mark.timeout(TEST_TIMEOUT_S))
-    # The tests of the whole project come first. They are slow, so one worker would otherwise end last.
-    items.sort(key=lambda item: item.path.parent.name != "tests")
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:

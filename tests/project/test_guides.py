@@ -67,7 +67,10 @@ BY_HAND = {
             "python3 -m venv .venv && .venv/bin/pip install -e . && .venv/bin/pychain devnet up -n 3",
         ],
         "this suite itself": [
-            "python3 -m venv .venv && .venv/bin/pip install -q -e '.[test-basic]' && .venv/bin/python -m pytest -n 3",
+            (
+                "python3 -m venv .venv && .venv/bin/pip install -q --no-compile -e '.[test-basic]' "
+                "&& .venv/bin/python -m pytest -n 3"
+            ),
         ],
     },
     "CONTRIBUTING.md": {
