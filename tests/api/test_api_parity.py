@@ -404,6 +404,7 @@ def test_resources_agree_between_daemon_and_simulation(pair: NodePair, path: str
             )
 
 
+@pytest.mark.wide
 def test_reads_have_no_internal_error_after_a_revert() -> None:
     """Caches that still refer to forgotten blocks must not cause an internal error."""
     inputs, host = build_inputs(), simulated()

@@ -105,6 +105,7 @@ def test_conclusions_compare_the_active_kernel_with_the_fallback(monkeypatch: py
     ]
 
 
+@pytest.mark.wide
 def test_progress_is_shown_only_on_a_terminal(shell: Shell) -> None:
     assert shell.ok("bench", "mining").err == ""
     with Terminal("bench", "mining", "--seconds", "0.005") as terminal:

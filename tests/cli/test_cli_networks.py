@@ -113,6 +113,7 @@ def test_genesis_allocation_is_the_oldest_history_entry(online: Shell, node: Dae
     assert history_txids(1, allocation["txid"], False, True) == []
 
 
+@pytest.mark.wide
 def test_status_warns_after_100_blocks_that_came_too_fast(shell: Shell, office: Daemon) -> None:
     miner = encode_address("officenet", dev_key(0).public_key)
     office.rpc("generatetoaddress", 99, miner, 10**9)

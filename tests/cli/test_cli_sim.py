@@ -250,6 +250,7 @@ def test_plot_without_matplotlib_names_the_extra_to_install(shell: Shell, monkey
     assert "pip install 'pychain-node[sim]'" in result.err
 
 
+@pytest.mark.wide
 def test_progress_is_shown_on_a_terminal() -> None:
     with Terminal("sim", "run", "race", "--set", "blocks=30") as terminal:
         terminal.wait_for("race ")

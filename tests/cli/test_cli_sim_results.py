@@ -111,6 +111,7 @@ def test_plot_shows_every_panel_and_its_parameters(shell: Shell) -> None:
     assert b"pychain " + __version__.encode() in Path("run.png").read_bytes()
 
 
+@pytest.mark.wide
 def test_confidence_intervals_have_their_stated_coverage() -> None:
     """The samples are sums of uniform numbers, which are nearly normal."""
     random = Random(1)

@@ -200,6 +200,7 @@ def test_new_node_catches_up_and_follows_the_miner(tmp_path: Path, quick_spec: s
 HIDE_C_CORE = "sys.modules['pychain.native._core'] = None"
 
 
+@pytest.mark.wide
 def test_missing_c_core_is_reported_in_the_log_and_the_api(tmp_path: Path, quick_spec: str) -> None:
     prelude = f"sys.modules['uvloop'] = None; {HIDE_C_CORE}"
     with Daemon(tmp_path / "node", prelude, network=quick_spec, mine=QUICK_MINER, threads=2).wait_ready() as node:

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.daemon.process import Daemon
 
 OPTIONAL_MODULES = {
@@ -71,6 +73,7 @@ def test_default_node_imports_no_optional_modules(tmp_path: Path) -> None:
     assert modules_within(modules, OPTIONAL_MODULES) == []
 
 
+@pytest.mark.wide
 def test_node_with_stratum_imports_the_stratum_server(tmp_path: Path) -> None:
     listing = tmp_path / "modules.json"
     with Daemon(

@@ -162,6 +162,7 @@ def two_node_devnet(tmp_path_factory: pytest.TempPathFactory) -> Any:
     assert shell.run("down") == "2 nodes stopped\n", "a usage error must not stop a node"
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(
     "arguments", [("heal",), ("kill", "0"), ("lag", "5"), ("load",), ("partition", "0"), ("status",)]
 )

@@ -48,6 +48,7 @@ def test_rows_are_found_while_the_table_grows(hash_count: int) -> None:
     assert [table.find(unknown) for unknown in UNKNOWN] == [None] * len(UNKNOWN)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("filled", [0, 1, 127, 128, 129, 255, 256, 257])
 def test_rows_are_found_after_a_bulk_fill_and_later_additions(hash_count: int, filled: int) -> None:
     table = HashTable(bytearray(b"".join(HASHES)))

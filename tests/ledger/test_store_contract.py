@@ -209,6 +209,7 @@ def test_index_lists_parents_first_in_any_commit_order(store: WritableStore) -> 
     ]
 
 
+@pytest.mark.wide
 def test_long_index_is_read_back_completely(store: WritableStore) -> None:
     series = BatchSeries()
     records = [series.record(number) for number in range(10_000)]

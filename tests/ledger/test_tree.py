@@ -22,6 +22,7 @@ from pychain.ledger.packed import PackedHeaders
 from pychain.ledger.tree import BlockTree, Entry
 from tests.ledger.tree_model import BITS, HEAVY_BITS, LIGHT_BITS, child_header, grow, rulebook
 from tests.support.builder import HeaderBranch
+from tests.support.examples import cases
 from tests.support.trees import add, is_active
 
 LENGTH = 66_000
@@ -44,7 +45,7 @@ class CountedHeaders(PackedHeaders):
         return super()._skip(row)
 
 
-@pytest.fixture(scope="module", params=["in the base", pytest.param("beyond the base", marks=pytest.mark.wide)])
+@pytest.fixture(scope="module", params=cases(["in the base", "beyond the base"], quick=[]))
 def long_tree(request: pytest.FixtureRequest) -> Iterator[BlockTree]:
     """A chain of 66,000 blocks with a branch at each of `FORK_HEIGHTS`.
 
@@ -77,7 +78,6 @@ def trunk(long_tree: BlockTree) -> list[Entry]:
 # --- walks
 
 
-@pytest.mark.wide
 def test_ancestor_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, trunk: list[Entry]) -> None:
     assert len(trunk) == LENGTH + 1
 
@@ -91,7 +91,6 @@ def test_ancestor_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, t
     assert most_steps <= MAX_STEPS
 
 
-@pytest.mark.wide
 def test_fork_point_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, trunk: list[Entry]) -> None:
     branch_tips = [leaf for leaf in long_tree.leaves() if leaf.header.nonce == 1]  # the branches have nonce 1
     for branch_tip, fork in zip(branch_tips, FORK_HEIGHTS, strict=True):
@@ -102,7 +101,6 @@ def test_fork_point_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree,
             assert CountedHeaders.steps <= 2 * 4 * MAX_STEPS
 
 
-@pytest.mark.wide
 def test_descends_from_is_correct_on_a_long_chain(long_tree: BlockTree, trunk: list[Entry]) -> None:
     # The tip of the branch that leaves the main chain after height 777.
     branch_tip = next(leaf for leaf in long_tree.leaves() if long_tree.fork_point(leaf, trunk[-1]) is trunk[777])
@@ -296,6 +294,7 @@ def test_child_of_an_invalid_block_is_invalid_when_added() -> None:
 # --- forgetting
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", range(20))
 def test_forgotten_headers_leave_no_trace_in_the_tree(seed: int) -> None:
     """The tree is compared with one that never got the headers, and again after both have grown the same branches."""

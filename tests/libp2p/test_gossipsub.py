@@ -40,6 +40,7 @@ def test_mesh_of_twenty_delivers_every_message_with_few_duplicates() -> None:
     assert network.mean_duplicates() <= network.mean_degree() - 2 + 1 / 20
 
 
+@pytest.mark.wide
 def test_large_messages_have_fewer_than_three_duplicates() -> None:
     """A message of 4 KB takes 50 ms to validate. Meanwhile each host sends IDONTWANT to its mesh."""
     network = GossipNetwork(20, validation_ns=seconds(0.05))

@@ -252,6 +252,7 @@ def test_link_sends_and_answers_requests() -> None:
     assert identity(2).peer_id in one.table
 
 
+@pytest.mark.wide
 def test_long_answer_is_used_and_our_answers_stay_short() -> None:
     """go-libp2p sends up to 4 MiB, and the contacts that we need are at the beginning."""
     linked = LinkedMembers()

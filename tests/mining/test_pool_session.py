@@ -211,6 +211,7 @@ answers = st.fixed_dictionaries({"id": st.integers(1, 5), "result": json_values,
 messages = calls | answers
 
 
+@pytest.mark.wide
 @settings(max_examples=examples(50), deadline=None)
 @given(st.lists(messages.map(json.dumps).map(str.encode) | st.binary(max_size=60), max_size=10), st.booleans())
 def test_arbitrary_server_input_gives_only_events(lines: list[bytes], logged_in: bool) -> None:

@@ -296,6 +296,7 @@ def test_batch_finds_exactly_the_bad_signatures(kernel: str, picks: list[tuple[i
     assert verify_batch(batch, seed) == [good for _, good in picks]
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("size", [2, 3, 5, 6, 7, 8, 9, 63, 64, 65, CHUNK - 1, CHUNK, CHUNK + 1, 1000, 2 * CHUNK + 1])
 def test_batch_finds_one_bad_signature_at_any_position(kernel: str, size: int) -> None:
     rng = random.Random(size)

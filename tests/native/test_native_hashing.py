@@ -85,6 +85,7 @@ def test_sha256d_records_matches_the_reference(kernel: str, size: int, count: in
     assert native.sha256d_records(buffer, size) == reference.sha256d_records(buffer, size)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("count", [*range(1, 70), 127, 128, 129, 255, 256, 257, 300, 511, 640, 1000, 2049, 4113])
 def test_merkle_root_matches_the_reference(kernel: str, count: int) -> None:
     leaves = random_bytes(32 * count)

@@ -78,6 +78,7 @@ def test_target_comparison_uses_all_eight_words(kernel: str) -> None:
         assert native.search(HEADER, max(number - step, 0), 5, 1) == (None, 1)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("count", [*range(40), 63, 64, 65, 100])
 def test_short_ranges_are_exact_at_both_ends_of_the_nonces(kernel: str, count: int) -> None:
     for start in (0, 1, 16, NONCES - count):

@@ -94,6 +94,7 @@ def test_torsion_components_are_decided_by_libsodium(kernel: str, libsodium_call
     assert not all(torsion_key_verdicts)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("count", [1, 2, 5, 6, 63, 512, 1_300])
 def test_honest_signatures_are_verified_without_libsodium(
     kernel: str, count: int, libsodium_calls: list[SignedMessage]

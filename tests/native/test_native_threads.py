@@ -100,6 +100,7 @@ def test_concurrent_callers_share_the_helpers(callers: int) -> None:
     assert verdicts == [True] * 5 * callers
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("threads", [2, 3, 5, 7])
 def test_chunks_cover_every_signature(threads: int) -> None:
     """For any batch size and number of threads, no verdict is left over from an earlier batch."""

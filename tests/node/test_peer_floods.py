@@ -291,6 +291,7 @@ def test_transactions_are_not_served_to_a_peer_that_does_not_read() -> None:
     assert peer.all("txs") == [[[raw]]]
 
 
+@pytest.mark.wide
 def test_header_serving_pauses_until_the_peer_reads() -> None:
     node = NodeWithChain()
     node.sync(Blocks("genesis - a1..a2000").up_to("a2000"))
@@ -337,6 +338,7 @@ def test_stalled_readers_are_disconnected_to_make_room_for_others() -> None:
     assert all(peer.closed for peer in stalled[:30])
 
 
+@pytest.mark.wide
 def test_reading_peer_gets_every_header_request_answered() -> None:
     node = NodeWithChain()
     node.sync(Blocks("genesis - a1..a2000").up_to("a2000"))

@@ -448,6 +448,7 @@ def test_long_chain_that_changes_between_passes_is_not_stored() -> None:
     assert node.tip == blocks["a2600"].hash
 
 
+@pytest.mark.wide
 def test_body_during_presync_is_not_mistaken_for_an_earlier_block() -> None:
     blocks = Blocks("genesis - a1..a10002")
 

@@ -407,6 +407,7 @@ def test_blocks_from_the_disk_are_served_in_the_requested_order() -> None:
     assert reader.received_blocks() == [block.raw for block in LONG_CHAIN.up_to("a50")]
 
 
+@pytest.mark.wide
 def test_many_silent_peers_do_not_stop_a_sync() -> None:
     node = NodeWithChain()
     silent_peers = [node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"}) for _ in range(100)]

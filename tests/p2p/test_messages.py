@@ -207,6 +207,7 @@ def test_deep_nesting_is_a_message_error() -> None:
         decode(encode(make_hello())[:-1] + b"\x81\xa1x" + b"\x91" * 100_000)
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("number", [number for number in MessageType if number is not MessageType.GET_ADDRS])
 @pytest.mark.parametrize(
     "head", [b"\xdd\xff\xff\xff\xff", b"\xdf\xff\xff\xff\xff", b"\xc6\xff\xff\xff\xff", b"\xdb\xff\xff\xff\xff"]

@@ -45,6 +45,7 @@ def test_old_module_name_gives_the_same_objects():
     assert pickle.loads(b"cpychain.keystore.files\nKeystore\n.") is Keystore
 
 
+@pytest.mark.wide
 def test_old_module_name_runs_as_a_program():
     old, new = (
         subprocess.run([sys.executable, "-W", "error", "-m", name], capture_output=True, text=True, check=False)

@@ -95,6 +95,7 @@ def test_checking_after_every_event_does_not_change_the_run() -> None:
     assert constant_checks.digest == default_checks.digest
 
 
+@pytest.mark.wide
 def test_stuck_run_names_the_disconnected_node(monkeypatch: pytest.MonkeyPatch) -> None:
     """Disconnected peers are not dialled again, so the network stays split."""
     monkeypatch.setattr(limits, "REDIAL_BASE_NS", 10**6 * NS)

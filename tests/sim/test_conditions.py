@@ -425,6 +425,7 @@ def race_digest(**parameters: Value) -> str:
     return report.digest
 
 
+@pytest.mark.wide
 def test_conditions_change_a_run_and_defaults_do_not() -> None:
     """A repeated run also has the same digest."""
     conditions: list[dict[str, Value]] = [

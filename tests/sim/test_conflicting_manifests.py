@@ -66,7 +66,13 @@ def random_change(random: Random, current: ManifestSet, step: int) -> Change:
     return changes[0] if current.has_conflict else random.choice(changes)
 
 
-@pytest.mark.parametrize("seed", [DEFAULT_SEED, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 60)]])
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(DEFAULT_SEED, marks=pytest.mark.wide),
+        *[pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 60)],
+    ],
+)
 def test_conflicting_manifests_undo_no_change_and_one_decision_resolves_them(seed: int) -> None:
     """Two hosts hold the administrator's key, and sign changes on opposite sides of a partition.
 

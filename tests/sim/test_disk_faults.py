@@ -279,6 +279,7 @@ def run_with_disk_faults(seed: int) -> World:
     return world
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_networks_converge_despite_disk_faults(seed: int) -> None:
     run_with_disk_faults(seed)

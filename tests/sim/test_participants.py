@@ -496,6 +496,7 @@ def test_built_in_participants_are_registered_by_name() -> None:
     assert PARTICIPANTS.named("selfish") is SelfishMiner
 
 
+@pytest.mark.wide
 def test_honest_attacker_earns_its_share() -> None:
     report = play(SCENARIOS.named("attack"), 1, {"participant": "honest", "blocks": 150}).report
     assert report.failures == []

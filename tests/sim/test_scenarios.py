@@ -118,6 +118,7 @@ def test_asert_follows_a_hash_rate_jump_at_its_half_life() -> None:
     assert figures.overshoot < 2
 
 
+@pytest.mark.wide
 def test_bitcoin_retargeting_reacts_only_at_the_window_end() -> None:
     """The difficulty is constant within a window, so a jump at the start of a window takes effect at its end."""
     figures = run("hashrate", retarget="bitcoin", factor=4, blocks=60, window=30, nodes=1).figures

@@ -79,6 +79,7 @@ def test_failed_wait_shows_the_state_once(pytester: pytest.Pytester) -> None:
     assert "repeat it: pytest" in output
 
 
+@pytest.mark.wide
 def test_no_node_outlives_a_killed_pytest(pytester: pytest.Pytester, request: pytest.FixtureRequest) -> None:
     """No node survives, even if it is paused or a forked child of pytest is still alive.
 
@@ -95,6 +96,7 @@ def test_no_node_outlives_a_killed_pytest(pytester: pytest.Pytester, request: py
         assert not Path(directory).exists()
 
 
+@pytest.mark.wide
 def test_reused_nodes_have_an_empty_chain_after_restarts() -> None:
     """Restarted nodes have lost their snapshots of the empty chain, and must not pass their blocks to new nodes."""
     session = Session()
@@ -152,6 +154,7 @@ def test_snapshot_from_before_a_restart_is_refused() -> None:
     assert snapshot_ids[0] == snapshot_ids[1], "the same seed must give the same snapshot ids"
 
 
+@pytest.mark.wide
 def test_plugin_keeps_pytest_from_rewriting_assertions_in_the_package(pytester: pytest.Pytester) -> None:
     """pytest marks all modules of an installed plugin for rewriting. The conftest marks one module in the same way."""
     pytester.makeconftest("import pytest\npytest.register_assert_rewrite('pychain.base.codec')")

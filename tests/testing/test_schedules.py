@@ -138,6 +138,7 @@ def test_slow_machine_mines_the_same_number_of_blocks() -> None:
     assert blocks_mined(0.7) == blocks_mined(0) > 20
 
 
+@pytest.mark.wide
 def test_report_lists_the_nodes_that_are_down() -> None:
     steps = [Step(time="1s", kill=[1]), Step(time="2s", kill=[1], pause=[2]), Step(time="3s", stop=True)]
     report = run(Schedule(nodes=4, at=steps))

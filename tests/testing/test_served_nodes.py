@@ -65,6 +65,7 @@ def test_event_stream_delivers_a_reorganisation(pychain_network: MakeNetwork) ->
     assert received == [old[-1]]
 
 
+@pytest.mark.wide
 def test_killed_node_refuses_requests_until_restarted(pychain_network: MakeNetwork) -> None:
     net = pychain_network(2)
     url = net[1].url

@@ -431,6 +431,7 @@ def test_low_difficulty_share_is_refused() -> None:
     assert [miner.share_error(found), miner.share_error(found)] == [LOW_DIFFICULTY, LOW_DIFFICULTY]
 
 
+@pytest.mark.wide
 def test_share_for_the_rounded_difficulty_1_target_is_accepted() -> None:
     """Some miners search for the target 2^224 / d instead of 0xFFFF * 2^208 / d."""
     miner = logged_in_miner(password=f"d={2.0**-31}")

@@ -106,6 +106,7 @@ def test_full_inv_is_sent_at_once():
     assert harness.announced_to(1) == harness.announced_to(2) == txids
 
 
+@pytest.mark.wide
 @pytest.mark.parametrize(("trickle", "mean_s"), [(1, 0.2), (10, 2.0)], ids=["usual", "Bitcoin Core's"])
 def test_outbound_peers_get_independent_delays_with_the_documented_mean(trickle, mean_s):
     harness = AnnouncerHarness(1000, trickle=trickle)
@@ -272,6 +273,7 @@ def test_minute_of_single_announcements_fits_the_receivers_burst():
     assert all(buckets.allow(inv, 100 * NS) for _, _, inv in harness.sent_invs)
 
 
+@pytest.mark.wide
 def test_large_mempool_is_announced_within_the_receivers_rate():
     harness, buckets = AnnouncerHarness(), Buckets()
     txids = harness.add(range(150_000))

@@ -88,6 +88,7 @@ def test_screen_is_restored_when_a_signal_ends_the_program(number: signal.Signal
         assert terminal.output.endswith(LEAVE_ALT_SCREEN)
 
 
+@pytest.mark.wide
 def test_screen_is_restored_after_ctrl_c_during_the_first_frame() -> None:
     with Terminal(program=[sys.executable, "-c", INTERRUPTED_PROGRAM]) as terminal:
         terminal.wait_for(ENTER_ALT_SCREEN)
