@@ -240,7 +240,8 @@ class SyncManager(Manager):
     def on_block_offered(self, block_hash: bytes, peer_id: int) -> None:
         """Record a peer as a source of a missing block, because it has sent the block's compact form."""
         source = self._peers.get(peer_id)
-        if source is not None and block_hash not in source.tips:
+        # A late answer for an ancestor of one of the peer's two tips must not displace the other tip.
+        if source is not None and not self._is_on_chain_of(source, block_hash):
             self._headers.record_tip(source, block_hash)
             self.replan()
 
@@ -616,8 +617,11 @@ class SyncManager(Manager):
 
     def _can_deliver(self, source: Source, block_hash: bytes) -> bool:
         """Whether a peer can be asked for a block now: it is on the peer's chain, and the peer has quota left."""
-        has_it = any(self._view.is_on_chain(block_hash, tip) for tip in source.tips)
-        return has_it and source.has_room and source.may_have(block_hash)
+        return self._is_on_chain_of(source, block_hash) and source.has_room and source.may_have(block_hash)
+
+    def _is_on_chain_of(self, source: Source, block_hash: bytes) -> bool:
+        """Whether a block is on one of the chains that a peer has announced."""
+        return any(self._view.is_on_chain(block_hash, tip) for tip in source.tips)
 
     def _assign(self, source: Source, hashes: Sequence[bytes], batches: dict[int, list[bytes]], now: Now) -> None:
         """Record blocks as in flight from `source`, and add them to that peer's batch in `batches`."""
