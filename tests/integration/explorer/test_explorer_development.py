@@ -122,8 +122,9 @@ def test_all_displayed_heights_agree_while_blocks_arrive(node: ApiNode, browser:
         assert len(set(heights)) == 1, heights
         return bool(int(heights[0]) == node.call("getblockcount"))
 
+    node.generate(1)  # the page of an empty chain lacks some of these heights
     browser.open()
-    browser.wait_for_text("Between blocks")
+    browser.one(".tree .tip title")
     for _ in range(8):
         node.generate(1)
         browser.until(shows_the_tip)
