@@ -332,8 +332,20 @@ class PaymentChecker:
         """Returns True if the node reports a sequence gap or missing funds for a transfer, and is not to blame."""
         obstacle = tracked.host.node.queries.pending.obstacle(accepted.transfer.txid)
         if obstacle == GAP:
+            has_restarted = accepted.life_ns != tracked.host.started_ns
+            if has_restarted and self._is_gap_unclaimed(tracked, accepted.transfer):
+                return True
             return self._has_lost_predecessor(tracked, accepted.transfer)
         return obstacle == UNFUNDED and self._has_lost_funding(tracked, accepted)
+
+    def _is_gap_unclaimed(self, tracked: _NodePayments, transfer: Payment) -> bool:
+        """Returns True if no node has accepted the sender's first unmined transfer from its user.
+
+        Such a transfer came only in a block that was disconnected, so no node has to keep it through a crash.
+        """
+        sequence = self._case.oracle.state(tracked.chain.tip).account(transfer.sender).sequence
+        missing = [each.txid for each in self._history.up_to(transfer) if each.sequence == sequence]
+        return bool(missing) and not any(txid in node.accepted for node in self._nodes.values() for txid in missing)
 
     def _has_lost_predecessor(self, tracked: _NodePayments, transfer: Payment) -> bool:
         """Returns True if a transfer waits behind a sequence gap that a conflict has caused.
