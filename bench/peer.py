@@ -13,7 +13,8 @@ from nacl.signing import SigningKey
 from pychain import native
 from pychain.chain.spec import ChainSpec
 from pychain.libp2p.identity import Identity
-from pychain.p2p.framing import FrameReader, frame
+from pychain.p2p.connections.framing import FrameReader, frame
+from pychain.p2p.connections.secure_channel import channels
 from pychain.p2p.limits import PROTOCOL_VERSION, frame_limit
 from pychain.p2p.messages import (
     Fields,
@@ -29,7 +30,6 @@ from pychain.p2p.messages import (
     decode,
     encode,
 )
-from pychain.p2p.secure_channel import channels
 from pychain.system.entropy import SystemEntropy
 
 INV_SIZE = 500

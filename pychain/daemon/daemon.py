@@ -64,10 +64,10 @@ from pychain.node.effects import (
     StopMining,
 )
 from pychain.node.inputs import BlockMined, BodyDamaged, Input, Start, Stop
+from pychain.p2p.connections.secure_channel import channels
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.limits import MAX_HALF_OPEN, MAX_INBOUND
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.secure_channel import channels
 from pychain.system.entropy import SystemEntropy
 from pychain.system.networks import is_spec_path
 from pychain.system.proxy import ProxyClient

@@ -17,11 +17,11 @@ from pychain.libp2p.relay_messages import HOP, STOP
 from pychain.node.config import Libp2pConfig
 from pychain.node.libp2p.dht import PROTOCOL as DHT
 from pychain.node.libp2p.dht import network_name
-from pychain.p2p.advertised_addresses import AdvertisedAddresses
-from pychain.p2p.channel import ChannelFactory
-from pychain.p2p.libp2p_channel import PROTOCOL
+from pychain.p2p.connections.advertised_addresses import AdvertisedAddresses
+from pychain.p2p.connections.channel import ChannelFactory
+from pychain.p2p.connections.libp2p_channel import PROTOCOL
+from pychain.p2p.connections.secure_channel import libp2p_channels
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.secure_channel import libp2p_channels
 
 
 def libp2p_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Identity) -> Libp2pConfig | None:

@@ -29,7 +29,7 @@ from pychain.node.events import (
     TransferAccepted,
     TransferDropped,
 )
-from pychain.p2p.peer import name_peer
+from pychain.p2p.connections.peer import name_peer
 from pychain.system.files import open_internal
 from pychain.system.streams import NonBlockingWriter
 

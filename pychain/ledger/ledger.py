@@ -245,7 +245,7 @@ class Ledger:
         self._warn_lost_body(entry, "is damaged on the disk")
         return True
 
-    # --- the view of the chain that `p2p.sync` uses
+    # --- the view of the chain that `p2p.blocks.sync` uses
 
     def is_behind(self) -> bool:
         """Whether the node is syncing: the best header is far ahead of the tip, and its blocks are not withheld."""

@@ -31,30 +31,31 @@ from pychain.node.queries import Queries
 from pychain.node.request_handlers import RequestHandlers
 from pychain.node.tables import Table, Tables
 from pychain.p2p import limits
-from pychain.p2p.addresses import AddressManager
-from pychain.p2p.advertised_addresses import AdvertisedAddresses
-from pychain.p2p.clocks import PeerClocks
-from pychain.p2p.compact import CompactBlocks
+from pychain.p2p.blocks.compact import CompactBlocks
+from pychain.p2p.blocks.gossip import Gossip
+from pychain.p2p.blocks.relay import RelayManager
+from pychain.p2p.blocks.serving import Serving
+from pychain.p2p.blocks.sync import SyncManager
+from pychain.p2p.blocks.tip_announcer import TipAnnouncer
+from pychain.p2p.connections.advertised_addresses import AdvertisedAddresses
+from pychain.p2p.connections.peers import Peers
+from pychain.p2p.discovery.addresses import AddressManager
+from pychain.p2p.discovery.external import ExternalAddress
+from pychain.p2p.discovery.saved_addresses import KEY_BYTES
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.external import ExternalAddress
-from pychain.p2p.gossip import Gossip
 from pychain.p2p.handshake import LIBP2P_SERVICE, Handshake, LocalHello
+from pychain.p2p.health.clocks import PeerClocks
+from pychain.p2p.health.network_warnings import NetworkWarnings
+from pychain.p2p.health.presence import PeerPresence
+from pychain.p2p.health.refusals import RefusalWarnings
+from pychain.p2p.health.upgrade_signalling import UpgradeSignalling, encode_upgrades
 from pychain.p2p.libp2p_peers import Libp2pPeers
 from pychain.p2p.manager import Manager, Surroundings
 from pychain.p2p.messages import Codec
 from pychain.p2p.misbehaviour import Misbehaviour
-from pychain.p2p.network_warnings import NetworkWarnings
-from pychain.p2p.peers import Peers
 from pychain.p2p.ping import PingManager
-from pychain.p2p.presence import PeerPresence
 from pychain.p2p.protocol import ChannelSelector, PeerProtocol
-from pychain.p2p.refusals import RefusalWarnings
-from pychain.p2p.relay import RelayManager
-from pychain.p2p.saved_addresses import KEY_BYTES
-from pychain.p2p.serving import Serving
 from pychain.p2p.slots import Seeds, SlotManager
-from pychain.p2p.sync import SyncManager
-from pychain.p2p.tip_announcer import TipAnnouncer
 from pychain.p2p.transfers.announcer import TransferAnnouncer
 from pychain.p2p.transfers.fast_links import FastLinks
 from pychain.p2p.transfers.fee_filter import FeeFilterManager
@@ -64,7 +65,6 @@ from pychain.p2p.transfers.mempool_download import MempoolDownload
 from pychain.p2p.transfers.mempool_upload import MempoolUpload
 from pychain.p2p.transfers.recovery import TransferRecovery, hello_value
 from pychain.p2p.transfers.requests import RequestTracker
-from pychain.p2p.upgrade_signalling import UpgradeSignalling, encode_upgrades
 
 if TYPE_CHECKING:
     from pychain.ledger.tree import Entry

@@ -33,7 +33,7 @@ from pychain.node.requests import (
     SubmitBlock,
     SubmitHeader,
 )
-from pychain.p2p.sync import SyncManager
+from pychain.p2p.blocks.sync import SyncManager
 
 
 class _Held(NamedTuple):

@@ -11,7 +11,7 @@ from typing import Final
 
 from pychain.base.time import NS, Now
 from pychain.ledger.ledger import Ledger
-from pychain.p2p.sync import SyncManager
+from pychain.p2p.blocks.sync import SyncManager
 
 FAR_BEHIND_BLOCKS: Final = 1_000
 """Commits are spaced out only while more blocks than this are missing, so the end of a sync is not delayed."""

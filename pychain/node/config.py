@@ -15,9 +15,9 @@ from pychain.consensus.semantic import ReadTransfer, read_transfers
 from pychain.ledger.mempool import MempoolLimits
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.p2p.advertised_addresses import AdvertisedAddresses
-from pychain.p2p.channel import ChannelFactory, plain_channel
-from pychain.p2p.defences import ALL_DEFENCES, Defences
+from pychain.p2p.connections.advertised_addresses import AdvertisedAddresses
+from pychain.p2p.connections.channel import ChannelFactory, plain_channel
+from pychain.p2p.discovery.defences import ALL_DEFENCES, Defences
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
 from pychain.p2p.limits import MAX_BLOCKS_ONLY, MAX_OUTBOUND, PING_INTERVAL_NS
 from pychain.p2p.manager import ManagerFactory

@@ -14,7 +14,7 @@ from pychain.ledger.jobs import (
     VerifyBlocks,
     VerifyTransfers,
 )
-from pychain.p2p.streams import Dial, HangUp, Resolve, SaveManifest, Send
+from pychain.p2p.connections.streams import Dial, HangUp, Resolve, SaveManifest, Send
 
 __all__ = [
     "Commit",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pychain.ledger.events import BlockRefused, NewTip, Notice, TransferAccepted, TransferDropped
-from pychain.p2p.streams import PeerDown, PeerUp
+from pychain.p2p.connections.streams import PeerDown, PeerUp
 
 __all__ = ["BlockRefused", "Event", "NewTip", "Notice", "PeerDown", "PeerUp", "TransferAccepted", "TransferDropped"]
 

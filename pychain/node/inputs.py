@@ -17,7 +17,7 @@ from pychain.ledger.jobs import (
     TransfersVerified,
 )
 from pychain.node.requests import Request
-from pychain.p2p.streams import (
+from pychain.p2p.connections.streams import (
     BytesDrained,
     BytesReceived,
     DialFailed,

@@ -26,20 +26,20 @@ from pychain.ledger.tree import Entry
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.node.idempotency import IdempotencyKeys
 from pychain.node.libp2p.relays import Relays
-from pychain.p2p.address_table import AddressInfo
-from pychain.p2p.addresses import AddressManager
-from pychain.p2p.clocks import PeerClocks
+from pychain.p2p.blocks.sync import SyncManager
+from pychain.p2p.connections.peer import Peer, Traffic
+from pychain.p2p.connections.peers import Peers
+from pychain.p2p.discovery.address_table import AddressInfo
+from pychain.p2p.discovery.addresses import AddressManager
+from pychain.p2p.discovery.external import ExternalAddress
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
-from pychain.p2p.external import ExternalAddress
+from pychain.p2p.health.clocks import PeerClocks
+from pychain.p2p.health.network_warnings import NetworkWarnings, SyncProblem
+from pychain.p2p.health.refusals import RefusalWarnings
 from pychain.p2p.messages import AppDigest, MemberReport
 from pychain.p2p.misbehaviour import Ban, Misbehaviour, Offence
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.network_warnings import NetworkWarnings, SyncProblem
-from pychain.p2p.peer import Peer, Traffic
-from pychain.p2p.peers import Peers
-from pychain.p2p.refusals import RefusalWarnings
 from pychain.p2p.slots import SlotManager
-from pychain.p2p.sync import SyncManager
 
 if TYPE_CHECKING:
     from pychain.p2p.app_digests import AppDigestManager
@@ -231,7 +231,7 @@ class Queries:
         return [line for part in parts if part is not None for line in part.warnings()]
 
     def peer_outage(self) -> str | None:
-        """Returns the name of the current outage (see `pychain.p2p.outage`), or None if there is none."""
+        """Returns the name of the current outage (see `pychain.p2p.blocks.outage`), or None if there is none."""
         return self._sync.outage.name
 
     def sync_problem(self) -> SyncProblem | None:

@@ -48,11 +48,11 @@ from pychain.node.requests import (
     TryPeer,
 )
 from pychain.node.tables import Tables
+from pychain.p2p.connections.peers import Peers
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.misbehaviour import Misbehaviour, parse_network
 from pychain.p2p.netaddress import NO_PROXY, AddressError
-from pychain.p2p.peers import Peers
 from pychain.p2p.ping import PingManager
 from pychain.p2p.slots import SlotManager
 

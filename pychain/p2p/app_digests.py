@@ -12,10 +12,10 @@ from typing import Final
 from msgspec import Raw, msgpack
 
 from pychain.base.time import Now
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.limits import APP_DIGESTS_INTERVAL_NS
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import AppDigest, AppDigests, Fields
-from pychain.p2p.peer import Peer
 from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 

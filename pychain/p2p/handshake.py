@@ -12,12 +12,12 @@ from msgspec import Raw, Struct, field, msgpack
 
 from pychain.base.entropy import Entropy
 from pychain.base.time import NS, Now
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.states import PeerState
 from pychain.p2p.limits import CHANNEL_TIMEOUT_NS, HELLO_TIMEOUT_NS, MIN_PROTOCOL_VERSION, PROTOCOL_VERSION
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import MOCK_TIME_VALUE, GoodbyeCode, Hello
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.peer import Peer
-from pychain.p2p.states import PeerState
 from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 

@@ -12,16 +12,16 @@ from typing import Final
 from pychain.base.time import Now, earliest, seconds
 from pychain.libp2p.connection import Event
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.p2p.advertised_addresses import is_in_scope
+from pychain.p2p.connections.advertised_addresses import is_in_scope
+from pychain.p2p.connections.libp2p_channel import Libp2pChannel
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import Peers
+from pychain.p2p.connections.states import PeerState, Role
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.libp2p_channel import Libp2pChannel
 from pychain.p2p.limits import LEAST_HEARSAY_PORT
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.netaddress import AddressError, NetAddress
-from pychain.p2p.peer import Peer
-from pychain.p2p.peers import Peers
-from pychain.p2p.states import PeerState, Role
 from pychain.p2p.timers import Timers
 
 MAX_GUESTS: Final = 32

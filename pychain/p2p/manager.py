@@ -17,9 +17,9 @@ from pychain.base.deadlines import Wake
 from pychain.base.entropy import Entropy, Random
 from pychain.base.time import Now
 from pychain.libp2p.connection import Event
-from pychain.p2p.libp2p_channel import Libp2pChannel
+from pychain.p2p.connections.libp2p_channel import Libp2pChannel
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.messages import Fields
-from pychain.p2p.peer import Peer
 from pychain.p2p.wire import Wire
 
 Handler = Callable[[Peer, Any, Now], None]

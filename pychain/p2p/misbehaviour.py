@@ -18,10 +18,10 @@ from msgspec import Meta, Struct, msgpack
 from pychain.base.rolling import drop_oldest
 from pychain.base.time import Now
 from pychain.p2p import limits, saved
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import U64, GoodbyeCode
 from pychain.p2p.netaddress import AddressError, IPNetwork, NetAddress
-from pychain.p2p.peer import Peer
 from pychain.p2p.wire import Wire
 
 _MAGIC: Final = b"pychain bans 1\n"

@@ -9,10 +9,10 @@ from msgspec import Struct
 from pychain.base.entropy import Entropy, Random, jitter_duration
 from pychain.base.rate import TokenBucket
 from pychain.base.time import NS, Now, earliest
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.limits import PING_INTERVAL_NS, PING_PACE, PING_TIMEOUT_NS, PINGS_LEFT_OUT
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, GoodbyeCode, Ping, Pong
-from pychain.p2p.peer import Peer
 from pychain.p2p.wire import Wire
 
 

@@ -25,22 +25,22 @@ from pychain.base.entropy import Entropy
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.rolling import drop_oldest
 from pychain.base.time import Now
-from pychain.p2p.channel import ChannelError, ChannelFactory
+from pychain.p2p.connections.channel import ChannelError, ChannelFactory
+from pychain.p2p.connections.legacy_channel import outdated_channel
+from pychain.p2p.connections.libp2p_channel import Libp2pChannel
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import Peers
+from pychain.p2p.connections.states import Role
+from pychain.p2p.connections.streams import PeerDown, PeerUp
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import Handshake
-from pychain.p2p.legacy_channel import outdated_channel
-from pychain.p2p.libp2p_channel import Libp2pChannel
+from pychain.p2p.health.network_warnings import NetworkWarnings
 from pychain.p2p.libp2p_peers import Libp2pPeers
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, Goodbye, GoodbyeCode, Hello, printable
 from pychain.p2p.misbehaviour import Misbehaviour, Offence
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.network_warnings import NetworkWarnings
-from pychain.p2p.peer import Peer
-from pychain.p2p.peers import Peers
 from pychain.p2p.slots import SlotManager
-from pychain.p2p.states import Role
-from pychain.p2p.streams import PeerDown, PeerUp
 
 
 class PeerProtocol:

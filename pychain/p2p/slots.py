@@ -27,7 +27,11 @@ from pychain.base.rolling import drop_oldest
 from pychain.base.time import NS, Now, earliest
 from pychain.ledger.outbox import Outbox
 from pychain.p2p import limits, saved
-from pychain.p2p.addresses import AddressManager
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import Peers
+from pychain.p2p.connections.states import Role
+from pychain.p2p.connections.streams import Resolve
+from pychain.p2p.discovery.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.limits import (
     EVICTION_PROTECTED,
@@ -40,10 +44,6 @@ from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.netaddress import AddressError, NetAddress
-from pychain.p2p.peer import Peer
-from pychain.p2p.peers import Peers
-from pychain.p2p.states import Role
-from pychain.p2p.streams import Resolve
 from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 

@@ -19,8 +19,8 @@ from pychain import native
 from pychain.base.rolling import RollingSet
 from pychain.base.time import NS
 from pychain.chain.transaction import TRANSFER_BYTES, transaction_ids
-from pychain.p2p.compact import SHORT_ID_BYTES, sip_key
-from pychain.p2p.framing import frame
+from pychain.p2p.blocks.compact import SHORT_ID_BYTES, sip_key
+from pychain.p2p.connections.framing import frame
 from pychain.p2p.limits import LENGTH_BYTES
 from pychain.p2p.messages import CompactBlock, Kind, MessageType, Want, decode, encode
 

@@ -21,7 +21,7 @@ from pychain.node.config import NodeConfig
 from pychain.node.effects import Publish, StartMining, StopMining
 from pychain.node.inputs import BlockMined, BytesDrained, BytesReceived, CommitDone, Input, PeerClosed, PeerOpened
 from pychain.node.requests import Answer, Request
-from pychain.p2p.framing import FrameReader, frame
+from pychain.p2p.connections.framing import FrameReader, frame
 from pychain.p2p.limits import frame_limit
 from pychain.p2p.messages import Fields, decode, encode
 from pychain.p2p.netaddress import NetAddress

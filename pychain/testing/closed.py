@@ -16,12 +16,12 @@ from pychain.libp2p.identity import Identity
 from pychain.libp2p.keys import ED25519_BYTES
 from pychain.libp2p.noise import KEY_BYTES
 from pychain.node.config import NodeConfig
+from pychain.p2p.connections.secure_channel import channels
 from pychain.p2p.membership.certificates import ADMIN, NetworkKey
 from pychain.p2p.membership.manifest import sign_manifest
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.roster import Membership
 from pychain.p2p.membership.signing import Change, sign_change
-from pychain.p2p.secure_channel import channels
 from pychain.sim.entropy import SeededEntropy
 from pychain.system.files import make_directory
 

@@ -12,7 +12,7 @@ from nacl.signing import SigningKey
 
 from pychain.libp2p.identity import Identity
 from pychain.node.inputs import BytesReceived, Input, PeerClosed, PeerOpened
-from pychain.p2p.secure_channel import SecureChannel
+from pychain.p2p.connections.secure_channel import SecureChannel
 from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.system.entropy import SystemEntropy

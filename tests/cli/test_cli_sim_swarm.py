@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 
-from pychain.p2p.relay import RelayManager
+from pychain.p2p.blocks.relay import RelayManager
 from tests.cli.run import Shell
 
 

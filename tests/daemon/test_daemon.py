@@ -22,7 +22,7 @@ from nacl.signing import SigningKey
 from pychain.base.entropy import Random
 from pychain.chain.address import encode_address
 from pychain.libp2p.keys import peer_id
-from pychain.p2p.framing import FrameReader, frame
+from pychain.p2p.connections.framing import FrameReader, frame
 from pychain.p2p.limits import FRAME_LIMIT_BEFORE_HELLO
 from pychain.p2p.messages import Hello, decode
 from pychain.testing.chainspec.forge import forge, genesis

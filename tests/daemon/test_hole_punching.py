@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from pychain.chain.spec import packaged_spec
-from pychain.p2p.libp2p_channel import PROTOCOL
+from pychain.p2p.connections.libp2p_channel import PROTOCOL
 from tests.daemon.process import Daemon
 from tests.libp2p.foreign import GO, JS, Foreign
 from tests.support import nat

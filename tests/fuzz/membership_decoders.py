@@ -19,6 +19,7 @@ from pychain.base.time import Now
 from pychain.cli.network.class_list import find_problems, read_class_list
 from pychain.cli.network.participants import read_participants
 from pychain.libp2p.keys import peer_id
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LocalHello
 from pychain.p2p.membership.attendance import Attendance, Sighting
@@ -37,7 +38,6 @@ from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.signing import Change, sign_change
 from pychain.p2p.messages import AppDigest, Hello, Manifest, MemberReport, MemberReports, MessageType, decode, encode
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.peer import Peer
 from tests.support.membership import Credential, manifest, public, sign
 
 SEED = b"n" * 32

@@ -19,12 +19,12 @@ from pychain.chain.header import new_header
 from pychain.chain.transaction import new_coinbase
 from pychain.libp2p.identity import Identity
 from pychain.p2p import messages
-from pychain.p2p.channel import Channel, ChannelError
-from pychain.p2p.compact import PartialBlock, compact_block
-from pychain.p2p.framing import FrameError, FrameReader, frame
+from pychain.p2p.blocks.compact import PartialBlock, compact_block
+from pychain.p2p.connections.channel import Channel, ChannelError
+from pychain.p2p.connections.framing import FrameError, FrameReader, frame
+from pychain.p2p.connections.secure_channel import channels
 from pychain.p2p.messages import Addrs, CompactBlock, MessageError, MessageType
 from pychain.p2p.netaddress import AddressError, NetAddress
-from pychain.p2p.secure_channel import channels
 from pychain.sim.entropy import SeededEntropy
 from tests.p2p.wire_examples import EXAMPLES
 from tests.support.blocks import unsigned

@@ -35,7 +35,7 @@ from pychain.node.idempotency import RECORD_BYTES, IdempotencyKeys
 from pychain.node.key_table import KeyTable
 from pychain.node.tables import PendingTable
 from pychain.p2p import saved
-from pychain.p2p.addresses import AddressManager
+from pychain.p2p.discovery.addresses import AddressManager
 from pychain.p2p.misbehaviour import Misbehaviour, parse_network
 from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.slots import Anchors

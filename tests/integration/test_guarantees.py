@@ -18,8 +18,8 @@ from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
 from pychain.client import UnreachableError
 from pychain.node.requests import SubmitBlock, SubmitTransfer
+from pychain.p2p.connections.states import Role
 from pychain.p2p.membership.attendance import Attendance
-from pychain.p2p.states import Role
 from pychain.testing import Node, RpcError, network
 from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import signer

@@ -15,7 +15,7 @@ from pychain.chain.spec import packaged_spec
 from pychain.libp2p.gossipsub import Verdict
 from pychain.libp2p_host import Gossip, Host
 from pychain.node.libp2p.gossip_bridge import topics
-from pychain.p2p.libp2p_channel import PROTOCOL
+from pychain.p2p.connections.libp2p_channel import PROTOCOL
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode
 from tests.libp2p.blackhole import BlackholeProxy

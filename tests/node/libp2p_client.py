@@ -7,7 +7,7 @@ from typing import Any
 from pychain.libp2p.connection import Connection, Event
 from pychain.libp2p.identify import About
 from pychain.node.inputs import BytesDrained
-from pychain.p2p.libp2p_channel import PROTOCOL
+from pychain.p2p.connections.libp2p_channel import PROTOCOL
 from pychain.p2p.netaddress import NetAddress
 from pychain.sim.entropy import SeededEntropy
 from tests.libp2p.pair import identity

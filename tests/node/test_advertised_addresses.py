@@ -14,9 +14,9 @@ from pychain.libp2p.yamux import Received
 from pychain.node.config import Libp2pConfig
 from pychain.node.inputs import Moved, PortMapped
 from pychain.node.libp2p.dht import PROTOCOL, network_name
-from pychain.p2p.advertised_addresses import AdvertisedAddresses
+from pychain.p2p.connections.advertised_addresses import AdvertisedAddresses
+from pychain.p2p.connections.secure_channel import channels, libp2p_channels
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.secure_channel import channels, libp2p_channels
 from tests.libp2p.pair import identity
 from tests.node.libp2p_client import Libp2pClient
 from tests.support.vocabulary import NETWORK, NodeWithChain

@@ -164,7 +164,7 @@ def test_wrong_block_does_not_hide_a_copy_that_arrives_before_its_verification()
 
 def test_late_wrong_block_in_a_sync_does_not_hide_the_copy_of_another_peer(monkeypatch: pytest.MonkeyPatch) -> None:
     blocks = Blocks("genesis - a1..a20")
-    monkeypatch.setattr("pychain.p2p.sync.MAX_FULL_ONLY", 1)  # as if many more requests had timed out
+    monkeypatch.setattr("pychain.p2p.blocks.sync.MAX_FULL_ONLY", 1)  # as if many more requests had timed out
     node = NodeWithChain()
     liar = node.connect_chain_peer(blocks.up_to("a20"), ignores={"want"})
 

@@ -33,10 +33,10 @@ from pychain.node.inputs import DialFailed, Moved, PortMapped
 from pychain.node.libp2p.dht import PROTOCOL as DHT
 from pychain.node.libp2p.relays import MAX_CIRCUITS_OF_RELAYS, PUNCH_RATE
 from pychain.node.requests import ReachPeer, Refused
+from pychain.p2p.connections.libp2p_channel import PROTOCOL as PEERS
+from pychain.p2p.connections.secure_channel import channels, libp2p_channels
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
-from pychain.p2p.libp2p_channel import PROTOCOL as PEERS
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.secure_channel import channels, libp2p_channels
 from pychain.sim.world import World
 from tests.libp2p import relayed as relayed_world
 from tests.libp2p.pair import connection, identity

@@ -14,10 +14,10 @@ from pychain.node.config import NodeConfig
 from pychain.node.effects import Dial
 from pychain.node.events import PeerDown
 from pychain.node.requests import AddPeer
-from pychain.p2p.channel import Channel, ChannelBase, ChannelError
+from pychain.p2p.connections.channel import Channel, ChannelBase, ChannelError
+from pychain.p2p.connections.states import PeerState
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.limits import MAX_CHANNEL_HANDSHAKE
-from pychain.p2p.states import PeerState
 from pychain.sim.world import World
 from pychain.wallet.keys import dev_key
 from tests.support.vocabulary import NodeWithChain

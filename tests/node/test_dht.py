@@ -15,11 +15,11 @@ from pychain.libp2p.keys import PeerId
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.node.config import Libp2pConfig, NodeConfig
 from pychain.node.libp2p.dht import PROTOCOL, DhtMember, network_name, provided_names
+from pychain.p2p.connections.libp2p_channel import PROTOCOL as PEERS
+from pychain.p2p.connections.secure_channel import channels, libp2p_channels
+from pychain.p2p.connections.states import Role
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LIBP2P_SERVICE
-from pychain.p2p.libp2p_channel import PROTOCOL as PEERS
-from pychain.p2p.secure_channel import channels, libp2p_channels
-from pychain.p2p.states import Role
 from pychain.sim.world import World
 from tests.libp2p.pair import identity
 from tests.node.libp2p_client import Libp2pClient

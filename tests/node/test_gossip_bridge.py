@@ -16,11 +16,11 @@ from pychain.libp2p.identify import About
 from pychain.node.config import Libp2pConfig
 from pychain.node.inputs import BlockMined
 from pychain.node.libp2p.gossip_bridge import block_message, message_id, topics
-from pychain.p2p.buckets import Buckets
-from pychain.p2p.libp2p_channel import PROTOCOL
+from pychain.p2p.connections.buckets import Buckets
+from pychain.p2p.connections.libp2p_channel import PROTOCOL
+from pychain.p2p.connections.secure_channel import channels, libp2p_channels
 from pychain.p2p.libp2p_peers import MAX_CONNECTIONS_PER_GUEST, MAX_GUESTS
 from pychain.p2p.messages import STANDARD, CompactBlock, Prefilled
-from pychain.p2p.secure_channel import channels, libp2p_channels
 from pychain.testing.chainspec.forge import Forged
 from tests.libp2p.pair import identity
 from tests.node.libp2p_client import Libp2pClient

@@ -14,13 +14,13 @@ from pychain.libp2p.yamux import Ended, GoAway, Received, Reset
 from pychain.node.config import NodeConfig
 from pychain.node.inputs import BlockMined
 from pychain.node.requests import AddPeer
+from pychain.p2p.connections.framing import FrameReader
+from pychain.p2p.connections.libp2p_channel import PROTOCOL
+from pychain.p2p.connections.secure_channel import channels, libp2p_channels
+from pychain.p2p.connections.states import PeerState
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.framing import FrameReader
-from pychain.p2p.libp2p_channel import PROTOCOL
 from pychain.p2p.limits import UNSENT_PAUSE
 from pychain.p2p.messages import STANDARD, Goodbye, Hello
-from pychain.p2p.secure_channel import channels, libp2p_channels
-from pychain.p2p.states import PeerState
 from pychain.sim.world import World
 from pychain.wallet.keys import dev_key
 from tests.libp2p.pair import identity

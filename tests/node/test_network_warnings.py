@@ -9,11 +9,11 @@ from pychain.node.effects import Dial
 from pychain.node.events import PeerDown
 from pychain.node.inputs import DialFailed
 from pychain.node.requests import AddPeer, Ban, GetTemplate
+from pychain.p2p.connections.secure_channel import channels
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.legacy_peers import MAX_OLDER
+from pychain.p2p.health.legacy_peers import MAX_OLDER
+from pychain.p2p.health.network_warnings import MINES_ALONE, NO_PEER
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.network_warnings import MINES_ALONE, NO_PEER
-from pychain.p2p.secure_channel import channels
 from pychain.testing.chainspec.forge import MINER
 from pychain.testing.chainspec.network import Network
 from tests.libp2p.pair import identity

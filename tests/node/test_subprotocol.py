@@ -24,11 +24,11 @@ from pychain.daemon.transport import Transport
 from pychain.node.config import NodeConfig
 from pychain.node.effects import Dial, Effect, HangUp, Send
 from pychain.node.inputs import Input, Start, Stop
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.manager import Handler, Manager, Surroundings
 from pychain.p2p.messages import FIRST_PRIVATE_TYPE, Fields, Ping
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.peer import Peer
 from pychain.sim.world import World
 from tests.conftest import Run
 

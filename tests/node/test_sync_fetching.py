@@ -13,7 +13,7 @@ import pytest
 
 from pychain.node.effects import Commit, ReadBlocks, VerifyBlocks
 from pychain.node.requests import InvalidateBlock, ReconsiderBlock
-from pychain.p2p.serving import READ_BLOCKS
+from pychain.p2p.blocks.serving import READ_BLOCKS
 from pychain.testing.chainspec.forge import Forged, forge
 from tests.support import puppet
 from tests.support.puppet import BLOCK, ChainPuppet, forge_chain

@@ -10,11 +10,11 @@ from pychain.base.time import NS, Now
 from pychain.chain.transaction import Transfer
 from pychain.ledger.mempool.pending import Pending
 from pychain.libp2p.keys import PeerId
-from pychain.p2p.channel import Channel
+from pychain.p2p.connections.channel import Channel
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.messages import STANDARD, Codec, Fields, GoodbyeCode, Hello
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.peer import Peer
 
 GENESIS = sha256(b"genesis of the tests").digest()
 FRAME_LIMIT = 1024 * 1024

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from pychain.base.entropy import Random
-from pychain.p2p.addresses import AddressManager
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.discovery.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.peer import Peer
 from pychain.p2p.slots import SlotManager
 from tests.p2p.recording import RecordingWire, at, make_hello, make_peer
 

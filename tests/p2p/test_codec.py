@@ -7,7 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain.base.errors import ConfigError
-from pychain.p2p.framing import frame
+from pychain.p2p.connections.framing import frame
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.states import PeerState
 from pychain.p2p.messages import (
     FIRST_PRIVATE_TYPE,
     STANDARD,
@@ -18,8 +20,6 @@ from pychain.p2p.messages import (
     Ping,
     type_name,
 )
-from pychain.p2p.peer import Peer
-from pychain.p2p.states import PeerState
 from tests.p2p.recording import make_hello, make_peer
 from tests.p2p.strategies import every_message
 

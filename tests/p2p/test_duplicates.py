@@ -8,13 +8,13 @@ from hypothesis import strategies as st
 
 from pychain.base.entropy import Random
 from pychain.libp2p.keys import PeerId
-from pychain.p2p.addresses import AddressManager
-from pychain.p2p.channel import PlainChannel
+from pychain.p2p.connections.channel import PlainChannel
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.discovery.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.peer import Peer
 from pychain.p2p.slots import SlotManager
 from tests.p2p.recording import RecordingWire, at, make_hello, make_peer
 from tests.p2p.slot_node import SECRET, SlotNode, public_address

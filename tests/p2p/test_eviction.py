@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pychain.p2p.peer import Peer
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.slots import choose_victim
 from tests.p2p.recording import at, make_hello, make_peer
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pychain.p2p.peer import Peer
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.slots import HalfOpen
 from tests.p2p.recording import RecordingWire, at, make_peer
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.states import PeerState
 from pychain.p2p.handshake import Handshake, LocalHello
 from pychain.p2p.messages import GoodbyeCode, Hello
-from pychain.p2p.peer import Peer
-from pychain.p2p.states import PeerState
 from tests.p2p.recording import GENESIS, START_S, CountedEntropy, RecordingWire, at, digest, make_hello, make_peer
 
 

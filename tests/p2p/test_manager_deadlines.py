@@ -10,14 +10,14 @@ from hypothesis import strategies as st
 
 from pychain.base.entropy import Random
 from pychain.base.time import NS, Now
-from pychain.p2p.addresses import AddressManager
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.discovery.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import Handshake, LocalHello
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import FeeFilter, GoodbyeCode, Ping, Pong
 from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.peer import Peer
 from pychain.p2p.ping import PingManager
 from pychain.p2p.slots import SlotManager
 from pychain.p2p.transfers.announcer import TransferAnnouncer

@@ -18,14 +18,14 @@ from pychain.base.entropy import Random
 from pychain.base.time import NS, Now
 from pychain.ledger.mempool.pending import Pending
 from pychain.p2p import messages
-from pychain.p2p.addresses import AddressManager
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.discovery.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import Handshake, LocalHello
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, GoodbyeCode, Inv
 from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.peer import Peer
 from pychain.p2p.ping import PingManager
 from pychain.p2p.slots import SlotManager
 from pychain.p2p.transfers.announcer import TransferAnnouncer

@@ -17,7 +17,7 @@ from pychain.base.rate import Rate, TokenBucket
 from pychain.base.time import NS
 from pychain.libp2p.limits import OVERHEAD_RATE
 from pychain.p2p import limits, saved
-from pychain.p2p.buckets import Buckets
+from pychain.p2p.connections.buckets import Buckets
 from pychain.p2p.messages import Block, Fields, Inv, Kind, Missing, Ping, Txs, Want
 from pychain.p2p.timers import Timers
 from tests.p2p.recording import digest

@@ -12,7 +12,7 @@ from msgspec.structs import astuple
 
 from pychain.base.errors import DecodeError
 from pychain.p2p import messages
-from pychain.p2p.framing import frame
+from pychain.p2p.connections.framing import frame
 from pychain.p2p.limits import frame_limit
 from pychain.p2p.messages import (
     Kind,

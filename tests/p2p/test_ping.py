@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from pychain.base.entropy import Random
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.limits import PINGS_LEFT_OUT
 from pychain.p2p.messages import GoodbyeCode, Ping, Pong
-from pychain.p2p.peer import Peer
 from pychain.p2p.ping import PingManager
 from tests.p2p.recording import CountedEntropy, RecordingWire, at, make_hello, make_peer
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pychain.base.time import Now
 from pychain.consensus.rulebook import Rulebook
-from pychain.p2p.framing import frame
+from pychain.p2p.connections.framing import frame
 from pychain.p2p.messages import Ping, encode
 from pychain.p2p.protocol import PeerProtocol
 from pychain.sim.world import World

@@ -11,13 +11,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain.libp2p.keys import PeerId
-from pychain.p2p.channel import PlainChannel
+from pychain.p2p.connections.channel import PlainChannel
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.states import Role
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.messages import Goodbye, GoodbyeCode
 from pychain.p2p.misbehaviour import Offence, parse_network
 from pychain.p2p.netaddress import AddressError, NetAddress
-from pychain.p2p.peer import Peer
-from pychain.p2p.states import Role
 from tests.p2p.recording import START_S, at, make_hello, make_peer
 from tests.p2p.slot_node import SlotNode, public_address
 

@@ -11,8 +11,8 @@ import msgspec
 import pytest
 
 from pychain.p2p import limits
-from pychain.p2p.buckets import MESSAGE_RATES
-from pychain.p2p.framing import FrameReader, frame
+from pychain.p2p.connections.buckets import MESSAGE_RATES
+from pychain.p2p.connections.framing import FrameReader, frame
 from pychain.p2p.messages import GoodbyeCode, MessageType, decode, encode, type_of
 from pychain.p2p.misbehaviour import POINTS
 from tests.p2p.wire_examples import EXAMPLES

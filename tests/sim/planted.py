@@ -21,9 +21,9 @@ from pychain.ledger.mempool.disconnected import DisconnectedTransfers
 from pychain.ledger.mining import Mining
 from pychain.ledger.template import Selection
 from pychain.ledger.tree import BlockTree
-from pychain.p2p.compact import CompactBlocks
+from pychain.p2p.blocks.compact import CompactBlocks
+from pychain.p2p.blocks.relay import RelayManager
 from pychain.p2p.misbehaviour import Misbehaviour
-from pychain.p2p.relay import RelayManager
 from pychain.p2p.transfers.announcer import TransferAnnouncer
 
 Plant = Callable[[pytest.MonkeyPatch], None]

@@ -10,7 +10,7 @@ from pychain.chain.spec import parse_spec
 from pychain.consensus.rulebook import Rulebook
 from pychain.daemon.new_network import new_network
 from pychain.node.config import NodeConfig
-from pychain.p2p.network_warnings import NO_PEER
+from pychain.p2p.health.network_warnings import NO_PEER
 from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.wallet.keys import dev_key

@@ -9,8 +9,8 @@ import pytest
 
 from pychain.consensus.rulebook import Rulebook
 from pychain.node.requests import SetMining
+from pychain.p2p.connections.states import Role
 from pychain.p2p.limits import MAX_OUTBOUND
-from pychain.p2p.states import Role
 from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.testing.chainspec.keys import dev_signer

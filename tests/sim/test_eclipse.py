@@ -6,8 +6,8 @@ import pytest
 
 from pychain.consensus.rulebook import Rulebook
 from pychain.node.requests import SetMining
+from pychain.p2p.connections.states import Role
 from pychain.p2p.messages import Addrs, Block, BlockTxs, CompactBlock, Fields, Headers, Inv
-from pychain.p2p.states import Role
 from pychain.sim.host import Host
 from pychain.sim.participants import Participant
 from pychain.sim.world import World

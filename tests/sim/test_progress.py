@@ -15,11 +15,11 @@ from pychain.ledger.mempool.held import HeldTransfers
 from pychain.ledger.mempool.intake import TransferIntake
 from pychain.ledger.mempool.local import LocalTransfers
 from pychain.node.local_table import LocalTable
-from pychain.p2p.buckets import Buckets
+from pychain.p2p.blocks.outage import PeerOutage
+from pychain.p2p.blocks.sync import SyncManager
+from pychain.p2p.blocks.targets import Targets
+from pychain.p2p.connections.buckets import Buckets
 from pychain.p2p.messages import Ping
-from pychain.p2p.outage import PeerOutage
-from pychain.p2p.sync import SyncManager
-from pychain.p2p.targets import Targets
 from pychain.p2p.transfers.announcer import TransferAnnouncer
 from pychain.p2p.transfers.inv_window import InvWindow
 from pychain.sim.play import play

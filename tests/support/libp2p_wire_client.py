@@ -11,7 +11,7 @@ from pychain.libp2p.connection import Connection, StreamReady
 from pychain.libp2p.identify import About
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.yamux import Received
-from pychain.p2p.libp2p_channel import PROTOCOL
+from pychain.p2p.connections.libp2p_channel import PROTOCOL
 from pychain.system.entropy import SystemEntropy
 from tests.support.wire_client import TIMEOUT_S, WireClient
 

@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 from pychain.base.time import Now
 from pychain.ledger.activation import Finality
 from pychain.ledger.tree import BlockTree, Entry
-from pychain.p2p.header_sync import HeaderSync
+from pychain.p2p.blocks.header_sync import HeaderSync
+from pychain.p2p.blocks.relay import NewBlock, RelayManager
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.relay import NewBlock, RelayManager
 from pychain.p2p.slots import SlotManager
 from pychain.testing.schedule import Expect, Reorg, Schedule, Step
 

@@ -30,12 +30,12 @@ from pychain.node.requests import (
     SubmitManifest,
     TryPeer,
 )
-from pychain.p2p.address_table import AddressInfo
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.discovery.address_table import AddressInfo
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
 from pychain.p2p.limits import DEFAULT_BAN_S, PROTOCOL_VERSION
 from pychain.p2p.messages import Manifest
 from pychain.p2p.netaddress import AddressError
-from pychain.p2p.peer import Peer
 
 group = Group("network", "Peers")
 

@@ -22,8 +22,8 @@ from pychain.api.methods.mining import network_hash_rate
 from pychain.api.views.targets import difficulty
 from pychain.base.time import NS
 from pychain.chain.hashes import hash_hex
+from pychain.p2p.connections.peer import Traffic
 from pychain.p2p.messages import type_name
-from pychain.p2p.peer import Traffic
 
 MAX_WORKERS_SHOWN = 100
 """Only this many of the fastest workers get their own series, because miners can invent any number of worker names."""

@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 
 from pychain.base.time import Now
 from pychain.node.queries import Queries
-from pychain.p2p.clocks import clock_tolerance_s
+from pychain.p2p.health.clocks import clock_tolerance_s
 from pychain.p2p.messages import AppDigest, MemberReport, printable
 
 _PYCHAIN_AGENT = re.compile(r"/pychain:([^/]+)/")

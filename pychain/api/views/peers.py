@@ -9,11 +9,11 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from pychain.api.types import Bytes, Count, Height, Seconds, UnixTime
 from pychain.base.time import NS, Now
 from pychain.node.queries import Queries
+from pychain.p2p.connections.peer import Peer, Traffic
+from pychain.p2p.connections.states import PeerState
+from pychain.p2p.health.network_warnings import SyncProblem
 from pychain.p2p.messages import printable, type_name
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.network_warnings import SyncProblem
-from pychain.p2p.peer import Peer, Traffic
-from pychain.p2p.states import PeerState
 
 PeerId = Annotated[int, Meta(ge=0, description="the connection's number, never reused")]
 AddressNetwork = Literal["ipv4", "ipv6", "onion", "dns"]

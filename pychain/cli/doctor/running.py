@@ -11,7 +11,7 @@ from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
 from pychain.cli.status import describe_sync
 from pychain.client import Client
 from pychain.client.results import ChainInfo, Peer
-from pychain.p2p.clocks import clock_tolerance_s
+from pychain.p2p.health.clocks import clock_tolerance_s
 
 MAX_NAMED = 5
 """The most peers with other clocks that are named."""

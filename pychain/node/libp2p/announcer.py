@@ -8,13 +8,13 @@ from pychain.base.time import Now
 from pychain.libp2p.connection import Event, Identified
 from pychain.libp2p.identify import PUSH
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.p2p.advertised_addresses import AdvertisedAddresses
-from pychain.p2p.external import ExternalAddress
-from pychain.p2p.libp2p_channel import Libp2pChannel
+from pychain.p2p.connections.advertised_addresses import AdvertisedAddresses
+from pychain.p2p.connections.libp2p_channel import Libp2pChannel
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import Peers
+from pychain.p2p.discovery.external import ExternalAddress
 from pychain.p2p.manager import Manager
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.peer import Peer
-from pychain.p2p.peers import Peers
 
 
 class Announcer(Manager):

@@ -24,17 +24,17 @@ from pychain.libp2p.keys import PeerId
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.node.libp2p.announcer import Announcer
 from pychain.node.libp2p.gossip_bridge import topics
-from pychain.p2p.addresses import AddressManager
+from pychain.p2p.connections.libp2p_channel import Libp2pChannel
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import Peers
+from pychain.p2p.discovery.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LIBP2P_SERVICE
-from pychain.p2p.libp2p_channel import Libp2pChannel
 from pychain.p2p.libp2p_peers import Libp2pPeers, dialable_addresses, network_of, scope_filter
 from pychain.p2p.limits import CHANNEL_TIMEOUT_NS, DIAL_TIMEOUT_NS
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.peer import Peer
-from pychain.p2p.peers import Peers
 from pychain.p2p.timers import Timers
 
 PROTOCOL: Final = "/pychain/kad/1.0.0"

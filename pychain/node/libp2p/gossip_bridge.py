@@ -27,15 +27,15 @@ from pychain.libp2p.connection import Event
 from pychain.libp2p.gossip_link import GossipLink
 from pychain.libp2p.gossipsub import Arrived, Gossipsub, Verdict
 from pychain.libp2p.pubsub import Message
-from pychain.p2p.compact import CompactBlocks, PartialBlock, compact_block
-from pychain.p2p.libp2p_channel import Libp2pChannel
+from pychain.p2p.blocks.compact import CompactBlocks, PartialBlock, compact_block
+from pychain.p2p.blocks.sync import SyncManager
+from pychain.p2p.connections.libp2p_channel import Libp2pChannel
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import Peers
 from pychain.p2p.libp2p_peers import Libp2pPeers
 from pychain.p2p.limits import MAX_TX_BYTES
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import STANDARD, CompactBlock, GoodbyeCode
-from pychain.p2p.peer import Peer
-from pychain.p2p.peers import Peers
-from pychain.p2p.sync import SyncManager
 from pychain.p2p.timers import Timers
 
 MAX_BLOCK_MESSAGE: Final = 64 * 1024

@@ -22,15 +22,15 @@ from pychain.libp2p.limits import ALL_DIAL_BACKS_RATE, DIAL_BACK_RATE, MAX_DIALL
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.node.config import Libp2pConfig
 from pychain.node.events import Notice
+from pychain.p2p.connections.libp2p_channel import Libp2pChannel
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import Peers
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LocalHello
-from pychain.p2p.libp2p_channel import Libp2pChannel
 from pychain.p2p.libp2p_peers import Libp2pPeers, dialable_addresses
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.peer import Peer
-from pychain.p2p.peers import Peers
 
 FIRST_NS: Final = seconds(15)
 """The delay between identifying a peer and the first request to it.

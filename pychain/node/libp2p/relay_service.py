@@ -5,11 +5,11 @@ from __future__ import annotations
 from pychain.base.time import Now
 from pychain.libp2p.connection import Event
 from pychain.libp2p.relay_server import RelayServer
-from pychain.p2p.libp2p_channel import Libp2pChannel
+from pychain.p2p.connections.libp2p_channel import Libp2pChannel
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import Peers
 from pychain.p2p.libp2p_peers import Libp2pPeers, network_of
 from pychain.p2p.manager import Manager
-from pychain.p2p.peer import Peer
-from pychain.p2p.peers import Peers
 
 
 class RelayService(Manager):

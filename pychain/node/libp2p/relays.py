@@ -28,14 +28,14 @@ from pychain.libp2p.relay_messages import HOP, STOP, Reservation
 from pychain.node.config import Libp2pConfig
 from pychain.node.events import Notice
 from pychain.node.libp2p.announcer import Announcer
+from pychain.p2p.connections.libp2p_channel import Libp2pChannel
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import Peers
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
-from pychain.p2p.libp2p_channel import Libp2pChannel
 from pychain.p2p.libp2p_peers import Libp2pPeers, dialable_addresses, scope_filter
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import printable
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.peer import Peer
-from pychain.p2p.peers import Peers
 from pychain.p2p.timers import Timers
 
 RETRY_NS: Final = seconds(30)

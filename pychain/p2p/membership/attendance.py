@@ -22,17 +22,18 @@ from msgspec.structs import replace
 
 from pychain.base.time import MAX_WALL_S, NS, Now, earliest, seconds
 from pychain.chain.upgrades import UpgradeDigest
-from pychain.p2p import app_digests, saved, upgrade_signalling
-from pychain.p2p.clocks import PeerClocks
+from pychain.p2p import app_digests, saved
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import Peers
 from pychain.p2p.handshake import LocalHello
+from pychain.p2p.health import upgrade_signalling
+from pychain.p2p.health.clocks import PeerClocks
 from pychain.p2p.limits import MAX_CLOCK_OFFSET_S, MAX_MEMBER_REPORTS
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.membership.certificates import MemberName
 from pychain.p2p.membership.merging import choices_by_sole_manifest, digests_of_choices
 from pychain.p2p.membership.roster import Roster
 from pychain.p2p.messages import AppDigest, Fields, MemberReport, MemberReports
-from pychain.p2p.peer import Peer
-from pychain.p2p.peers import Peers
 
 if TYPE_CHECKING:
     from pychain.ledger.tree import Entry

@@ -13,14 +13,14 @@ from msgspec import Meta, msgpack
 from pychain.base.rolling import drop_oldest
 from pychain.base.time import Now, seconds
 from pychain.p2p import saved
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import Peers
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.limits import MAX_ADDRESS_TEXT
 from pychain.p2p.manager import Manager
 from pychain.p2p.membership.certificates import MemberName
 from pychain.p2p.membership.roster import Roster
 from pychain.p2p.netaddress import NetAddress
-from pychain.p2p.peer import Peer
-from pychain.p2p.peers import Peers
 from pychain.p2p.slots import SlotManager
 
 MAX_MEMBER_ADDRESSES: Final = 512

@@ -10,11 +10,11 @@ from __future__ import annotations
 
 from pychain.base.entropy import Entropy
 from pychain.base.time import Now
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.handshake import Handshake, LocalHello
 from pychain.p2p.membership.certificates import KEY_VALUE, proves_network_key, verify_member
 from pychain.p2p.membership.roster import NOT_MEMBER, OTHER_KEY, REVOKED, Roster
 from pychain.p2p.messages import GoodbyeCode, Hello
-from pychain.p2p.peer import Peer
 from pychain.p2p.wire import Wire
 
 

@@ -17,7 +17,8 @@ from pychain.base.errors import PychainError
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.keys import ED25519_BYTES
 from pychain.libp2p.noise import KEY_BYTES
-from pychain.p2p.framing import FrameReader
+from pychain.p2p.connections.framing import FrameReader
+from pychain.p2p.connections.secure_channel import SecureChannel
 from pychain.p2p.limits import HASH_BYTES, PROTOCOL_VERSION, UNASKED_FRAME
 from pychain.p2p.membership.certificates import Credentials, MemberProof, NetworkId, NetworkKey, verify_member
 from pychain.p2p.membership.exchange import decode_ids, encode_ids
@@ -25,7 +26,6 @@ from pychain.p2p.membership.manifest import ManifestError, verify_manifest
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.roster import NOT_MEMBER
 from pychain.p2p.messages import STANDARD, Fields, Goodbye, GoodbyeCode, Hello, Manifest, MessageError, printable
-from pychain.p2p.secure_channel import SecureChannel
 
 T = TypeVar("T")
 

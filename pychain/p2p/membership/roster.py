@@ -19,6 +19,9 @@ from pychain.base.errors import ConfigError
 from pychain.base.time import Now, seconds
 from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.ledger.events import Notice
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import MAX_UNSENT_FOR_GOODBYE, Peers
+from pychain.p2p.connections.streams import SaveManifest
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LocalHello
 from pychain.p2p.manager import Handler, Manager
@@ -28,9 +31,6 @@ from pychain.p2p.membership.legacy_exchange import SerialExchange
 from pychain.p2p.membership.manifest import ManifestError, VerifiedManifest, verify_manifest
 from pychain.p2p.membership.manifest_set import CONFLICT, ManifestSet
 from pychain.p2p.messages import Fields, GoodbyeCode, Manifest
-from pychain.p2p.peer import Peer
-from pychain.p2p.peers import MAX_UNSENT_FOR_GOODBYE, Peers
-from pychain.p2p.streams import SaveManifest
 from pychain.p2p.timers import Timers
 
 NOT_MEMBER: Final = (GoodbyeCode.NOT_MEMBER, "this network is closed, and accepts only its members")

@@ -38,9 +38,9 @@ from pychain.base.rate import TokenBucket
 from pychain.base.time import Now
 from pychain.ledger.mempool.pending import Pending, fee_rate
 from pychain.p2p import limits
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import FeeFilter, Fields, Inv, InvAck, Kind, MempoolEnd, Txs
-from pychain.p2p.peer import Peer
 from pychain.p2p.transfers.announcement_log import AnnouncementLog, Holders
 from pychain.p2p.transfers.inv_window import InvWindow
 from pychain.p2p.wire import Wire

@@ -21,9 +21,9 @@ from msgspec import Raw, msgpack
 
 from pychain.base.time import Now
 from pychain.p2p import limits
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import FastLink, Fields
-from pychain.p2p.peer import Peer
 from pychain.p2p.transfers.announcer import Link, TransferAnnouncer
 from pychain.p2p.wire import Wire
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from pychain.base.time import Now
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.limits import FEE_FILTER_INTERVAL_NS, NO_TRANSACTIONS
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import FeeFilter
-from pychain.p2p.peer import Peer
 from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 

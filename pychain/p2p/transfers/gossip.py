@@ -24,11 +24,11 @@ from pychain.ledger.mempool import Policy, PolicyError
 from pychain.ledger.mempool.pending import Pending
 from pychain.ledger.outcomes import Candidate, Outcomes, Refusal
 from pychain.p2p import limits
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import Peers
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, Txs
 from pychain.p2p.misbehaviour import Misbehaviour, Offence
-from pychain.p2p.peer import Peer
-from pychain.p2p.peers import Peers
 from pychain.p2p.transfers.announcer import TransferAnnouncer
 from pychain.p2p.transfers.fast_links import FastLinks
 from pychain.p2p.transfers.local_announcer import LocalAnnouncer

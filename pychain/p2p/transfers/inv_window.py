@@ -14,7 +14,7 @@ from pychain.base.deadlines import NEVER
 from pychain.base.rate import TokenBucket
 from pychain.base.time import Now, seconds
 from pychain.p2p import limits
-from pychain.p2p.peer import Peer
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.transfers.recovery import supports_recovery
 
 _TOKEN_NS: Final = limits.INV_SEND_RATE.period_ns // limits.INV_SEND_RATE.tokens

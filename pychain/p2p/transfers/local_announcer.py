@@ -15,9 +15,9 @@ from pychain.base.entropy import Random, exponential, jitter_duration
 from pychain.base.rate import Rate, TokenBucket
 from pychain.base.time import NS, Now, earliest
 from pychain.p2p import limits
+from pychain.p2p.connections.peers import Peers
+from pychain.p2p.connections.states import Role
 from pychain.p2p.manager import Manager
-from pychain.p2p.peers import Peers
-from pychain.p2p.states import Role
 from pychain.p2p.transfers.announcer import TransferAnnouncer
 from pychain.p2p.transfers.fast_links import FastLinks
 

@@ -17,9 +17,9 @@ from msgspec import Struct
 from pychain.base.time import Now, seconds
 from pychain.ledger.ledger import Ledger
 from pychain.p2p import limits
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, MempoolEnd
-from pychain.p2p.peer import Peer
 from pychain.p2p.transfers.recovery import TransferRecovery
 from pychain.p2p.transfers.requests import RequestTracker
 

@@ -12,9 +12,9 @@ from typing import Final
 
 from pychain.base.time import Now, seconds
 from pychain.ledger.ledger import Ledger
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, GetMempool
-from pychain.p2p.peer import Peer
 from pychain.p2p.timers import Timers
 from pychain.p2p.transfers.announcer import TransferAnnouncer
 from pychain.p2p.transfers.local_announcer import LocalAnnouncer

@@ -17,9 +17,9 @@ from msgspec import Raw, Struct, msgpack
 from pychain.base.time import Now
 from pychain.ledger.ledger import Ledger
 from pychain.p2p import limits
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GetMempool, InvAck
-from pychain.p2p.peer import Peer
 from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 

@@ -35,9 +35,9 @@ from pychain.base.entropy import Random
 from pychain.base.rate import TokenBucket
 from pychain.base.time import Now, earliest, seconds
 from pychain.p2p import limits
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import Kind, Want
-from pychain.p2p.peer import Peer
 from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 

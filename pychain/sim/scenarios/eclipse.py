@@ -13,7 +13,7 @@ from msgspec.structs import asdict
 
 from pychain.node.config import NodeConfig
 from pychain.node.requests import RemovePeer
-from pychain.p2p.defences import Defences
+from pychain.p2p.discovery.defences import Defences
 from pychain.p2p.limits import MAX_BLOCKS_ONLY, MAX_INBOUND
 from pychain.sim.chronicle import Figures, ratio
 from pychain.sim.host import Host

@@ -13,7 +13,7 @@ from pychain.ledger.mempool import MAX_PENDING_WITH_APPS, MempoolLimits
 from pychain.libp2p.identity import Identity
 from pychain.node.config import NodeConfig
 from pychain.node.requests import SetMining
-from pychain.p2p.secure_channel import channels
+from pychain.p2p.connections.secure_channel import channels
 from pychain.sim.entropy import SeededEntropy
 from pychain.sim.host import Host
 from pychain.sim.stage import GENESIS_WORK, TRAVEL_S, Stage, reward_key

@@ -17,7 +17,7 @@ from pychain.chain.hashes import hash_hex
 from pychain.chain.header import HEADER_BYTES, Header, decode_header
 from pychain.node.events import Event, NewTip
 from pychain.p2p import messages
-from pychain.p2p.framing import FrameReader
+from pychain.p2p.connections.framing import FrameReader
 from pychain.p2p.limits import frame_limit
 from pychain.sim.host import Host
 from pychain.sim.play import Report, Value, play

@@ -13,7 +13,7 @@ from msgspec import structs
 from pychain.base.entropy import Random
 from pychain.base.time import NS, Now
 from pychain.p2p import limits
-from pychain.p2p.buckets import Buckets
+from pychain.p2p.connections.buckets import Buckets
 from pychain.p2p.messages import FeeFilter, InvAck
 from pychain.p2p.transfers.announcement_log import AnnouncementLog
 from pychain.p2p.transfers.announcer import TransferAnnouncer

@@ -11,8 +11,8 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from pychain.base.entropy import Random
 from pychain.base.time import NS, Now
 from pychain.p2p import limits
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.messages import Kind, Want
-from pychain.p2p.peer import Peer
 from pychain.p2p.transfers.requests import RequestTracker
 from tests.p2p.recording import START_S, RecordingWire, at, digest, make_hello, make_peer
 

@@ -1,0 +1,291 @@
+"""Header sync: chooses which peers to ask for headers, and tracks their responses.
+
+A peer's hello claims a chain weight, which costs nothing to fake. So a claim only decides whom to ask first. We ask the
+peer with the heaviest claim above our own weight, preferring outbound peers. Asking one peer avoids downloading the
+same headers many times.
+
+That peer may be slow or lying, so the sync runs in rounds. When a round ends without a heavier chain, further peers are
+asked, twice as many in each round. Once no claim is above our weight, the remaining peers are asked too, which shows
+how much of the chain each can deliver.
+
+Invariants:
+
+- At most one `get_headers` is pending for each peer. The table in `header_states` enforces this.
+- A peer that times out or runs out of headers has its claim lowered to the weight that it has proved, so a false claim
+  is not followed twice.
+- Only a full response that raises our weight starts a new round. Short responses, announcements and peers that leave do
+  not, so a peer cannot keep us from asking others by answering in drops or by reconnecting.
+- A presync extends a round only up to `PRESYNC_PATIENCE_NS`, so an endless stream of low-work headers cannot either.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, MutableMapping, Sequence
+from typing import Final, Protocol
+
+from msgspec import Struct
+
+from pychain.base.time import Now, earliest
+from pychain.p2p import limits
+from pychain.p2p.blocks.header_states import HeaderEvent, HeaderState, next_state
+from pychain.p2p.blocks.sources import Source
+from pychain.p2p.messages import GetHeaders
+from pychain.p2p.timers import Timers
+from pychain.p2p.wire import Wire
+
+_NO_STOP: Final = bytes(limits.HASH_BYTES)
+
+
+class HeaderCheck(Struct, frozen=True):
+    """The result of validating a list of headers from a peer. Hashes are raw block hashes.
+
+    answered: whether the list was the response to our request.
+    last: the last header of the list that is now stored and valid, or None.
+    count: the number of valid headers.
+    ended: whether the peer has no more headers that we would accept.
+    resume: where to continue in a chain that is not stored yet. The first hash is the block at which that chain forks
+        from ours, and the second is the last header received.
+    """
+
+    answered: bool
+    last: bytes | None = None
+    count: int = 0
+    ended: bool = False
+    resume: tuple[bytes, bytes] | None = None
+
+
+class HeaderView(Protocol):
+    """The queries that header sync makes on the chain."""
+
+    def best_header_weight(self) -> int:
+        """Returns the weight of the heaviest known chain of valid headers."""
+        ...
+
+    def locator(self, block_hash: bytes | None) -> Sequence[bytes]:
+        """Returns a block locator that starts at the known header `block_hash`.
+
+        For None it starts at the parent of our best header, so that a peer with the same best header responds with that
+        header instead of with nothing.
+        """
+        ...
+
+    def weight(self, block_hash: bytes) -> int:
+        """Returns the weight of the chain up to a known header, or 0 if it is invalid or can never become active."""
+        ...
+
+
+class HeaderSync:
+    """Decides which peer to ask for headers, and tracks pending answers."""
+
+    def __init__(
+        self, wire: Wire, view: HeaderView, sources: Mapping[int, Source], busy: MutableMapping[int, Source]
+    ) -> None:
+        """Create the header sync on tables that `SyncManager` owns.
+
+        sources: all peers, by their numbers.
+        busy: the peers with pending requests. This class adds a peer when it sends a request.
+        """
+        self._wire = wire
+        self._view = view
+        self._sources = sources
+        self._busy = busy
+        self._checked_weight: int | None = None
+        """Our best weight when peers were last considered, or None if their claims have changed since."""
+        self._round_weight = 0
+        """Our best weight when the current round began."""
+        self._round_ns = 0
+        self._fanout = 1
+        """How many more peers to ask if this round does not lead to a heavier chain."""
+        self._fanout_ns: int | None = None
+        """When to ask those peers, or None if there is nobody left to ask."""
+        self._delayed: dict[int, GetHeaders] = {}
+        """The requests that are held back because they would exceed the peer's rate limit, by peer."""
+        self._delays: Timers[int] = Timers()
+
+    def ask(self, source: Source, now: Now, after: bytes | None = None, beyond: tuple[bytes, ...] = ()) -> None:
+        """Send `get_headers` to a peer, unless a request to it is in progress.
+
+        If the peer's last response is still being validated, the peer is asked again afterwards.
+
+        after: the known header after which to start, or None for our best chain.
+        beyond: hashes of the peer's chain that we have not stored, newest first. They go at the front of the locator.
+        """
+        before = source.headers
+        source.headers = next_state(before, HeaderEvent.ASK)
+        if before is HeaderState.IDLE:
+            source.headers_due_ns = now.mono_ns + limits.HEADERS_TIMEOUT_NS
+            self._busy[source.peer.peer_id] = source
+            self._send(source, GetHeaders((*beyond, *self._view.locator(after)), _NO_STOP), now)
+
+    def _send(self, source: Source, request: GetHeaders, now: Now) -> None:
+        """Send a `get_headers` now, or hold it back until the peer's rate limit allows it."""
+        peer_id = source.peer.peer_id
+        if peer_id not in self._delayed and source.headers_allowance.take(1, now.mono_ns):
+            self._wire.send(peer_id, request)
+        else:
+            self._delayed[peer_id] = request
+            self._delays.set(peer_id, source.headers_allowance.next_token_ns(now.mono_ns))
+
+    def send_delayed(self, now: Now) -> None:
+        """Send the held-back requests whose delay has ended."""
+        for peer_id in self._delays.due(now.mono_ns) if self._delayed else ():
+            request, source = self._delayed.pop(peer_id), self._sources.get(peer_id)
+            if source is not None:
+                self._send(source, request, now)
+
+    def ask_unknown(self, now: Now) -> None:
+        """Request headers from every idle peer whose chain is unknown, even if it claims less weight than we have.
+
+        This is used when the best header's blocks do not arrive, so a lighter chain may be the best available one.
+        """
+        for source in self._sources.values():
+            if source.best is None and source.claimed_weight > 0 and source.headers is HeaderState.IDLE:
+                self.ask(source, now)
+
+    def on_response(self, source: Source) -> bool:
+        """Match a `headers` message to our pending request to that peer.
+
+        Returns True if a request was pending. The caller must then call `on_checked`.
+        """
+        # A request that is still held back was never sent, so this message cannot be its response.
+        if source.headers is not HeaderState.ASKED or source.peer.peer_id in self._delayed:
+            return False
+        source.headers = next_state(source.headers, HeaderEvent.ANSWERED)
+        source.headers_due_ns = None
+        return True
+
+    def on_checked(self, source: Source, result: HeaderCheck, now: Now) -> None:
+        """Update a peer's state after its headers were validated, and request the next headers if it has more."""
+        ask_again = source.headers is HeaderState.CHECKING_ASK_AGAIN
+        if result.answered:
+            source.headers = next_state(source.headers, HeaderEvent.CHECKED)
+            self._credit_progress(result, now)
+        self.reconsider()
+        if result.last is not None:
+            self.record_tip(source, result.last)
+        if result.resume is not None:
+            fork_point, last_received = result.resume
+            self.ask(source, now, after=fork_point, beyond=(last_received,))
+        elif result.count == limits.MAX_HEADERS:
+            # A full message means that the peer may have more.
+            self.ask(source, now, result.last)
+        elif result.ended:
+            if source.best is None and result.last is None and source.claimed_weight:
+                self._infer_best(source)
+            self._lower_claim(source)
+            source.is_outdated = False
+        if (ask_again or source.is_outdated) and source.headers is HeaderState.IDLE:
+            self.ask(source, now)
+
+    def _credit_progress(self, result: HeaderCheck, now: Now) -> None:
+        """Wait longer before more peers are asked, if a response shows that a long chain is arriving."""
+        if self._fanout_ns is None:
+            return
+        weight = 0 if result.last is None else self._view.weight(result.last)
+        if result.count == limits.MAX_HEADERS and weight > self._round_weight:
+            self._begin_round(weight, 1, now)
+        elif result.resume is not None:
+            self._extend_round(now)
+
+    def record_tip(self, source: Source, last: bytes) -> None:
+        """Record that a peer's chain includes the known header `last`.
+
+        The header becomes the peer's `best` if it is at least as heavy as the previous one. It also does if the peer
+        has reported the previous one as missing, perhaps because it found that block invalid. Otherwise it is kept as
+        the peer's `other` tip.
+        """
+        weight, best = self._view.weight(last), source.best
+        if best is None or best in source.lacks or weight >= source.claimed_weight or weight >= self._view.weight(best):
+            source.best, source.other = last, None
+        else:
+            source.other = last
+        source.claimed_weight = max(source.claimed_weight, weight)
+
+    def _infer_best(self, source: Source) -> None:
+        """Infer the best header of a peer that responded with no headers.
+
+        An empty response means that its chain ends at a block of our locator. Its claimed weight identifies the block.
+        """
+        named = self._view.locator(None)
+        source.best = next((each for each in named if self._view.weight(each) == source.claimed_weight), None)
+
+    def expire_request(self, source: Source, now: Now) -> None:
+        """If a peer's header request has timed out, abandon it and lower the peer's claim."""
+        if source.headers_due_ns is not None and now.mono_ns >= source.headers_due_ns:
+            source.headers = next_state(source.headers, HeaderEvent.OVERDUE)
+            source.headers_due_ns = None
+            self._lower_claim(source)
+            self.reconsider()
+
+    def reconsider(self) -> None:
+        """Make the next `ask_best` consider all peers again, because their claims or the validity of blocks changed."""
+        self._checked_weight = None
+
+    def ask_best(self, now: Now) -> None:
+        """Request headers from the peer that claims the heaviest chain, if that chain is heavier than ours.
+
+        If the current round has timed out, request them from more peers as well. Then, or if no peer claims more than
+        we have, also request them from the peers whose chains are still unknown.
+        """
+        known = self._view.best_header_weight()
+        is_late = self._fanout_ns is not None and now.mono_ns >= self._fanout_ns
+        # This runs at every poll, so return early unless our weight or a claim has changed.
+        if known == self._checked_weight and not is_late:
+            return
+        self._checked_weight = known
+        for source in self._sources.values():
+            if source.claimed_weight > known or source.best is None:
+                break
+        else:
+            self._fanout_ns = None  # the usual case: every peer's chain is known, and none claims more than ours
+            return
+        peers = [source for source in self._sources.values() if source.peer.is_open]
+        pending = [source for source in peers if source.headers is not HeaderState.IDLE]
+        idle = [source for source in peers if source.headers is HeaderState.IDLE]
+        claimants = [source for source in idle if self._usable_claim(source) > known]
+        unknown = [source for source in idle if source.best is None and 0 < source.claimed_weight <= known]
+        # Outbound peers come first, because an attacker can open inbound connections and claim any weight.
+        claimants.sort(key=lambda source: (source.peer.inbound, -source.claimed_weight))
+        if is_late:
+            # Doubling reaches an honest peer in a logarithmic number of rounds, however many liars rank before it.
+            chosen = claimants[: self._fanout] + unknown
+            self._begin_round(known, 2 * self._fanout, now)
+        elif not pending:
+            chosen = claimants[:1] or unknown
+        elif all(source.peer.inbound for source in pending):
+            # Do not depend on inbound peers only. Ask an outbound peer too, without waiting for the round to end.
+            chosen = [source for source in claimants[:1] if not source.peer.inbound]
+        else:
+            chosen = []
+        for source in chosen:
+            self.ask(source, now)
+        if len(claimants) + len(unknown) == len(chosen):
+            self._fanout_ns = None
+        elif self._fanout_ns is None:
+            self._begin_round(known, 1, now)
+
+    def _begin_round(self, known: int, more: int, now: Now) -> None:
+        """Start a round of header requests.
+
+        known: the weight of our best header.
+        more: how many further peers to ask if the round times out.
+        """
+        self._round_weight, self._fanout, self._round_ns = known, more, now.mono_ns
+        self._extend_round(now)
+
+    def _extend_round(self, now: Now) -> None:
+        """Restart the timer after which more peers are asked, but not beyond the round's maximum duration."""
+        self._fanout_ns = min(now.mono_ns + limits.HEADERS_PATIENCE_NS, self._round_ns + limits.PRESYNC_PATIENCE_NS)
+
+    def deadline(self) -> int | None:
+        """Returns when more peers are to be asked or a held-back request is due, or None if neither is planned."""
+        return earliest(self._fanout_ns, self._delays.deadline()) if self._delayed else self._fanout_ns
+
+    def _lower_claim(self, source: Source) -> None:
+        """Replace the weight that a peer claimed with the weight of the best header that it has actually sent."""
+        source.claimed_weight = self._view.weight(source.best) if source.best is not None else 0
+
+    def _usable_claim(self, source: Source) -> int:
+        """Returns the weight that a peer claims, or 0 if its best header is on a chain that we can never follow."""
+        is_unusable = source.best is not None and self._view.weight(source.best) == 0
+        return 0 if is_unusable else source.claimed_weight

@@ -1,0 +1,219 @@
+"""Peers as sources of blocks: how many blocks can be requested from each peer, and which peer is asked first."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from heapq import heapify, heappop, heappush
+
+from pychain.base.rate import TokenBucket
+from pychain.base.rolling import drop_oldest
+from pychain.p2p import limits
+from pychain.p2p.blocks.header_states import HeaderState
+from pychain.p2p.connections.peer import Peer
+
+SENDING_BYTES = 32 * 1024
+"""A peer that sends this many bytes between two checks counts as sending a block.
+
+Checks are at least half a second apart, so a link of about 0.5 Mbit/s is enough.
+"""
+MAX_FULL_ONLY = 64
+"""How many blocks are remembered as needing a full download."""
+
+
+class Source:
+    """The sync state of one peer, as a source of headers and blocks.
+
+    Its quota of blocks in flight works like a congestion window (RFC 5681). The quota grows by one with each block that
+    arrives in time, and halves at a timeout. So a slow or new peer can hold up only a few blocks.
+    """
+
+    __slots__ = (
+        "_received",
+        "_stalled_ns",
+        "asked_again_ns",
+        "best",
+        "claimed_weight",
+        "failures",
+        "full_only",
+        "has_delivered",
+        "headers",
+        "headers_allowance",
+        "headers_due_ns",
+        "in_flight",
+        "is_outdated",
+        "lacks",
+        "late",
+        "other",
+        "peer",
+        "quota",
+        "stalls",
+    )
+
+    def __init__(self, peer: Peer, claimed_weight: int) -> None:
+        self.peer = peer
+        self.claimed_weight = claimed_weight
+        """The chain weight that the peer claims. It is lowered to the proved weight if the peer fails to deliver."""
+        self.is_outdated = False
+        """Whether this node has slept since it learned the peer's chain. The connection may be dead."""
+        self.best: bytes | None = None
+        """The hash of the heaviest valid header that the peer has sent."""
+        self.other: bytes | None = None
+        """The last header that the peer sent, if it is lighter than `best`.
+
+        The peer may have switched to that branch.
+        """
+        self.headers = HeaderState.IDLE
+        self.headers_allowance = TokenBucket(limits.GET_HEADERS_PACE, 0)
+        self.headers_due_ns: int | None = None
+        """When the pending `get_headers` times out."""
+        self.in_flight: dict[bytes, int] = {}
+        """The blocks requested from the peer, with the time of each request, oldest first."""
+        self.late: dict[bytes, None] = {}
+        """The blocks whose requests have timed out. The peer is not penalised if they still arrive."""
+        self.lacks: dict[bytes, None] = {}
+        """The blocks that the peer has reported as missing, or sent a wrong body for."""
+        self.asked_again_ns: int | None = None
+        """When `lacks` is cleared. A peer downloads damaged blocks again, so it may have them by then."""
+        self.full_only: dict[bytes, None] = {}
+        """The blocks that could not be rebuilt from this peer's compact form."""
+        self.failures = 0
+        """How often the peer has answered with a wrong body or with `missing` since its last valid block."""
+        self.quota = limits.SYNC_BLOCKS_START
+        self.has_delivered = False
+        self.stalls = 0
+        """The number of consecutive timeouts without a delivery."""
+        self._stalled_ns: int | None = None
+        self._received = 0
+        """The bytes received from the peer as of the last request or `is_sending` check."""
+
+    @property
+    def tips(self) -> tuple[bytes, ...]:
+        """The hashes of the tips of the chains that the peer can deliver: none, one or two."""
+        if self.best is None:
+            return ()
+        return (self.best,) if self.other is None else (self.best, self.other)
+
+    @property
+    def has_room(self) -> bool:
+        """Whether another block can be requested from the peer."""
+        return self.best is not None and self.peer.is_open and len(self.in_flight) < self.quota
+
+    @property
+    def has_larger_quota(self) -> bool:
+        """Whether runs of small blocks have raised the quota above the limit for other blocks."""
+        return self.quota > limits.SYNC_BLOCKS_A_PEER
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether requests for headers or blocks are pending."""
+        return self.headers_due_ns is not None or bool(self.in_flight)
+
+    @property
+    def is_unproven(self) -> bool:
+        """Whether the peer is inbound and has delivered no block. An attacker can have any number of such peers."""
+        return self.peer.inbound and not self.has_delivered
+
+    @property
+    def rank(self) -> tuple[int, bool, int, int]:
+        """The sort key for choosing a peer, lowest first.
+
+        It prefers fewer stalls and failures, then outbound peers and peers that have delivered a block, then fewer
+        blocks in flight, and then the older connection.
+        """
+        return self.stalls + self.failures, self.is_unproven, len(self.in_flight), self.peer.peer_id
+
+    def record_requests(self, hashes: Sequence[bytes], mono_ns: int) -> None:
+        """Record that blocks were requested from the peer at `mono_ns`."""
+        self.in_flight.update(dict.fromkeys(hashes, mono_ns))
+        self._received = self.peer.received.bytes
+
+    def is_sending(self) -> bool:
+        """Whether at least `SENDING_BYTES` have arrived since the last call or request, as for a large block."""
+        before, self._received = self._received, self.peer.received.bytes
+        return self._received - before >= SENDING_BYTES
+
+    def record_delivery(self, blocks: int = 1, *, are_small: bool = False) -> None:
+        """Raise the peer's quota and reset its stall count, because it delivered requested blocks in time."""
+        self.has_delivered = True
+        most = limits.SYNC_SMALL_BLOCKS_A_PEER if are_small else limits.SYNC_BLOCKS_A_PEER
+        self.quota = min(self.quota + blocks, most)
+        self.stalls = 0
+        self._stalled_ns = None
+
+    def may_have(self, block_hash: bytes) -> bool:
+        """Whether the peer can be asked for a block: it is not known to lack it, and was not asked already."""
+        return block_hash not in self.lacks and block_hash not in self.in_flight
+
+    def mark_lacking(self, block_hash: bytes) -> None:
+        """Record that the peer does not have a block, or sent a wrong body for it."""
+        self.lacks[block_hash] = None
+        drop_oldest(self.lacks, keep=limits.SYNC_BLOCKS_MAX)
+
+    def mark_full_only(self, block_hash: bytes) -> None:
+        """Record that the peer's compact form of a block was of no use, so that it is asked only for the full block."""
+        self.full_only[block_hash] = None
+        drop_oldest(self.full_only, keep=MAX_FULL_ONLY)
+
+    def due_ns(self, timeout_ns: int) -> int | None:
+        """Returns when the oldest block request times out, or None if no block is in flight."""
+        return next(iter(self.in_flight.values())) + timeout_ns if self.in_flight else None
+
+    def expire_overdue(self, mono_ns: int, timeout_ns: int) -> list[bytes]:
+        """Returns the overdue blocks, marks them as late, and halves the quota.
+
+        The caller removes them from `in_flight`.
+        """
+        overdue = []
+        # Requests are ordered by time, so the first one that is not overdue ends the search.
+        for block_hash, asked_ns in self.in_flight.items():
+            if mono_ns < asked_ns + timeout_ns:
+                break
+            overdue.append(block_hash)
+        self.late.update(dict.fromkeys(overdue))
+        drop_oldest(self.late, keep=limits.SYNC_BLOCKS_MAX)
+        # Blocks that were requested close together time out close together. They count as one stall per timeout period.
+        if overdue and (self._stalled_ns is None or mono_ns >= self._stalled_ns + timeout_ns):
+            self.quota = max(1, min(self.quota, limits.SYNC_BLOCKS_A_PEER) // 2)
+            self.stalls += 1
+            self._stalled_ns = mono_ns
+        return overdue
+
+
+class Ranking:
+    """A priority queue of the peers that can take requests, used while a chain's blocks are assigned from the lowest
+    up.
+    """
+
+    def __init__(self, sources: Iterable[tuple[Source, int]]) -> None:
+        """Build the queue. Each source is paired with the height up to which it has the chain."""
+        self._heap = [(source.rank, reach, source) for source, reach in sources]
+        heapify(self._heap)
+        self.reach = 0
+        """The height up to which the source that was popped last has the chain."""
+
+    def __bool__(self) -> bool:
+        return bool(self._heap)
+
+    def pop_best(self, block_hash: bytes, height: int) -> Source | None:
+        """Remove and return the best source that can be asked for this block, or None.
+
+        A source whose chain ends below `height` is dropped from the queue, because it has no later block either.
+        """
+        lacking = []
+        found: Source | None = None
+        while self._heap and found is None:
+            entry = heappop(self._heap)
+            _, reach, source = entry
+            # A source that lacks this block may have later ones, so it goes back into the queue.
+            if not source.may_have(block_hash):
+                lacking.append(entry)
+            elif reach >= height:
+                found, self.reach = source, reach
+        for entry in lacking:
+            heappush(self._heap, entry)
+        return found
+
+    def put_back(self, source: Source) -> None:
+        """Put the source that was just popped back at its new rank, if it can take more requests."""
+        if source.has_room:
+            heappush(self._heap, (source.rank, self.reach, source))

@@ -1,0 +1,179 @@
+"""Chooses the target of sync: the heaviest branch whose blocks connected peers deliver.
+
+Usually that is the branch of the best header. But a header is no promise of a block. The peer that sent it may have
+left, follow other rules, have pruned the block, or withhold it. Such headers must not hide a lighter branch that can
+be fetched, and must not keep a node from mining and relaying, as a sync does.
+
+So each branch is judged by its first missing block. A branch is *stalled* while no peer can be asked for that block, or
+once the block is overdue. The clock belongs to the block and not to a peer, so reconnecting does not restart it. Sync
+then follows the next lighter branch, and requests only the first missing block of each stalled branch. If the block
+arrives, its branch is the target again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from pychain.base.time import NS, Now, earliest
+from pychain.chain.hashes import hash_hex
+from pychain.ledger.entry import Entry
+from pychain.ledger.events import Notice
+from pychain.ledger.ledger import BEHIND_BLOCKS, Ledger
+from pychain.p2p.blocks.sources import Source
+
+PATIENCE_NS: Final = 60 * NS
+"""How long the node waits for the first missing block of a heavier branch.
+
+After that it mines and relays on the chain that it has, as Bitcoin Core does once its initial download is over.
+"""
+MAX_AWAITED: Final = 256
+"""Missing blocks whose waiting time is remembered: two for each peer. Each one costs an attacker a proof of work."""
+
+
+class _Branch(NamedTuple):
+    """A branch that outweighs the tip: its last header, its first missing block, and when we began to wait for it."""
+
+    last: Entry
+    first_missing: Entry | None
+    since_ns: int
+
+
+class Targets:
+    """Chooses the branch to fetch, and decides whether the node still counts as syncing."""
+
+    def __init__(self, ledger: Ledger, sources: Mapping[int, Source], timeout_ns: int) -> None:
+        """Create the chooser.
+
+        sources: all peers, in a table that `SyncManager` owns.
+        timeout_ns: how long a requested block may take to arrive.
+        """
+        self._ledger = ledger
+        self._tree = ledger.tree
+        self._sources = sources
+        self._timeout_ns = timeout_ns
+        self._awaited: dict[bytes, int] = {}
+        """Maps the first missing block of each branch to the time at which we began to wait for it, oldest first."""
+        self._other_tips: list[Entry] | None = None
+        """The tips of peers that are not on the best header's branch; None if they must be collected again."""
+        self._withheld: _Branch | None = None
+        """The branch of the best header, once the node has stopped waiting for it."""
+        self._due_ns: int | None = None
+        self.target: Entry | None = None
+        """The last header of the branch to fetch; None for the best header."""
+        self.probes: list[bytes] = []
+        """The first missing blocks of the stalled branches that are heavier than the target."""
+        self.is_stalled = False
+        """Whether the branch of the best header is stalled."""
+
+    def reconsider(self) -> None:
+        """Drop the cached tips of peers, because their headers or the validity of blocks have changed."""
+        self._other_tips = None
+
+    def update(self, now: Now) -> None:
+        """Choose the branch to download, and the blocks with which to probe heavier branches that are stalled.
+
+        Also sets `Ledger.is_withheld`, which lets the node mine and relay although it knows heavier headers.
+        """
+        tree = self._tree
+        self.target, self.probes, self.is_stalled, self._due_ns = None, [], False, None
+        if not tree.outweighs_tip(tree.best_header):
+            self._awaited.clear()
+            self._withheld, self._ledger.is_withheld = None, False
+            return
+        best = followed = self._describe_branch(tree.best_header, now)
+        self.is_stalled = self._is_stalled(best, now)
+        branches = [best]
+        # If the best branch is stalled, follow the heaviest other branch that is not.
+        for last in self._heavier_than_tip() if self.is_stalled else ():
+            followed = self._describe_branch(last, now)
+            branches.append(followed)
+            if not self._is_stalled(followed, now):
+                break
+        # If all branches are stalled, the lightest is the target, and the others are still probed.
+        if followed is not best:
+            self.target = followed.last
+            self.probes = [each.first_missing.hash for each in branches[:-1] if each.first_missing is not None]
+        awaited = [each for each in branches if now.mono_ns < each.since_ns + PATIENCE_NS]
+        for each in awaited:
+            self._wake_at(each.since_ns + PATIENCE_NS)
+        # A lighter branch counts as a sync only if it is far ahead of our tip.
+        is_syncing = any(each is best or each.last.height - tree.tip.height > BEHIND_BLOCKS for each in awaited)
+        self._ledger.is_withheld = not is_syncing
+        self._set_withheld(None if best in awaited else best)
+
+    def deadline(self) -> int | None:
+        """Returns when a missing block becomes overdue, or when the node stops waiting for it.
+
+        Returns None if nothing is due.
+        """
+        return self._due_ns
+
+    def warnings(self) -> list[str]:
+        """Returns a warning if no peer delivers the blocks of the heaviest known branch, or else an empty list."""
+        if self._withheld is None or self._withheld.first_missing is None:
+            return []
+        last, first = self._withheld.last, self._withheld.first_missing
+        text = (
+            f"the headers up to block {last.height} have more work than this node's chain, but no peer delivers their "
+            f"block {first.height} ({hash_hex(first.hash)}). The peers that sent them may have left, follow other "
+            "rules, or have pruned the block. This node follows the best chain that it can get"
+        )
+        return [text]
+
+    def _set_withheld(self, branch: _Branch | None) -> None:
+        """Record the branch whose blocks are withheld, or None, and log a warning once for each missing block."""
+        before, self._withheld = self._withheld, branch
+        if branch is not None and (before is None or before.first_missing is not branch.first_missing):
+            self._ledger.outbox.publish(Notice("warning", *self.warnings()))
+
+    def _describe_branch(self, last: Entry, now: Now) -> _Branch:
+        """Describe the branch that ends at `last`, and start the clock of its first missing block if that is new."""
+        first = self._tree.first_unlinked(last)
+        if first is None:
+            return _Branch(last, None, now.mono_ns)
+        since_ns = self._awaited.setdefault(first.hash, now.mono_ns)
+        # A node that is busy with its own blocks requests none, which is not the fault of the branch.
+        if now.mono_ns < since_ns + self._timeout_ns and self._ledger.is_congested():
+            since_ns = self._awaited[first.hash] = now.mono_ns
+        if len(self._awaited) > MAX_AWAITED:
+            self._prune_awaited()
+        return _Branch(last, first, since_ns)
+
+    def _prune_awaited(self) -> None:
+        """Shrink `_awaited`: drop the blocks that have arrived, and then the oldest ones down to half the limit."""
+        missing = [each for each in self._awaited.items() if self._ledger.is_missing(each[0])]
+        self._awaited = dict(missing[-MAX_AWAITED // 2 :])
+
+    def _is_stalled(self, branch: _Branch, now: Now) -> bool:
+        """Whether a branch's first missing block is overdue or offered by no peer.
+
+        If the block is not overdue yet, this also schedules a wake-up for its timeout.
+        """
+        first = branch.first_missing
+        if first is None:
+            return False
+        if now.mono_ns >= branch.since_ns + self._timeout_ns:
+            return True
+        self._wake_at(branch.since_ns + self._timeout_ns)
+        if not self._ledger.is_missing(first.hash):
+            return False  # it is being verified, or completed from a compact block
+        return not any(self._offers(source, first) for source in self._sources.values())
+
+    def _offers(self, source: Source, block: Entry) -> bool:
+        """Whether a block is on a chain that the peer has announced, and the peer has not reported it as missing."""
+        return block.hash not in source.lacks and any(self._ledger.is_on_chain(block.hash, tip) for tip in source.tips)
+
+    def _heavier_than_tip(self) -> list[Entry]:
+        """Returns the peers' tips that outweigh our tip but are not on the best header's branch, heaviest first."""
+        tree = self._tree
+        if self._other_tips is None:
+            shown = dict.fromkeys([tip for source in self._sources.values() for tip in source.tips])
+            valid = dict.fromkeys([tree.last_valid(entry) for entry in map(tree.get, shown) if entry is not None])
+            others = [entry for entry in valid if not tree.best_header.descends_from(entry)]
+            self._other_tips = sorted(others, key=tree.weight, reverse=True)
+        usable = [entry for entry in self._other_tips if not (entry.invalid or tree.is_excluded(entry))]
+        return [entry for entry in usable if tree.outweighs_tip(entry)]
+
+    def _wake_at(self, mono_ns: int) -> None:
+        self._due_ns = earliest(self._due_ns, mono_ns)

@@ -1,0 +1,1 @@
+"""How a node learns the addresses of other nodes, and its own. Start reading at `addresses`."""

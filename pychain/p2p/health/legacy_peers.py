@@ -1,0 +1,105 @@
+"""Warns about peers whose version is too old to connect, and sends them the reason.
+
+Versions before 0.2 have no secure channel. Whichever side dialled, they get a goodbye in plaintext, so that their
+operators see the reason too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from msgspec import Struct
+
+from pychain.base.time import Now, seconds
+from pychain.ledger.events import Notice
+from pychain.ledger.ledger import Ledger
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import Peers
+from pychain.p2p.connections.states import Role
+from pychain.p2p.messages import GoodbyeCode, Hello, printable
+from pychain.p2p.netaddress import NetAddress
+from pychain.p2p.timers import Timers
+
+MAX_OLDER: Final = 16
+"""The most hosts with old versions that are remembered. A few suffice for a warning, and anyone can fake more."""
+SHOWN_AGENT: Final = 40
+"""The most characters of a peer's user agent that a warning shows."""
+OLDER_NS: Final = seconds(3600)
+"""A host with an old version is forgotten after this long without contact. Such nodes redial twice a minute."""
+
+
+class _OldPeer(Struct, frozen=True):
+    """The address and user agent of a peer with an old version."""
+
+    where: str
+    agent: str
+
+
+class LegacyPeers:
+    """Remembers the hosts that were refused for their version. `NetworkWarnings` passes it their events."""
+
+    def __init__(self, ledger: Ledger, peers: Peers, wake: Callable[[int], None]) -> None:
+        """`wake` requests a call of `poll` at a monotonic time."""
+        self._outbox = ledger.outbox
+        self._peers = peers
+        self._wake = wake
+        self._older: dict[str, _OldPeer] = {}
+        """The peers with old versions, by host."""
+        self._expiry: Timers[str] = Timers()
+        self._goodbye_dials: dict[NetAddress, None] = {}
+        """The addresses that are being dialled only to deliver a goodbye."""
+
+    def warnings(self) -> list[str]:
+        return [self._old_peers_warning()] if self._older else []
+
+    def on_hello_refused(self, peer: Peer, hello: Hello, now: Now) -> None:
+        """Remember and warn about a peer whose hello was refused, if the reason was its old version."""
+        if not _is_older(peer):
+            return
+        host = peer.address.host
+        if host not in self._older:
+            if len(self._older) >= MAX_OLDER:
+                self._forget(next(iter(self._older)))
+            where = host if peer.inbound else peer.address.host_port
+            self._older[host] = _OldPeer(where, printable(hello.agent, SHOWN_AGENT))
+            self._outbox.publish(Notice("warning", self._old_peers_warning()))
+        self._expiry.set(host, now.mono_ns + OLDER_NS)
+        self._wake(now.mono_ns + OLDER_NS)
+
+    def _old_peers_warning(self) -> str:
+        """Returns the warning that lists the peers with old versions."""
+        named = ", ".join([f"{older.where} ({older.agent})" for older in self._older.values()])
+        return f"peers run an older version, which cannot connect to this one: {named}. Update them"
+
+    def pop_goodbye_dial(self, address: NetAddress) -> bool:
+        """Returns True if `address` was dialled only to deliver a goodbye, and forgets that dial."""
+        # The values are None, so the result is None only if the address was in the table.
+        return self._goodbye_dials.pop(address, address) is None
+
+    def _forget(self, host: str) -> None:
+        self._older.pop(host, None)
+        self._expiry.cancel(host)
+
+    def peer_ready(self, peer: Peer) -> None:
+        self._forget(peer.address.host)  # the host has upgraded
+
+    def peer_closed(self, peer: Peer) -> None:
+        """Redial an outbound peer with an old version to deliver a goodbye."""
+        if peer.is_outdated and _is_older(peer) and not peer.inbound and peer.role is not Role.GUEST:
+            # It could not read our encrypted handshake, so connect once more in plaintext.
+            self._goodbye_dials[peer.address] = None
+            self._peers.dial(peer.endpoint)
+
+    def poll(self, now: Now) -> None:
+        """Forget the hosts that have not returned."""
+        for host in self._expiry.due(now.mono_ns):
+            del self._older[host]
+
+    def deadline(self) -> int | None:
+        return self._expiry.deadline()
+
+
+def _is_older(peer: Peer) -> bool:
+    """Whether a peer of this network was refused only for its version."""
+    return peer.goodbye_sent is not None and peer.goodbye_sent.code == GoodbyeCode.OLD_PROTOCOL

@@ -1,0 +1,201 @@
+"""Warnings that this node is cut off from others: the best chain needs a newer pychain version, peers run an older
+version, or the node has no peer. It also collects the warnings about clocks, blocks from the future and deep
+reorganisations.
+
+The API may show warnings to anyone, so those of a closed network name no member and no address. The log does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, Literal
+
+from msgspec import Struct
+
+from pychain.base.time import Now, earliest, seconds
+from pychain.chain.hashes import hash_hex
+from pychain.ledger.events import Notice
+from pychain.ledger.ledger import Ledger
+from pychain.ledger.outcomes import Outcomes
+from pychain.ledger.tree import Entry
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peers import Peers
+from pychain.p2p.health.clocks import PeerClocks
+from pychain.p2p.health.deep_reorganisations import DeepReorganisations
+from pychain.p2p.health.future_blocks import FutureBlocks
+from pychain.p2p.health.legacy_peers import LegacyPeers
+from pychain.p2p.health.upgrade_signalling import UpgradeSignalling
+from pychain.p2p.manager import Manager
+from pychain.p2p.netaddress import NetAddress
+
+ALONE_NS: Final = seconds(60)
+"""How long a node is without peers before it warns. After a start, the first peers take seconds to connect."""
+BRIEF_NS: Final = seconds(2)
+"""A shorter connection does not count as a peer. Otherwise a node that is turned away again and again never warns."""
+
+SyncProblem = Literal["clock", "blocks-too-new", "no-peers", "reorganisation"]
+"""Why a node that has nothing left to download may still not have the chain that its user expects."""
+
+NO_PEER: Final = (
+    "this node has had no peer for over a minute, so it receives no blocks and its transfers reach nobody. If the "
+    "other nodes are running, check the network, or give a current address with `pychain peers add HOST:PORT` or "
+    "--connect"
+)
+MINES_ALONE: Final = (
+    "this node mines without peers, though it has known some: when they are back, its blocks may be lost. See "
+    "`pychain peers`, and add one with `pychain peers add HOST:PORT`"
+)
+
+
+def _needs_update_warning(first: Entry) -> str:
+    """Returns the warning that the best chain needs a newer pychain version, starting at block `first`."""
+    return (
+        f"the chain with most work needs a newer pychain, from block {first.height} ({hash_hex(first.hash)}) on: "
+        "update this node, and the network's chain spec. Until then it stays on the chain that it can check"
+    )
+
+
+class _Interruption(Struct, frozen=True):
+    """The time at which a node that was alone got a peer, with its next check and its warning until then."""
+
+    at_ns: int
+    check_ns: int
+    warning: str | None
+
+
+class NetworkWarnings(Manager):
+    """Keeps the warnings and logs each one once."""
+
+    def __init__(
+        self,
+        ledger: Ledger,
+        peers: Peers,
+        upgrade_signalling: UpgradeSignalling,
+        clocks: PeerClocks,
+        *,
+        ask_headers: Callable[[int, Now], None],
+        mines: Callable[[Now], bool],
+        has_addresses: Callable[[], bool],
+    ) -> None:
+        """Create the manager.
+
+        ask_headers: requests the headers of a peer again.
+        mines: returns whether this node or an external miner is mining on this node's chain.
+        has_addresses: returns whether this node has any address to dial.
+        """
+        self._tree = ledger.tree
+        self._outbox = ledger.outbox
+        self._peers = peers
+        self._clocks = clocks
+        self._future_blocks = FutureBlocks(ledger.tree.rulebook.spec, peers, clocks, ask_headers)
+        self._reorganisations = DeepReorganisations(ledger)
+        self._now = Now(0, 0)
+        """The time of the latest tick or block, because queries do not pass a time."""
+        self._has_addresses = has_addresses
+        self._upgrade_signalling = upgrade_signalling
+        self._mines = mines
+        self._has_had_peer = False
+        self._failed_dial = ""
+        """The latest dial that failed since this node had a peer, as text for the log."""
+        self._warned_block: Entry | None = None
+        """The first block that needs a newer pychain version, as of the last such warning."""
+        self.legacy_peers = LegacyPeers(ledger, peers, self.wake)
+        self._alone_ns: int | None = None
+        """When to check whether this node is alone, or None while it has peers."""
+        self._alone_warning: str | None = None
+        self._interrupted: _Interruption | None = None
+
+    def warnings(self) -> list[str]:
+        """Returns one line for each current warning, including those about upgrades."""
+        lines = (
+            [] if self._tree.first_needing_newer is None else [_needs_update_warning(self._tree.first_needing_newer)]
+        )
+        lines += self.legacy_peers.warnings()
+        lines += self._upgrade_signalling.warnings()
+        lines += self._clocks.warnings()
+        lines += self._future_blocks.warnings(self._now)
+        lines += self._reorganisations.warnings(self._now)
+        return lines if self._alone_warning is None else [*lines, self._alone_warning]
+
+    def sync_problem(self) -> SyncProblem | None:
+        """Returns the most fundamental reason to doubt this node's chain, or None."""
+        if self._clocks.warnings():
+            return "clock"
+        if self._future_blocks.is_stuck(self._now):
+            return "blocks-too-new"
+        if self._alone_warning is not None:
+            return "no-peers"
+        return "reorganisation" if self._reorganisations.warnings(self._now) else None
+
+    def on_tick(self, now: Now) -> None:
+        self._now = now
+        self._clocks.check_own_clock(now)
+
+    # --- the chain
+
+    def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
+        """Log refused blocks, deep reorganisations, and a best chain that needs a newer pychain version."""
+        if not (outcomes.headers or outcomes.invalid or outcomes.tips):
+            return
+        self._now = now
+        self._future_blocks.on_outcomes(outcomes, now)
+        self._reorganisations.on_outcomes(outcomes, now)
+        beyond = self._tree.first_needing_newer
+        if beyond is not None and beyond is not self._warned_block:
+            self._warned_block = beyond
+            self._outbox.publish(Notice("warning", _needs_update_warning(beyond)))
+
+    # --- peers
+
+    def start(self, now: Now) -> None:
+        """Schedule the first check for being alone."""
+        self._clocks.start(now)
+        self._schedule_check(now)
+
+    def peer_ready(self, peer: Peer, now: Now) -> None:
+        self.legacy_peers.peer_ready(peer)
+        assert peer.hello is not None
+        # `pychain network join` has no chain yet, and leaves at once.
+        self._has_had_peer |= peer.member is None or any(peer.hello.tip_work)
+        if self._alone_ns is not None:
+            self._interrupted = _Interruption(now.mono_ns, self._alone_ns, self._alone_warning)
+            self._alone_ns, self._alone_warning, self._failed_dial = None, None, ""
+
+    def on_dial_failed(self, address: NetAddress, reason: str) -> None:
+        self._failed_dial = f" (the last dial, to {address.host_port}, failed: {reason})"
+
+    def peer_closed(self, peer: Peer, now: Now) -> None:
+        """If no peer is left, start the timer for the warning about being alone."""
+        self._future_blocks.forget_peer(peer.peer_id)
+        self.legacy_peers.peer_closed(peer)
+        if self._alone_ns is not None or any(other.hello is not None for other in self._peers.all()):
+            return
+        interrupted = self._interrupted
+        if interrupted is not None and now.mono_ns - interrupted.at_ns < BRIEF_NS:
+            self._alone_ns, self._alone_warning = interrupted.check_ns, interrupted.warning
+            self.wake(interrupted.check_ns)
+        else:
+            self._schedule_check(now)
+
+    def _schedule_check(self, now: Now) -> None:
+        self._alone_ns = now.mono_ns + ALONE_NS
+        self.wake(self._alone_ns)
+
+    def poll(self, now: Now) -> None:
+        """Forget old-version peers that have not returned, and warn if this node is alone."""
+        self.legacy_peers.poll(now)
+        if self._alone_ns is not None and now.mono_ns >= self._alone_ns:
+            self._schedule_check(now)
+            before, self._alone_warning = self._alone_warning, self._choose_alone_warning(now)
+            if self._alone_warning not in (None, before):
+                self._outbox.publish(Notice("warning", f"{self._alone_warning}{self._failed_dial}"))
+
+    def _choose_alone_warning(self, now: Now) -> str | None:
+        """Returns the warning for a node without peers, or None if it may be the whole network."""
+        has_addresses = self._has_addresses()
+        if self._mines(now) and (has_addresses or self._has_had_peer):
+            return MINES_ALONE
+        return NO_PEER if has_addresses else None
+
+    def deadline(self) -> int | None:
+        return earliest(self.legacy_peers.deadline(), self._alone_ns)

@@ -1,0 +1,70 @@
+"""Warnings that the members of a closed network refuse this node.
+
+Open nodes need them too: after `pychain network close`, the other nodes are refused until they have joined.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pychain.base.time import Now, seconds
+from pychain.ledger.events import Notice
+from pychain.ledger.outbox import Outbox
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.manager import Manager
+from pychain.p2p.messages import GoodbyeCode
+from pychain.p2p.netaddress import NetAddress
+from pychain.p2p.timers import Timers
+
+REMEMBERED_NS: Final = seconds(600)
+"""How long a refusal is reported. A node that is still refused is refused again within this time."""
+_WARNINGS: Final[dict[str, str]] = {
+    GoodbyeCode.REVOKED: "peers refuse this node because its membership was revoked, last {}. Ask the administrator "
+    "for an invitation with another name",
+    GoodbyeCode.NOT_MEMBER: "peers refuse this node as no member (not_member) of their closed network, last {}. Ask "
+    "the administrator for an invitation, and use it with `pychain network join`",
+}
+
+
+class RefusalWarnings(Manager):
+    """Remembers the last goodbye `revoked` and the last goodbye `not_member`. They cause nothing but a warning."""
+
+    def __init__(self, outbox: Outbox) -> None:
+        self._outbox = outbox
+        self._refused_by: dict[str, NetAddress] = {}
+        """The peer that last sent each code."""
+        self._expiry: Timers[str] = Timers()
+
+    def warnings(self) -> list[str]:
+        """Returns one line for each kind of refusal."""
+        return [self._warning(code) for code in self._refused_by]
+
+    def _warning(self, code: str) -> str:
+        return _WARNINGS[code].format(self._refused_by[code].host_port)
+
+    def peer_ready(self, peer: Peer, now: Now) -> None:
+        """Withdraw a warning if the node that caused it accepts us now."""
+        # A closed listener sends its hello only to a member. A dialler sends it before it has seen ours.
+        if not peer.inbound:
+            for code in [code for code, address in self._refused_by.items() if address == peer.address]:
+                del self._refused_by[code]
+                self._expiry.cancel(code)
+
+    def peer_closed(self, peer: Peer, now: Now) -> None:
+        """Record a refusal, unless it comes from an unknown peer that has dialled us only to send it."""
+        goodbye = peer.goodbye_received
+        if goodbye is None or goodbye.code not in _WARNINGS or (peer.inbound and peer.hello is None):
+            return
+        is_new = goodbye.code not in self._refused_by
+        self._refused_by[goodbye.code] = peer.listen_address or peer.address
+        self._expiry.set(goodbye.code, now.mono_ns + REMEMBERED_NS)
+        self.wake(now.mono_ns + REMEMBERED_NS)
+        if is_new:
+            self._outbox.publish(Notice("warning", self._warning(goodbye.code)))
+
+    def poll(self, now: Now) -> None:
+        for code in self._expiry.due(now.mono_ns):
+            del self._refused_by[code]
+
+    def deadline(self) -> int | None:
+        return self._expiry.deadline()
