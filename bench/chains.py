@@ -23,7 +23,7 @@ from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.chain.target import target_from_bits
 from pychain.chain.transaction import new_coinbase, signing_message, transfer_body
 from pychain.consensus.subsidy import subsidy
-from pychain.daemon.chain_file import write_chain
+from pychain.daemon.chain_files.format import write_chain
 
 if not native.compiled:  # every benchmark that uses a chain imports this module
     print(f"These results are of the slow Python fallback: {native.fallback_reason}.", file=sys.stderr)

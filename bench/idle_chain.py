@@ -18,7 +18,7 @@ from pychain.chain.transaction import new_coinbase
 from pychain.consensus.branch import read_last_times
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.subsidy import subsidy
-from pychain.daemon.chain_file import write_chain
+from pychain.daemon.chain_files.format import write_chain
 from pychain.daemon.new_network import DEFAULT_BLOCK_TIME_S, MINE_LOAD, new_network
 
 HASH_RATE = 64

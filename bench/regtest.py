@@ -13,7 +13,7 @@ from chains import BITS, FEE, Shape
 
 from pychain.base.codec import compact_size
 from pychain.chain import new_header, parse_hash_hex, target_from_bits
-from pychain.daemon.chain_file import write_chain
+from pychain.daemon.chain_files.format import write_chain
 from pychain.native import merkle_root, sha256d
 
 GENESIS = parse_hash_hex("0f9188f13cb7b2c71f2a335e3a4fc328bf5beb436012afca590b1a11466e2206")

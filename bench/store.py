@@ -30,7 +30,7 @@ from rounds import Results, compare
 
 from pychain.chain.address import encode_address
 from pychain.chain.spec import parse_spec
-from pychain.daemon.chain_file import write_chain
+from pychain.daemon.chain_files.format import write_chain
 
 RUNS = 4
 PAYERS = 10_000

@@ -212,7 +212,7 @@ def export_(context: Context, file: Path) -> None:
         pychain chain export chain.dat
         pychain chain export - | zstd > chain.dat.zst
     """
-    from pychain.daemon.chain_export import export_chain
+    from pychain.daemon.chain_files.exporting import export_chain
 
     with progress("writing", "blocks") as bar:
         done = export_chain(context.settings, file, bar)
@@ -234,7 +234,7 @@ def import_(context: Context, file: Path) -> None:
         pychain chain import chain.dat --datadir copy
         zstdcat chain.dat.zst | pychain chain import - --datadir copy
     """
-    from pychain.daemon.chain_import import import_chain
+    from pychain.daemon.chain_files.importing import import_chain
 
     with progress("loading", "bytes") as bar:
         done = import_chain(context.settings, file, lambda at: bar(at.read_bytes, at.file_bytes))

@@ -11,7 +11,7 @@ import click
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.client import UnreachableError, stratum_of
-from pychain.daemon.log import close_log, set_up_log
+from pychain.daemon.reporting.log import close_log, set_up_log
 from pychain.mining.pool import PoolMiner, Server, UnreachableServerError
 from pychain.mining.report import LineReporter, LiveReporter, Reporter, summary, summary_line, write_json, write_log
 from pychain.system.cpus import usable_cpus

@@ -180,7 +180,7 @@ def command(context: Context, /, stop_on_eof: bool, **flags: Any) -> None:
         pychain node --network ./mine.toml --plugin ./rule.py
     """
     from pychain.daemon.daemon import check_membership, run
-    from pychain.daemon.web import check_web_files
+    from pychain.daemon.web.server import check_web_files
 
     for name, value in flags.items():
         if isinstance(value, tuple):

@@ -87,7 +87,7 @@ def _require_network(context: Context, about: Description) -> None:
 
 def _describe_other_file(start: bytes) -> str | None:
     """Returns advice for a file with these first bytes, or None if it is of no known kind."""
-    from pychain.daemon.chain_file import find_decompressor
+    from pychain.daemon.chain_files.format import find_decompressor
 
     unpack = find_decompressor(start)
     if unpack is not None:

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from msgspec import Struct
 
 from pychain.api.meters import Meters
-from pychain.daemon.engine import Engine
+from pychain.daemon.engine.engine import Engine
 from pychain.daemon.libp2p import dialable_addresses
 from pychain.daemon.miner import Miner
-from pychain.daemon.transport import Transport
+from pychain.daemon.net.transport import Transport
 from pychain.node.inputs import Tick
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.entropy import SystemEntropy

@@ -24,30 +24,30 @@ from pychain.api.meters import Meters
 from pychain.base.errors import ConfigError, PychainError, format_os_error
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
-from pychain.daemon.api_ports import ApiPorts, local_host_port
 from pychain.daemon.backend import DaemonBackend, DaemonProcess, LoopSignal, prune_height_getter
 from pychain.daemon.closed import is_closed
 from pychain.daemon.datadir import DataDirectory, Ready
 from pychain.daemon.discovery.service import find_local_peers, follow_addresses, map_port
-from pychain.daemon.engine import Engine, disk_limits
-from pychain.daemon.event_log import EventLog, logged_kinds
-from pychain.daemon.greeting import banner, startup_lines
+from pychain.daemon.engine.engine import Engine, disk_limits
+from pychain.daemon.engine.workers import default_verifiers
 from pychain.daemon.identity import load_identity
 from pychain.daemon.interpreter import DAEMON_TUNING
 from pychain.daemon.libp2p import dialable_addresses, libp2p_channel, libp2p_config, wildcard_to_loopback
-from pychain.daemon.listeners import bind_listeners
-from pychain.daemon.log import LOG_FILE, close_log, reopen_log, set_up_log
 from pychain.daemon.loop import loop_factory
 from pychain.daemon.miner import Miner
-from pychain.daemon.resolver import resolve
+from pychain.daemon.net.listeners import bind_listeners
+from pychain.daemon.net.resolver import resolve
+from pychain.daemon.net.transport import Transport
+from pychain.daemon.reporting.event_log import EventLog, logged_kinds
+from pychain.daemon.reporting.greeting import banner, startup_lines
+from pychain.daemon.reporting.log import LOG_FILE, close_log, reopen_log, set_up_log
 from pychain.daemon.rlimit import raise_descriptor_limit
 from pychain.daemon.settings import Settings, unknown_variables
 from pychain.daemon.store.block_files import BlockFiles
 from pychain.daemon.supervisor import Supervisor
-from pychain.daemon.transport import Transport
 from pychain.daemon.watchdog import LoopWatchdog
-from pychain.daemon.web import ApiServer
-from pychain.daemon.workers import default_verifiers
+from pychain.daemon.web.api_ports import ApiPorts, local_host_port
+from pychain.daemon.web.server import ApiServer
 from pychain.ledger.revalidation import MissingUpgradeError
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.keys import PeerId
@@ -76,7 +76,7 @@ from pychain.system.terminal import is_drawable
 
 if TYPE_CHECKING:
     from pychain.daemon.apps.service import AppService
-    from pychain.daemon.live import LiveView
+    from pychain.daemon.reporting.live import LiveView
     from pychain.daemon.stratum.server import StratumServer
     from pychain.p2p.membership.manifest_set import ManifestSet
     from pychain.p2p.membership.roster import Membership
@@ -435,7 +435,9 @@ class Daemon:
 
     def live_view(self) -> LiveView:
         """Create the terminal dashboard of this node."""
-        from pychain.daemon.live import LiveView  # slow to import: a node without a terminal starts without it
+        from pychain.daemon.reporting.live import (
+            LiveView,  # slow to import: a node without a terminal starts without it
+        )
 
         log = self._directory.path / LOG_FILE
         interval_s = self.context.queries.mine_interval_s or 0

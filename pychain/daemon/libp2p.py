@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from pychain import __version__
-from pychain.daemon.listeners import outward_host
+from pychain.daemon.net.listeners import outward_host
 from pychain.daemon.settings import Settings
 from pychain.libp2p.autonat import PROTOCOL as AUTONAT
 from pychain.libp2p.autonat_v2 import BACK as DIAL_BACK

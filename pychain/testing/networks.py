@@ -11,7 +11,7 @@ from pychain.chain.hashes import HASH_BYTES
 from pychain.chain.header import HEADER_BYTES, decode_header
 from pychain.chain.spec import ChainSpec
 from pychain.client.errors import METHOD_NOT_FOUND
-from pychain.daemon.chain_file import read_chain, write_chain
+from pychain.daemon.chain_files.format import read_chain, write_chain
 from pychain.devnet.links import Quality, check_index, complete_groups
 from pychain.system.files import open_input, open_output
 from pychain.testing.errors import RpcError, UnansweredError, WaitError

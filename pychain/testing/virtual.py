@@ -19,7 +19,7 @@ from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
 from pychain.client import Event
 from pychain.consensus.rulebook import Rulebook
-from pychain.daemon.log import describe
+from pychain.daemon.reporting.log import describe
 from pychain.devnet.keys import node_key
 from pychain.devnet.links import Quality, check_quality, complete_groups
 from pychain.devnet.topology import Links

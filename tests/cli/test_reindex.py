@@ -18,7 +18,7 @@ import pytest
 from msgspec import msgpack
 
 from pychain.chain.hashes import hash_hex
-from pychain.daemon.chain_file import write_chain
+from pychain.daemon.chain_files.format import write_chain
 from pychain.daemon.datadir import DataDirectory
 from pychain.daemon.reindex import feeding
 from pychain.daemon.reindex.ordering import OrderedBlocks

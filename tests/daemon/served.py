@@ -14,8 +14,8 @@ from pychain.api.http.limiter import RateLimiter
 from pychain.api.http.message import RouteDef
 from pychain.api.http.router import Router
 from pychain.api.http.server import MAX_CONNECTIONS, HttpServer
-from pychain.daemon.listeners import bind_listeners
 from pychain.daemon.loop import loop_factory
+from pychain.daemon.net.listeners import bind_listeners
 from tests.daemon.process import TIMEOUT_S
 
 

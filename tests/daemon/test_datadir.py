@@ -14,7 +14,7 @@ import pytest
 
 from pychain.base.errors import ConfigError
 from pychain.daemon.datadir import DataDirectory, DirectoryInUseError, Ready
-from pychain.daemon.log import set_up_log
+from pychain.daemon.reporting.log import set_up_log
 
 READY = Ready(
     pid=1,
@@ -28,7 +28,7 @@ READY = Ready(
 LOCK_HOLDER_PROGRAM = """
 import sys, pathlib
 from pychain.daemon.datadir import DataDirectory, Ready
-from pychain.daemon.log import set_up_log
+from pychain.daemon.reporting.log import set_up_log
 directory = DataDirectory(pathlib.Path(sys.argv[1]))
 directory.write_cookie("secret")
 directory.write_ready_file(Ready(1, "", "", "", "", "", ""))

@@ -24,7 +24,7 @@ from pychain.base.errors import DecodeError
 from pychain.base.running_time import RunningTime
 from pychain.chain.block import decode_block
 from pychain.chain.transaction import decode_transaction
-from pychain.daemon.chain_file import ChainFileError, read_chain, write_chain
+from pychain.daemon.chain_files.format import ChainFileError, read_chain, write_chain
 from pychain.mining.stratum.client import PoolSession
 from pychain.mining.stratum.client import Send as ClientSend
 from pychain.mining.stratum.lines import LineFramer

@@ -17,10 +17,10 @@ from pychain.base.errors import ConfigError
 from pychain.base.time import Now
 from pychain.chain.spec import packaged_spec
 from pychain.consensus.rulebook import Rulebook
-from pychain.daemon.engine import DiskLimits, Engine
+from pychain.daemon.engine.engine import DiskLimits, Engine
 from pychain.daemon.interpreter import DAEMON_TUNING
-from pychain.daemon.listeners import bind_listeners
-from pychain.daemon.transport import Transport
+from pychain.daemon.net.listeners import bind_listeners
+from pychain.daemon.net.transport import Transport
 from pychain.node.config import NodeConfig
 from pychain.node.effects import Dial, Effect, HangUp, Send
 from pychain.node.inputs import Input, Start, Stop

@@ -84,7 +84,7 @@ async def replay(context: Context, old: VersionList, new: VersionList) -> Differ
 
     from pychain.daemon.apps.comparison import compare_lists
     from pychain.daemon.apps.host import ChildHost
-    from pychain.daemon.chain_export import open_chain
+    from pychain.daemon.chain_files.exporting import open_chain
 
     spec = context.spec
     with ExitStack() as stack:

@@ -19,7 +19,7 @@ from pychain.cli.app.diff import read_running_list, replay
 from pychain.cli.context import Context
 from pychain.cli.output import progress
 from pychain.daemon.apps.comparison import Differences
-from pychain.daemon.chain_export import open_chain
+from pychain.daemon.chain_files.exporting import open_chain
 
 
 class Effect(NamedTuple):

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
-from pychain.daemon.listeners import bind_listeners
+from pychain.daemon.net.listeners import bind_listeners
 from pychain.daemon.settings import Settings
 
 _LISTENING = "0A"

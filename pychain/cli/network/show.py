@@ -20,7 +20,7 @@ from pychain.client.endpoint import p2p_port_of
 from pychain.daemon.closed import holds_network_key, is_closed
 from pychain.daemon.closed.files import read_invited, read_manifest, read_membership
 from pychain.daemon.datadir import is_in_use
-from pychain.daemon.listeners import reachable_host
+from pychain.daemon.net.listeners import reachable_host
 from pychain.p2p.membership.manifest_set import CONFLICT, ManifestSet
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.networks import SPEC_FILE

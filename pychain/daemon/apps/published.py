@@ -8,7 +8,7 @@ from pychain.api.apps.application import Applications, RunningApp
 from pychain.apps.version_lists import VersionList, published_list
 from pychain.apps.versions import Version
 from pychain.daemon.apps.host import ChildHost
-from pychain.daemon.log import log_event
+from pychain.daemon.reporting.log import log_event
 from pychain.node.events import Notice
 from pychain.p2p.limits import MAX_APPS
 from pychain.p2p.membership.published import AppVersions

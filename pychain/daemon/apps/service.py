@@ -16,7 +16,7 @@ from pychain.apps.version_loader import check_distinct
 from pychain.base.errors import ConfigError
 from pychain.daemon.apps.host import ChildHost
 from pychain.daemon.apps.published import PublishedApps
-from pychain.daemon.log import log_event
+from pychain.daemon.reporting.log import log_event
 from pychain.p2p.membership.manifest_set import ManifestSet
 
 WATCH_INTERVAL_S = 0.5

@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 
 from pychain.base.errors import DecodeError
 from pychain.client.errors import UnreachableError
-from pychain.daemon.connection import describe_network_error
+from pychain.daemon.net.connection import describe_network_error
 from pychain.node.config import AGENT
 from pychain.p2p.membership.certificates import NetworkKey
 from pychain.p2p.membership.invitation import Invitation

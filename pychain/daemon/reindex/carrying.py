@@ -9,7 +9,7 @@ from pychain.base.time import Now
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import decode_header
 from pychain.consensus.rulebook import Rulebook
-from pychain.daemon.driver import Driver
+from pychain.daemon.engine.driver import Driver
 from pychain.daemon.store.inspection import Salvage
 from pychain.daemon.store.schema import SCHEMA
 from pychain.daemon.store.transfer_log import FileLog

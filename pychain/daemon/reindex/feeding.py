@@ -8,8 +8,8 @@ from collections.abc import Callable
 from typing import Final
 
 from pychain.chain.header import PREV_HASH
-from pychain.daemon.chain_import import CHUNK_BLOCKS, CHUNK_BYTES, CHUNKS_AHEAD
-from pychain.daemon.engine import Engine
+from pychain.daemon.chain_files.importing import CHUNK_BLOCKS, CHUNK_BYTES, CHUNKS_AHEAD
+from pychain.daemon.engine.engine import Engine
 from pychain.daemon.reindex.ordering import OrderedBlocks
 from pychain.daemon.store.block_files import BodyLocation
 from pychain.node.requests import Answer, AwaitRest, LoadBlocks

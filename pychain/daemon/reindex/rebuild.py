@@ -18,11 +18,11 @@ from pychain.api.backend import NodeEndedError
 from pychain.base.errors import ConfigError, PychainError
 from pychain.base.formats import NewerFormatError
 from pychain.base.time import MAX_WALL_S
-from pychain.daemon.chain_import import Loader
+from pychain.daemon.chain_files.importing import Loader
 from pychain.daemon.closed import is_closed
 from pychain.daemon.closed_start import with_previous_spec
 from pychain.daemon.datadir import DataDirectory, is_mount_point, refuse_half_restored
-from pychain.daemon.engine import disk_limits
+from pychain.daemon.engine.engine import disk_limits
 from pychain.daemon.interpreter import BATCH_TUNING
 from pychain.daemon.loop import loop_factory
 from pychain.daemon.reindex.carrying import describe_lost_tables, invalidate_again, needs_old_headers, tables_to_carry

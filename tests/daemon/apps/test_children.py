@@ -24,8 +24,8 @@ from pychain.daemon.apps.loading import load_in_child
 from pychain.devnet.keys import node_address
 from tests.apps.chain import sample
 from tests.apps.test_app_settings import BODY, EXPECTED, TOP
+from tests.daemon.engine.test_pruning import SMALL_DISK_LIMITS
 from tests.daemon.process import TIMEOUT_S, Daemon, RpcFailedError
-from tests.daemon.test_pruning import SMALL_DISK_LIMITS
 from tests.support.applications import (
     BALLOT,
     DEV,

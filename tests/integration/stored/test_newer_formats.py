@@ -11,7 +11,7 @@ import pytest
 
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
-from pychain.daemon.chain_file import write_chain
+from pychain.daemon.chain_files.format import write_chain
 from pychain.daemon.store.schema import SCHEMA
 from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import MINER, forge, genesis

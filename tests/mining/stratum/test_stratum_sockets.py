@@ -21,7 +21,7 @@ from pychain.base.time import NS
 from pychain.chain.address import encode_address
 from pychain.daemon.backend import LoopSignal
 from pychain.daemon.clock import Clock
-from pychain.daemon.listeners import bind_listeners
+from pychain.daemon.net.listeners import bind_listeners
 from pychain.daemon.stratum import connection as connection_module
 from pychain.daemon.stratum import server as server_module
 from pychain.daemon.stratum.server import StratumServer

@@ -31,13 +31,13 @@ from pychain.base.units import format_coins
 from pychain.consensus.subsidy import supply_at
 from pychain.daemon.clock import Clock
 from pychain.daemon.closed import is_closed
-from pychain.daemon.driver import Driver
+from pychain.daemon.engine.driver import Driver
+from pychain.daemon.engine.pruner import KEPT_BLOCKS, Pruner
+from pychain.daemon.engine.workers import Workers
 from pychain.daemon.interpreter import ThreadTuning
-from pychain.daemon.pruner import KEPT_BLOCKS, Pruner
 from pychain.daemon.settings import Options
 from pychain.daemon.store import LmdbStore
 from pychain.daemon.store.block_files import ROLL_BYTES
-from pychain.daemon.workers import Workers
 from pychain.ledger.mempool.signature_cache import SignatureCache
 from pychain.ledger.store import REINDEX_ADVICE, DamagedStoreError, WritableStore
 from pychain.node.config import NodeConfig

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pychain.base.time import NS
-from pychain.daemon.event_log import EventLog, logged_kinds
+from pychain.daemon.reporting.event_log import EventLog, logged_kinds
 from pychain.node.events import Notice, PeerDown, TransferAccepted, TransferDropped
 
 

@@ -14,7 +14,7 @@ import pytest
 from pychain.api.backend import NodeEndedError
 from pychain.base.time import NS, Now, seconds
 from pychain.daemon.clock import Clock
-from pychain.daemon.driver import CONGESTED_INPUTS, SLICE_NS, Driver
+from pychain.daemon.engine.driver import CONGESTED_INPUTS, SLICE_NS, Driver
 from pychain.ledger.store import Batch
 from pychain.node.effects import Commit, Dial, Effect, Reply, Send, Stopped
 from pychain.node.inputs import Asked, AskedTogether, BytesDrained, BytesReceived, CommitDone, Input, Stop, Tick
@@ -44,7 +44,7 @@ def block_loop(span_ns: int) -> None:
 @pytest.fixture
 def endless_slice(monkeypatch: pytest.MonkeyPatch) -> None:
     """Makes `feed` empty the queue before it returns, even if the process is preempted meanwhile."""
-    monkeypatch.setattr("pychain.daemon.driver.SLICE_NS", 3600 * NS)
+    monkeypatch.setattr("pychain.daemon.engine.driver.SLICE_NS", 3600 * NS)
 
 
 @pytest.mark.usefixtures("endless_slice")
@@ -362,6 +362,6 @@ def test_exception_ends_the_driver_and_logs_a_traceback(
         driver.feed(Tick())
         assert len(node.handled) == handled
 
-    with caplog.at_level(logging.CRITICAL, "pychain.daemon.driver"):
+    with caplog.at_level(logging.CRITICAL, "pychain.daemon.engine.driver"):
         run(scenario())
     assert [record.exc_info is not None for record in caplog.records] == [True]

@@ -17,7 +17,7 @@ from pychain.chain.header import new_header
 from pychain.chain.spec import packaged_spec
 from pychain.daemon.backend import LoopSignal
 from pychain.daemon.datadir import Ready
-from pychain.daemon.live import LiveView
+from pychain.daemon.reporting.live import LiveView
 from pychain.node.events import NewTip, Notice, PeerUp
 from pychain.node.queries import ChainTip, SyncState
 from pychain.p2p.netaddress import NetAddress

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from pychain.base.errors import PychainError
-from pychain.daemon.chain_file import write_chain
+from pychain.daemon.chain_files.format import write_chain
 from pychain.daemon.settings import Settings
 from pychain.daemon.store import LmdbStore
 from pychain.node.config import NodeConfig

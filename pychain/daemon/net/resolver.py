@@ -6,7 +6,7 @@ import asyncio
 import logging
 import socket
 
-from pychain.daemon.connection import describe_network_error
+from pychain.daemon.net.connection import describe_network_error
 from pychain.node.inputs import NameResolved
 from pychain.p2p.netaddress import AddressError, NetAddress
 

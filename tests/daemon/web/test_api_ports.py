@@ -34,7 +34,7 @@ def test_node_stays_reachable_on_loopback_when_its_address_changes(tmp_path: Pat
     if subprocess.run([*IN_OWN_NAMESPACE, "ip", "link", "add", "lan", "type", "veth"], check=False).returncode != 0:
         pytest.skip("no network namespace can be made here")
     program = [*IN_OWN_NAMESPACE, sys.executable, "-m", __name__, str(tmp_path)]
-    root = Path(__file__).parents[2]
+    root = Path(__file__).parents[3]
     done = subprocess.run(program, cwd=root, capture_output=True, text=True, check=False, timeout=2 * TIMEOUT_S)
     assert done.returncode == 0, done.stderr
 

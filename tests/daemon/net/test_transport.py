@@ -12,10 +12,10 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
-from pychain.daemon import connection as connection_module
-from pychain.daemon import transport as transport_module
-from pychain.daemon.listeners import bind_listeners
-from pychain.daemon.transport import Transport
+from pychain.daemon.net import connection as connection_module
+from pychain.daemon.net import transport as transport_module
+from pychain.daemon.net.listeners import bind_listeners
+from pychain.daemon.net.transport import Transport
 from pychain.node.inputs import BytesDrained, BytesReceived, DialFailed, PeerClosed, PeerOpened
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
@@ -390,7 +390,7 @@ def test_dial_that_is_not_answered_times_out(run: Run[None], monkeypatch: pytest
 
 def test_dns_names_can_be_dialled_and_resolved(run: Run[None]) -> None:
     async def scenario() -> None:
-        from pychain.daemon.resolver import resolve
+        from pychain.daemon.net.resolver import resolve
 
         async with listening() as (_, _, address), listening() as (other, inbox, _):
             by_name = Endpoint(NetAddress("localhost", address.address.port))

@@ -9,7 +9,7 @@ from typing import get_args
 
 from pychain.base.rate import Rate, TokenBucket
 from pychain.base.time import NS
-from pychain.daemon.log import log_event
+from pychain.daemon.reporting.log import log_event
 from pychain.node.events import BlockRefused, Event, PeerDown, PeerUp, TransferAccepted, TransferDropped
 
 _log = logging.getLogger(__name__)

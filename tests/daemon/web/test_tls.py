@@ -24,7 +24,7 @@ from pychain.api.http.message import Request, Response, RouteDef
 from pychain.base.errors import ConfigError
 from pychain.client import BlockingClient, Client, UnreachableError
 from pychain.daemon.settings import load_settings
-from pychain.daemon.tls import ServedCertificate, load_certificate, own_certificate
+from pychain.daemon.web.tls import ServedCertificate, load_certificate, own_certificate
 from tests.api.node import ApiNode
 from tests.api.visitor import BrowserClient, unverified_tls_context
 from tests.cli.run import EXIT_USAGE, Shell

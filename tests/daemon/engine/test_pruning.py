@@ -100,7 +100,8 @@ def test_file_left_by_a_crash_is_removed_by_the_next_pruning(store: LmdbStore, t
 
 
 SMALL_DISK_LIMITS = """
-from pychain.daemon import daemon, engine
+from pychain.daemon import daemon
+from pychain.daemon.engine import engine
 engine.MIN_ROLL_BYTES = 4_000
 daemon.disk_limits = lambda options: engine.DiskLimits(64 << 20, 20_000)
 """

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from pychain.base.errors import ConfigError
-from pychain.daemon.site_files import MAX_FILE_BYTES, PIECE_BYTES, SiteFiles, check_site
+from pychain.daemon.web.site_files import MAX_FILE_BYTES, PIECE_BYTES, SiteFiles, check_site
 from tests.api.visitor import BrowserClient
 from tests.daemon.served import serving
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 
-from pychain.daemon.committer import Committer
+from pychain.daemon.engine.committer import Committer
 from pychain.ledger.memory_store import MemoryStore
 from tests.conftest import Run
 

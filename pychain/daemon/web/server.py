@@ -19,8 +19,8 @@ from pychain.api.http.message import App, Audience, Files, RouteDef
 from pychain.api.http.router import Router
 from pychain.api.http.server import MAX_CONNECTIONS, HttpServer
 from pychain.api.route_table import EXPLORER, FILES, routes
-from pychain.daemon.api_ports import ApiPorts
 from pychain.daemon.settings import COOKIE_USER, Settings
+from pychain.daemon.web.api_ports import ApiPorts
 from pychain.daemon.web_settings import WebSettings
 
 if TYPE_CHECKING:
@@ -92,11 +92,11 @@ class ApiServer:
 def check_web_files(web: WebSettings) -> None:
     """Raises ConfigError if the operator's certificate, its key or the site's directory cannot be used."""
     if web.tls_files is not None:
-        from pychain.daemon.tls import load_certificate  # slow to import, and few nodes have TLS
+        from pychain.daemon.web.tls import load_certificate  # slow to import, and few nodes have TLS
 
         load_certificate(*web.tls_files)
     if web.site is not None:
-        from pychain.daemon.site_files import check_site
+        from pychain.daemon.web.site_files import check_site
 
         check_site(web.site)
 
@@ -122,7 +122,7 @@ def _needs_password(settings: Settings, context: Context) -> bool:
 def _browser_routes(settings: Settings, context: Context, ports: ApiPorts) -> Iterator[RouteDef]:
     """Yields the route for calls, and all static files. The files are public, because a browser logs in from them."""
     from pychain.api.web.calls import calls_route
-    from pychain.daemon.site_files import SiteFiles
+    from pychain.daemon.web.site_files import SiteFiles
 
     yield calls_route(context)
     for route in load_files((*FILES, CLIENT), _package_directory):

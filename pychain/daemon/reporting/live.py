@@ -21,8 +21,8 @@ from pychain.base.time import NS
 from pychain.chain.hashes import hash_hex
 from pychain.chain.target import work_from_target
 from pychain.daemon.datadir import Ready
-from pychain.daemon.greeting import funded_accounts
-from pychain.daemon.log import describe
+from pychain.daemon.reporting.greeting import funded_accounts
+from pychain.daemon.reporting.log import describe
 from pychain.mining.formatting import rate_text, wait_text
 from pychain.node.events import Event, NewTip
 from pychain.node.queries import ChainTip

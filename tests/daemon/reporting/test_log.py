@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 from pychain.base.text import printable
 from pychain.chain.header import new_header
 from pychain.chain.transaction import new_transfer, transfer_body
-from pychain.daemon import log as log_module
-from pychain.daemon.log import (
+from pychain.daemon.reporting import log as log_module
+from pychain.daemon.reporting.log import (
     JsonFormatter,
     LogFormat,
     TextFormatter,

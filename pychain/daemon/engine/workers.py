@@ -37,7 +37,7 @@ from pychain.consensus.semantic import (
     verify_block_signatures,
     verify_blocks,
 )
-from pychain.daemon.committer import Committer
+from pychain.daemon.engine.committer import Committer
 from pychain.daemon.interpreter import ThreadTuning
 from pychain.ledger.mempool.signature_cache import SignatureCache
 from pychain.ledger.store import Batch, DamagedBlockError, WritableStore

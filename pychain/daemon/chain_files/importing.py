@@ -18,9 +18,9 @@ from pychain import native
 from pychain.api.meters import Meters
 from pychain.base.errors import PychainError
 from pychain.chain.header import HEADER_BYTES, PREV_HASH
-from pychain.daemon.chain_file import RECORD_BYTES, ChainFileError, read_chain
+from pychain.daemon.chain_files.format import RECORD_BYTES, ChainFileError, read_chain
 from pychain.daemon.datadir import DataDirectory
-from pychain.daemon.engine import Engine, disk_limits
+from pychain.daemon.engine.engine import Engine, disk_limits
 from pychain.daemon.interpreter import BATCH_TUNING
 from pychain.daemon.loop import loop_factory
 from pychain.daemon.settings import Settings

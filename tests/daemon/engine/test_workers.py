@@ -15,9 +15,9 @@ from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import decode_transfer
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.semantic import KnownTxids
-from pychain.daemon import workers as workers_module
+from pychain.daemon.engine import workers as workers_module
+from pychain.daemon.engine.workers import Workers
 from pychain.daemon.interpreter import DAEMON_TUNING
-from pychain.daemon.workers import Workers
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.mempool.signature_cache import SignatureCache
 from pychain.ledger.store import Batch, DamagedBlockError, StoreFullError

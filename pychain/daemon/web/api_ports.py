@@ -16,13 +16,13 @@ from msgspec import structs
 
 from pychain.daemon.datadir import Ready
 from pychain.daemon.libp2p import wildcard_to_loopback
-from pychain.daemon.listeners import bind_listeners, reachable_host
+from pychain.daemon.net.listeners import bind_listeners, reachable_host
 from pychain.daemon.settings import LOOPBACK, Settings
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.sockets import is_own_address
 
 if TYPE_CHECKING:
-    from pychain.daemon.tls import ServedCertificate
+    from pychain.daemon.web.tls import ServedCertificate
 
 
 class ApiPorts:
@@ -39,7 +39,7 @@ class ApiPorts:
         self.tls: list[socket.socket] = []
         self.certificate: ServedCertificate | None = None
         if self._web.tls_port is not None:
-            from pychain.daemon.tls import ServedCertificate  # slow to import, and few nodes have TLS
+            from pychain.daemon.web.tls import ServedCertificate  # slow to import, and few nodes have TLS
 
             self.tls = _bind_with_loopback(host, self._web.tls_port, stack)
             self.certificate = ServedCertificate(settings.datadir, self._web.tls_files, self._remote_tls_hosts)

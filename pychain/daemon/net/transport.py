@@ -10,8 +10,8 @@ import socket
 from collections.abc import Callable, Sequence
 
 from pychain.base.time import NS
-from pychain.daemon.connection import Connection, describe_network_error
-from pychain.daemon.same_port import socket_on_listen_port
+from pychain.daemon.net.connection import Connection, describe_network_error
+from pychain.daemon.net.same_port import socket_on_listen_port
 from pychain.node.inputs import DialFailed, Input
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.limits import DIAL_TIMEOUT_NS

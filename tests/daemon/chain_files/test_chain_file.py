@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain.chain.spec import packaged_spec
-from pychain.daemon.chain_file import ChainFileError, read_chain, write_chain
+from pychain.daemon.chain_files.format import ChainFileError, read_chain, write_chain
 from tests.support.memory import peak_allocated_bytes
 
 GENESIS = bytes(range(32))
