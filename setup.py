@@ -13,7 +13,7 @@ from sysconfig import get_config_var
 
 from setuptools import setup
 
-sys.path.insert(0, str(Path(__file__).resolve().parent / "csrc"))
+sys.path.insert(0, str(Path(__file__).resolve().parent / "csrc" / "tools"))
 
 import compiled
 from building import BuildCore
@@ -21,7 +21,7 @@ from building import BuildCore
 is_build = {"egg_info", "dist_info"}.isdisjoint(sys.argv)  # these two commands only query the metadata
 is_free_threaded = bool(get_config_var("Py_GIL_DISABLED"))
 setup(
-    cffi_modules=["csrc/build_native.py:ffibuilder"],
+    cffi_modules=["csrc/tools/build_native.py:ffibuilder"],
     cmdclass={"build_ext": BuildCore},
     ext_modules=compiled.extensions() if compiled.are_wanted() and is_build else [],
     setup_requires=compiled.needs() if compiled.are_wanted() else [],

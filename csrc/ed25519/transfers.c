@@ -1,9 +1,9 @@
 /* Verifies the signatures of a block's transfers without copying them. */
 #include <stdlib.h>
 
-#include "../pychain.h"
-#include "../shared.h"
-#include "../transactions.h"
+#include "pychain.h"
+#include "accelerators/shared.h"
+#include "accelerators/transactions.h"
 #include "signatures.h"
 
 struct domain {

@@ -1,4 +1,4 @@
-"""Types of the compiled module that csrc/build_native.py describes; csrc/pychain.h is its manual."""
+"""Types of the compiled module that csrc/tools/build_native.py describes; csrc/pychain.h is its manual."""
 
 from array import array
 from collections.abc import Callable, Iterable

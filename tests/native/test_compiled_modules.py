@@ -4,7 +4,7 @@ import runpy
 from importlib import import_module
 from pathlib import Path
 
-MODULES = runpy.run_path(str(Path(__file__).parents[2] / "csrc" / "compiled.py"))["MODULES"]
+MODULES = runpy.run_path(str(Path(__file__).parents[2] / "csrc" / "tools" / "compiled.py"))["MODULES"]
 
 
 def test_compiled_modules_derive_exceptions_only_from_builtin_ones():

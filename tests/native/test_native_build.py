@@ -130,7 +130,7 @@ def build_command(tmp_path: Path) -> list[str]:
     (tmp_path / "small.c").write_text(f"#include <Python.h>\nvoid part0(void);\n{module}\n{start}\n")
     for number in range(6):
         (tmp_path / f"part{number}.c").write_text(f"void part{number}(void) {{}}\n")
-    return [sys.executable, "setup.py", str(ROOT / "csrc"), "build_ext", "--inplace", "--force"]
+    return [sys.executable, "setup.py", str(ROOT / "csrc" / "tools"), "build_ext", "--inplace", "--force"]
 
 
 @pytest.mark.wide

@@ -19,9 +19,8 @@ from .kernels import ED25519_KERNELS, KERNELS
 
 HERE = Path(__file__).resolve().parent
 CSRC = HERE.parents[1] / "csrc"
-SHA256 = {*CSRC.glob("*.c")}
-ED25519 = {*CSRC.glob("ed25519/*.c")}
-AVX512_SOURCES = {CSRC / "sha256_avx512.c", CSRC / "ed25519" / "ifma.c"}
+SOURCES = {*CSRC.rglob("*.c")}
+AVX512_SOURCES = {CSRC / "sha256" / "sha256_avx512.c", CSRC / "ed25519" / "ifma.c"}
 CORE_CHECK, ED25519_CHECK = HERE / "core_check.c", HERE / "ed25519_check.c"
 TIMEOUT_S = 280
 WARNINGS = ("-std=c11", "-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Werror", f"-I{CSRC}", "-pthread")
@@ -59,7 +58,7 @@ def expected_output(kernels: Iterable[str]) -> list[str]:
 @pytest.mark.wide
 @needs_compiler
 def test_kernels_pass_address_and_undefined_behaviour_sanitizers(tmp_path: Path) -> None:
-    sources = SHA256 | ED25519
+    sources = SOURCES
     if not any("avx512" in feature for feature in native.cpu().features):
         sources = sources - AVX512_SOURCES | {HERE / "absent.c"}
     programs = build(tmp_path, COMPILERS[0], SANITIZERS, sources, CORE_CHECK, ED25519_CHECK)
@@ -89,7 +88,7 @@ def test_oversized_limb_aborts_only_the_checked_build(call: str, function: str, 
 @needs_compiler
 def test_threads_have_no_data_race(tmp_path: Path) -> None:
     """The core starts its own threads only to verify signatures."""
-    sources = SHA256 | ED25519
+    sources = SOURCES
     (program,) = build(tmp_path, COMPILERS[0], ("-O1", "-g1", "-fsanitize=thread"), sources, ED25519_CHECK)
     assert sorted(run(program, "513").splitlines()) == expected_output(ED25519_KERNELS)
 
@@ -97,7 +96,7 @@ def test_threads_have_no_data_race(tmp_path: Path) -> None:
 @pytest.mark.wide
 @pytest.mark.parametrize("compiler", COMPILERS[1:])
 def test_kernels_agree_when_built_with_other_compilers(compiler: str, tmp_path: Path) -> None:
-    programs = build(tmp_path, compiler, ["-O1"], SHA256 | ED25519, CORE_CHECK, ED25519_CHECK)
+    programs = build(tmp_path, compiler, ["-O1"], SOURCES, CORE_CHECK, ED25519_CHECK)
     assert sorted("".join(map(run, programs)).splitlines()) == expected_output(KERNELS)
 
 
@@ -105,7 +104,7 @@ def test_kernels_agree_when_built_with_other_compilers(compiler: str, tmp_path: 
 @pytest.mark.skipif(ARM_COMPILER is None, reason="no cross compiler here: the ARMv8 kernel was not even compiled")
 def test_armv8_kernels_agree_with_the_portable_kernels(tmp_path: Path) -> None:
     assert ARM_COMPILER is not None
-    core, ed25519 = build(tmp_path, ARM_COMPILER, ["-O1", "-static"], SHA256 | ED25519, CORE_CHECK, ED25519_CHECK)
+    core, ed25519 = build(tmp_path, ARM_COMPILER, ["-O1", "-static"], SOURCES, CORE_CHECK, ED25519_CHECK)
     if ARM_EMULATOR is None:
         pytest.skip("no emulator here: the ARMv8 kernel was compiled, but not run")
     assert run(ARM_EMULATOR, core).splitlines() == ["sha256:armv8 agrees", "sha256:portable agrees"]
@@ -113,7 +112,7 @@ def test_armv8_kernels_agree_with_the_portable_kernels(tmp_path: Path) -> None:
 
 
 def test_generated_files_match_the_generator(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.syspath_prepend(CSRC)
+    monkeypatch.syspath_prepend(CSRC / "tools")
     generate = importlib.import_module("generate")
-    written = {path.name: path.read_text(encoding="ascii") for path in (CSRC / "generated").iterdir()}
+    written = {path.name: path.read_text(encoding="ascii") for path in (CSRC / "sha256" / "generated").iterdir()}
     assert written == generate.files()

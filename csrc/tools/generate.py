@@ -1,4 +1,4 @@
-"""Write csrc/generated: SHA-256 unrolled for many lanes, with all values that are known in advance folded in.
+"""Write csrc/sha256/generated: SHA-256 unrolled for many lanes, with all values that are known in advance folded in.
 
 The compression function of FIPS 180-4 is run once on symbolic words. A word is a sum of a constant, of uniform values
 (the same in all lanes, known when a search begins) and of lane values. Sums merge, functions of constants are computed
@@ -6,8 +6,8 @@ here, functions of uniform values move to a prologue that runs once per search, 
 dropped. What remains is straight-line C in a few macros (ADD, BIG0, CH, ...) that each instruction set defines for its
 own vectors, so one output serves them all, and its operations can be counted.
 
-Usage: python csrc/generate.py           write the files
-       python csrc/generate.py --count   print the operation counts that docs/kernels.md explains
+Usage: python csrc/tools/generate.py           write the files
+       python csrc/tools/generate.py --count   print the operation counts that docs/kernels.md explains
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from pathlib import Path
 import shani
 from fips180 import FUNCTIONS, IV, MASK, K
 
-OUTPUT = Path(__file__).resolve().parent / "generated"
+OUTPUT = Path(__file__).resolve().parents[1] / "sha256" / "generated"
 ROUNDS = 64
 VERSIONS = 64  # PYCHAIN_MAX_VERSIONS
 AHEAD = 10  # schedule words are computed this many rounds early, to keep them off the critical path

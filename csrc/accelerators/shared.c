@@ -2,8 +2,8 @@
  * the code), and the signatures and preimage that this path needs. */
 #include <string.h>
 
-#include "hashing.h"
-#include "kernels.h"
+#include "sha256/hashing.h"
+#include "sha256/kernels.h"
 #include "shared.h"
 
 enum { MAX_MEMO = 512, MAX_WAYS = 8, MAX_KEYS = 16 };

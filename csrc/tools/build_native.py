@@ -6,7 +6,7 @@ from pathlib import Path
 
 from cffi import FFI
 
-HERE = Path(__file__).resolve().parent
+CSRC = Path(__file__).resolve().parents[1]
 SLOWEST = ("sha256_avx512.c", "ifma.c", "sha256_avx2.c", "portable.c", "avx2.c", "sha256_shani.c", "sha256_portable.c")
 """These sources take seconds to compile, and the others tenths. They start first, so that no CPU idles at the end."""
 
@@ -16,13 +16,13 @@ def turn(path: Path) -> tuple[int, Path]:
 
 
 # setuptools needs paths relative to setup.py, one level up.
-SOURCES = [str(path.relative_to(HERE.parent)) for path in sorted(HERE.rglob("*.c"), key=turn)]
-DEPENDS = sorted(str(path.relative_to(HERE.parent)) for path in HERE.rglob("*.h"))
+SOURCES = [str(path.relative_to(CSRC.parent)) for path in sorted(CSRC.rglob("*.c"), key=turn)]
+DEPENDS = sorted(str(path.relative_to(CSRC.parent)) for path in CSRC.rglob("*.h"))
 
 
 def declarations() -> str:
     """Returns the declarations between the two `cffi` lines of pychain.h."""
-    header = (HERE / "pychain.h").read_text(encoding="utf-8")
+    header = (CSRC / "pychain.h").read_text(encoding="utf-8")
     return header[header.index("/* cffi: begin */") : header.index("/* cffi: end */")]
 
 
@@ -33,7 +33,7 @@ ffibuilder.set_source(
     '#include "pychain.h"',
     sources=SOURCES,
     depends=DEPENDS,
-    include_dirs=[HERE.name],
+    include_dirs=[CSRC.name],
     # Instruction sets are enabled by function attributes, so no flag here depends on the machine. Python's default
     # flags request debug data, which is half of the compile time and most of the module's size. Auto-vectorisation is
     # off, because all code that benefits from it is vectorised by hand.
