@@ -20,7 +20,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from chains import BALANCE, Account, Chain, network
-from daemons import run_node
+from support.daemons import run_node
 
 from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.consensus.state import Account as State

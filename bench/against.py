@@ -21,11 +21,11 @@ import time
 from pathlib import Path
 
 import chains
-from chain_sides import OverLibp2p, Pychain, Unencrypted, sync
-from daemons import cache_bytecode, wait_for_exit
-from processes import cpu_seconds, peak_resident_bytes, resident_bytes
-from rounds import Results, compare
 from store import directory_bytes
+from support.chain_sides import OverLibp2p, Pychain, Unencrypted, sync
+from support.daemons import cache_bytecode, wait_for_exit
+from support.processes import cpu_seconds, peak_resident_bytes, resident_bytes
+from support.rounds import Results, compare
 
 POLL_S = 0.1
 """The tip is polled rarely, because each call adds to the CPU time that is measured."""

@@ -25,8 +25,8 @@ from typing import NamedTuple, cast
 from urllib.parse import urlsplit
 
 import uvloop
-from daemons import Daemon, run_node
-from processes import cpu_seconds
+from support.daemons import Daemon, run_node
+from support.processes import cpu_seconds
 
 from pychain.chain.spec import packaged_spec
 from pychain.daemon.rlimit import raise_descriptor_limit

@@ -27,8 +27,8 @@ from pathlib import Path
 
 import uvloop
 from api import CALL, run_wrk, write_wrk_script
-from daemons import run_node
-from processes import exact_cpu_seconds
+from support.daemons import run_node
+from support.processes import exact_cpu_seconds
 
 from pychain.apps.calls import encode_call
 from pychain.apps.jobs import Connect, Found, RunView

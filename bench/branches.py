@@ -18,8 +18,8 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from daemons import Daemon, run_node
-from processes import exact_cpu_seconds
+from support.daemons import Daemon, run_node
+from support.processes import exact_cpu_seconds
 
 from pychain import native
 from pychain.chain.block import Block

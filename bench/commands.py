@@ -18,8 +18,8 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from daemons import cache_bytecode, run_node
-from rounds import Results, compare
+from support.daemons import cache_bytecode, run_node
+from support.rounds import Results, compare
 
 TEST = "def test_a_block(pychain_node):\n    pychain_node.mine()\n    assert pychain_node.rpc.getblockcount() == 1\n"
 COMMANDS = {

@@ -19,9 +19,9 @@ import time
 from pathlib import Path
 from statistics import quantiles
 
-from chain_sides import Core, Pychain, sync
-from processes import resident_bytes
-from rounds import Results, compare
+from support.chain_sides import Core, Pychain, sync
+from support.processes import resident_bytes
+from support.rounds import Results, compare
 
 CONNECTIONS = 16
 SEND_S = 3

@@ -24,10 +24,10 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from daemons import CallError, Daemon, cache_bytecode, encode_call, wait_until
-from live_sides import ACCOUNTS, CometBft, Core, Pychain, Side
-from processes import cpu_seconds, peak_resident_bytes
-from rounds import Results, compare
+from support.daemons import CallError, Daemon, cache_bytecode, encode_call, wait_until
+from support.live_sides import ACCOUNTS, CometBft, Core, Pychain, Side
+from support.processes import cpu_seconds, peak_resident_bytes
+from support.rounds import Results, compare
 
 NODES = 4
 BLOCK_EVERY_S = 1

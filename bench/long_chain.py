@@ -21,11 +21,10 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-import daemons
-import idle_chain
-from daemons import Daemon, cache_bytecode, pychain_command, run_node, wait_until
-from processes import anonymous_bytes, children, cpu_seconds, exact_cpu_seconds, peak_resident_bytes
-from rounds import Results, compare
+from support import daemons, idle_chain
+from support.daemons import Daemon, cache_bytecode, pychain_command, run_node, wait_until
+from support.processes import anonymous_bytes, children, cpu_seconds, exact_cpu_seconds, peak_resident_bytes
+from support.rounds import Results, compare
 
 POLL_S = 0.1
 """A node is polled rarely, because each call adds to the CPU time that is measured."""

@@ -21,8 +21,8 @@ import time
 from pathlib import Path
 from typing import Any
 
-from daemons import run_node
-from processes import cpu_seconds
+from support.daemons import run_node
+from support.processes import cpu_seconds
 
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec

@@ -27,9 +27,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import uvloop
-from daemons import Daemon, pychain_command, run_node, wait_until
-from processes import children, exact_cpu_seconds
-from rounds import Results, compare
+from support.daemons import Daemon, pychain_command, run_node, wait_until
+from support.processes import children, exact_cpu_seconds
+from support.rounds import Results, compare
 
 from pychain.apps.calls import encode_call
 from pychain.chain.address import encode_address

@@ -24,8 +24,8 @@ from statistics import median
 from typing import NamedTuple
 
 from chains import BALANCE, Account, Chain, accounts, network
-from daemons import async_wait_until, run_node
-from peer import TransferSender
+from support.daemons import async_wait_until, run_node
+from support.peer import TransferSender
 
 from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.client import Client, endpoint_of

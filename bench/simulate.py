@@ -37,7 +37,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from spies import Spies
+    from support.spies import Spies
 
     from pychain.chain.block import Block
     from pychain.node.events import Event
@@ -122,7 +122,7 @@ def build_world(arguments: argparse.Namespace, spies: Spies) -> World:
 
 def simulate(arguments: argparse.Namespace) -> dict[str, Any]:
     """Run one round. Returns its CPU seconds, peak memory, height, trace events and messages sent."""
-    from spies import Spies
+    from support.spies import Spies
 
     from pychain.base.entropy import Random
     from pychain.base.time import seconds

@@ -24,9 +24,9 @@ from itertools import cycle
 from pathlib import Path
 
 import chains
-from chain_sides import Pychain
-from daemons import Daemon, cache_bytecode
-from rounds import Results, compare
+from support.chain_sides import Pychain
+from support.daemons import Daemon, cache_bytecode
+from support.rounds import Results, compare
 
 from pychain.chain.address import encode_address
 from pychain.chain.spec import parse_spec

@@ -17,7 +17,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))  # for the launcher and the polling loop of the tests
+sys.path.append(str(Path(__file__).resolve().parents[2]))  # for the launcher and the polling loop of the tests
 
 from tests.daemon.process import DaemonProcess
 from tests.support.waiting import async_wait_until as async_wait_until

@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import chains
-import regtest
-from daemons import Daemon, node_arguments, pychain_command
 
 from pychain.chain import encode_address, parse_hash_hex
+from support import regtest
+from support.daemons import Daemon, node_arguments, pychain_command
 
 ACCOUNTS = 10_000
 

@@ -9,8 +9,9 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 import chains
-import regtest
-from daemons import PROBE_S, TIMEOUT_S, Daemon, node_arguments, pychain_command, wait_until
+
+from support import regtest
+from support.daemons import PROBE_S, TIMEOUT_S, Daemon, node_arguments, pychain_command, wait_until
 
 SHAPE = chains.Shape()
 RPC_THREADS = 16
