@@ -45,6 +45,13 @@ def test_old_module_name_gives_the_same_objects():
     assert pickle.loads(b"cpychain.keystore.files\nKeystore\n.") is Keystore
 
 
+def test_module_that_became_a_package_keeps_its_names():
+    from pychain.daemon.engine import Engine, engine
+    from pychain.daemon.web import ApiServer, server
+
+    assert (Engine, ApiServer) == (engine.Engine, server.ApiServer)
+
+
 @pytest.mark.wide
 def test_old_module_name_runs_as_a_program():
     old, new = (
