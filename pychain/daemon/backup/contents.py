@@ -3,32 +3,15 @@
 from __future__ import annotations
 
 import os
-import re
 import stat
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
 
-from pychain.daemon.backup.record import RECORD_FILE
-from pychain.daemon.datadir import LOST_AND_FOUND
 from pychain.daemon.settings import Options
+from pychain.system.layout import is_backed_up
 from pychain.system.networks import is_spec_path
 from pychain.system.reading import expand_home
-
-_LEFT_OUT: Final = re.compile(
-    "|".join(
-        [
-            r"(wallets/|shared/)?[^/]*\.lock|state/lock\.mdb",
-            r"node\.log(\.\d+)?|ready\.json|\.cookie",
-            r"apps/[^/]+\.sqlite(\.new)?(-wal|-shm|-journal)?",
-            r"state/converting|(state/)?reindexing|\.restoring\.part",  # what an interrupted command has left
-            rf"([^/]+/)?{re.escape(LOST_AND_FOUND)}",
-            rf"{re.escape(RECORD_FILE)}(\.part)?",  # the backup has a new one
-        ]
-    )
-)
-"""Matches the paths, relative to the data directory, that a backup leaves out."""
 
 
 @dataclass
@@ -56,7 +39,7 @@ def list_contents(datadir: Path) -> Contents:
     waiting = sorted(os.listdir(datadir), reverse=True)
     while waiting:
         name = waiting.pop()
-        if _LEFT_OUT.fullmatch(name):
+        if not is_backed_up(name):
             continue
         path = datadir / name
         try:

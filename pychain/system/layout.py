@@ -1,0 +1,164 @@
+"""The layout of a data directory: the name of each file, and what kind of file it is.
+
+Code that makes a new file in the data directory takes its name from here, and adds a row to `LAYOUT`. The row's kind
+decides what a backup does with the file. A path without a row is backed up as it is. It is either the user's own, or
+the short-lived copy that is written before a file is replaced, such as `contacts.json.part`.
+"""
+
+from __future__ import annotations
+
+import re
+from enum import Enum
+from functools import cache
+from typing import Final
+
+
+class Kind(Enum):
+    """What happens to a file over time, and therefore how it is backed up."""
+
+    KEPT = "kept"
+    """A backup has it. It is replaced only as a whole, except `STORE_INDEX`, which is copied in a read transaction."""
+    GROWING = "growing"
+    """The store appends to it, and the index refers to it. A backup copies it in one snapshot with the index."""
+    REBUILT = "rebuilt"
+    """A backup leaves it out, because the node or the restore writes it anew."""
+    TEMPORARY = "temporary"
+    """A backup leaves it out, because it belongs to one process, one interrupted command or one disk."""
+
+
+# Settings and identity
+CONFIG_FILE: Final = "pychain.toml"
+SPEC_FILE: Final = "spec.toml"
+NODE_KEY_FILE: Final = "node.key"
+TLS_CERTIFICATE_FILE: Final = "api.crt"
+TLS_KEY_FILE: Final = "api.key"
+REPLACED_SUFFIX: Final = ".replaced"
+"""Ends the name of a previous key or certificate, which is kept because it may have been replaced by mistake."""
+
+# Private networks
+FAUCET_FILE: Final = "faucet.key"
+NETWORK_KEY_FILE: Final = "network.key"
+MEMBER_FILE: Final = "member.key"
+MANIFEST_FILE: Final = "manifest.json"
+INVITED_FILE: Final = "invited.json"
+
+# The store
+BLOCKS_DIRECTORY: Final = "blocks"
+STATE_DIRECTORY: Final = "state"
+STORE_DIRECTORIES: Final = (STATE_DIRECTORY, BLOCKS_DIRECTORY)
+LMDB_DATA_FILE: Final = "data.mdb"
+LMDB_LOCK_FILE: Final = "lock.mdb"
+STORE_INDEX: Final = f"{STATE_DIRECTORY}/{LMDB_DATA_FILE}"
+STORE_LOCK: Final = f"{STATE_DIRECTORY}/{LMDB_LOCK_FILE}"
+CONVERSION_DIRECTORY: Final = "converting"
+REINDEX_DIRECTORY: Final = "reindexing"
+
+# Applications
+APPS_DIRECTORY: Final = "apps"
+"""Holds the applications' tables, and the lists of versions that the node runs."""
+PREVIOUS_APPS_DIRECTORY: Final = "previous-apps"
+SET_ASIDE_DIRECTORY: Final = "set-aside"
+
+# Wallets
+WALLETS_DIRECTORY: Final = "wallets"
+CONFIRMATIONS_DIRECTORY: Final = "shared"
+CONTACTS_FILE: Final = "contacts.json"
+SIGNED_FILE: Final = "signed.json"
+SWEEPS_FILE: Final = "sweeps.json"
+OUTAGE_FILE: Final = ".outage"
+
+# The running node, backup and restore
+LOCK_FILE: Final = ".lock"
+READY_FILE: Final = "ready.json"
+COOKIE_FILE: Final = ".cookie"
+LOG_FILE: Final = "node.log"
+BACKUP_RECORD_FILE: Final = ".last-backup"
+RESTORE_MARKER: Final = ".restoring"
+RESTORE_STAGE: Final = f"{RESTORE_MARKER}.part"
+LOST_AND_FOUND: Final = "lost+found"
+"""The directory that a new file system has at its mount point."""
+
+LAYOUT: Final[dict[str, Kind]] = {
+    LOCK_FILE: Kind.TEMPORARY,
+    "*.lock": Kind.TEMPORARY,
+    READY_FILE: Kind.TEMPORARY,
+    COOKIE_FILE: Kind.TEMPORARY,
+    LOG_FILE: Kind.TEMPORARY,
+    f"{LOG_FILE}.<number>": Kind.TEMPORARY,
+    BACKUP_RECORD_FILE: Kind.REBUILT,
+    f"{BACKUP_RECORD_FILE}.part": Kind.TEMPORARY,
+    RESTORE_MARKER: Kind.TEMPORARY,
+    f"{RESTORE_STAGE}/**": Kind.TEMPORARY,
+    f"{LOST_AND_FOUND}/**": Kind.TEMPORARY,
+    f"*/{LOST_AND_FOUND}/**": Kind.TEMPORARY,
+    CONFIG_FILE: Kind.KEPT,
+    SPEC_FILE: Kind.KEPT,
+    f"{SPEC_FILE}.<number>": Kind.KEPT,
+    NODE_KEY_FILE: Kind.KEPT,
+    TLS_CERTIFICATE_FILE: Kind.KEPT,
+    TLS_CERTIFICATE_FILE + REPLACED_SUFFIX: Kind.KEPT,
+    TLS_KEY_FILE: Kind.KEPT,
+    TLS_KEY_FILE + REPLACED_SUFFIX: Kind.KEPT,
+    FAUCET_FILE: Kind.KEPT,
+    NETWORK_KEY_FILE: Kind.KEPT,
+    NETWORK_KEY_FILE + REPLACED_SUFFIX: Kind.KEPT,
+    MEMBER_FILE: Kind.KEPT,
+    MANIFEST_FILE: Kind.KEPT,
+    INVITED_FILE: Kind.KEPT,
+    BLOCKS_DIRECTORY: Kind.KEPT,
+    f"{BLOCKS_DIRECTORY}/blk<number>.dat": Kind.GROWING,
+    STATE_DIRECTORY: Kind.KEPT,
+    STORE_INDEX: Kind.KEPT,
+    STORE_LOCK: Kind.TEMPORARY,
+    f"{STATE_DIRECTORY}/own-transfers-*.log": Kind.GROWING,
+    f"{STATE_DIRECTORY}/{CONVERSION_DIRECTORY}/**": Kind.TEMPORARY,
+    f"{STATE_DIRECTORY}/{REINDEX_DIRECTORY}/**": Kind.TEMPORARY,
+    f"{REINDEX_DIRECTORY}/**": Kind.TEMPORARY,
+    APPS_DIRECTORY: Kind.KEPT,
+    f"{APPS_DIRECTORY}/*.sqlite<journal>": Kind.REBUILT,
+    f"{APPS_DIRECTORY}/*.sqlite.new<journal>": Kind.TEMPORARY,
+    f"{APPS_DIRECTORY}/<name>/**": Kind.KEPT,
+    f"{PREVIOUS_APPS_DIRECTORY}/**": Kind.KEPT,
+    f"{SET_ASIDE_DIRECTORY}/**": Kind.KEPT,
+    WALLETS_DIRECTORY: Kind.KEPT,
+    f"{WALLETS_DIRECTORY}/*.json": Kind.KEPT,
+    f"{WALLETS_DIRECTORY}/import-*.last": Kind.KEPT,
+    f"{WALLETS_DIRECTORY}/*.lock": Kind.TEMPORARY,
+    f"{WALLETS_DIRECTORY}/*.agent": Kind.TEMPORARY,
+    CONFIRMATIONS_DIRECTORY: Kind.KEPT,
+    f"{CONFIRMATIONS_DIRECTORY}/*.json": Kind.KEPT,
+    f"{CONFIRMATIONS_DIRECTORY}/*.lock": Kind.TEMPORARY,
+    CONTACTS_FILE: Kind.KEPT,
+    SIGNED_FILE: Kind.KEPT,
+    SWEEPS_FILE: Kind.KEPT,
+    OUTAGE_FILE: Kind.KEPT,
+}
+"""The kind of each path, relative to the data directory. The first row that matches applies."""
+
+_WILDCARDS: Final = {
+    "/**": r"(?:/.+)?",  # the directory itself, and everything below it
+    "*": r"[^/]*",
+    "<name>": r"[^/.]+",
+    "<number>": r"\d+",
+    "<journal>": r"(?:-wal|-shm|-journal)?",  # an SQLite database, and the files that SQLite keeps beside it
+}
+
+
+def kind_of(path: str) -> Kind | None:
+    """Returns the kind of a path that is relative to the data directory, or None if `LAYOUT` has no row for it."""
+    return next((kind for pattern, kind in _compiled_layout() if pattern.fullmatch(path)), None)
+
+
+def is_backed_up(path: str) -> bool:
+    """Returns True if a backup takes a path that is relative to the data directory. It takes every unknown path."""
+    return kind_of(path) not in (Kind.REBUILT, Kind.TEMPORARY)
+
+
+@cache
+def _compiled_layout() -> list[tuple[re.Pattern[str], Kind]]:
+    """Compile the rows on first use, because every command imports this module and few of them need the patterns."""
+    wildcard = re.compile(f"({'|'.join(map(re.escape, _WILDCARDS))})")
+    return [
+        (re.compile("".join(_WILDCARDS.get(part) or re.escape(part) for part in wildcard.split(row))), kind)
+        for row, kind in LAYOUT.items()
+    ]
