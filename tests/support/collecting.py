@@ -14,6 +14,7 @@ from importlib import import_module
 from pathlib import Path
 
 import pytest
+from hypothesis.internal.entropy import deterministic_PRNG
 
 TESTS = Path(__file__).resolve().parents[1]
 
@@ -32,6 +33,10 @@ def keep_bytecode(config: pytest.Config) -> None:
 
 def begin() -> None:
     """Pause the garbage collector until `end`, because collecting tests creates almost no garbage."""
+    # Hypothesis registers its generator at the first use, and checks with the garbage collector that something refers
+    # to it. From Python 3.14 on that check fails after `gc.freeze`, so the first use is here.
+    with deterministic_PRNG():
+        pass
     gc.disable()
 
 

@@ -88,6 +88,8 @@ def execute_module(name: str, path: str, tree: ast.Module, builtins: dict[str, A
         code = compile(tree, path, "exec", dont_inherit=True, optimize=0)
     module = ModuleType(name)
     module.__file__ = path
+    # The module has no loader. Python 3.15 warns about each traceback through it if `__spec__` exists but is None.
+    del module.__spec__
     module.__dict__["__builtins__"] = builtins
     sys.modules[name] = module  # dataclasses and Structs resolve their annotations there
     try:
