@@ -21,7 +21,7 @@ from pychain import __version__, native
 from pychain.api.context import Context
 from pychain.api.hub import EventHub
 from pychain.api.meters import Meters
-from pychain.base.errors import ConfigError, PychainError, format_os_error
+from pychain.base.errors import MISSING_CORE_REMEDY, ConfigError, PychainError, format_os_error
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.daemon.backend import DaemonBackend, DaemonProcess, LoopSignal, prune_height_getter
@@ -149,10 +149,7 @@ def _require_core(settings: Settings) -> None:
     """Raises ConfigError if the C core is missing, unless this is a development network or `allow_slow` is set."""
     if native.fallback_reason is None or settings.spec.dev or settings.options.allow_slow:
         return
-    raise ConfigError(
-        f"{native.fallback_reason}: install a C compiler and reinstall this package (pip install --force-reinstall "
-        f"--no-cache-dir), or run anyway with --allow-slow"
-    )
+    raise ConfigError(f"{native.fallback_reason}: {MISSING_CORE_REMEDY}; or run anyway with --allow-slow")
 
 
 def _run_event_loop(settings: Settings, directory: DataDirectory, supervisor: Supervisor) -> str | None:
@@ -553,7 +550,8 @@ def _handle_hangups(loop: asyncio.AbstractEventLoop, *, has_tls: bool) -> asynci
 
 def _warnings(settings: Settings, directory: DataDirectory) -> tuple[str, ...]:
     """Returns warnings for the operator about a missing C core, an unsafe data directory or a closed network."""
-    lines = [*([] if native.fallback_reason is None else [native.fallback_reason]), *directory.warnings()]
+    lines = [] if native.fallback_reason is None else [f"{native.fallback_reason}: {MISSING_CORE_REMEDY}"]
+    lines += directory.warnings()
     if is_closed(settings.datadir):
         from pychain.daemon.closed_start import start_warnings
 

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 
 from pychain import native
+from pychain.base.errors import MISSING_CORE_REMEDY
 from pychain.base.units import format_coins
 from pychain.client import Client
 from pychain.devnet.audit import audit, wait_for_agreement
@@ -84,7 +85,7 @@ class Session:
         plan = self._devnet.plan
         self._print(f"starting {plan.count} nodes on '{plan.spec.name}' in {plan.directory}")
         if native.fallback_reason is not None:
-            self._print(native.fallback_reason)
+            self._print(f"{native.fallback_reason}: {MISSING_CORE_REMEDY}")
         await self._devnet.start(fresh=fresh)
         try:
             for node in self._devnet.nodes:

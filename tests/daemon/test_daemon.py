@@ -218,6 +218,7 @@ def test_missing_c_core_needs_allow_slow_outside_dev_networks(tmp_path: Path, qu
         (line,) = refused.log.splitlines()
         assert "the C core is not available" in line
         assert "install a C compiler" in line
+        assert "python3-dev" in line
         assert "--allow-slow" in line
     with Daemon(tmp_path / "dev", HIDE_C_CORE, network="dev", allow_slow=False).wait_ready() as dev:
         assert dev.stop() == 0

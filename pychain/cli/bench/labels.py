@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from pychain import native
+from pychain.base.errors import MISSING_CORE_REMEDY
 from pychain.base.text import format_hash_rate
 from pychain.cli.bench.rows import Row
 from pychain.cli.bench.scale import format_si
@@ -61,7 +62,7 @@ def format_factor(factor: float) -> str:
 def conclusions(rows: Sequence[Row]) -> Iterator[str]:
     """Yields a sentence for each suite that compares the kernel in use with the fallback. Mining comes last."""
     if not native.compiled:
-        yield "The C core is not built, so pychain runs on the fallback. Reinstall it with a C compiler."
+        yield f"The C core is not built, so pychain runs on the fallback. To build it, {MISSING_CORE_REMEDY}."
         return
     # The kernel after a plus sign only searches with version rolling.
     in_use = [name.partition("+")[0] for name in native.kernel.split(",")]

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from pychain import native
 from pychain.base.codec import U32_MAX
+from pychain.base.errors import MISSING_CORE_REMEDY
 from pychain.chain.spec import ChainSpec
 from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
 from pychain.daemon.settings import unknown_variables
@@ -21,11 +22,7 @@ def check_machine(spec: ChainSpec) -> Iterator[Finding]:
     if native.compiled:
         yield ok_finding("core", f"built; it uses {native.kernel}")
     else:
-        yield failed_finding(
-            "core",
-            str(native.fallback_reason),
-            "install a C compiler, then `pip install --force-reinstall --no-cache-dir` this package again",
-        )
+        yield failed_finding("core", str(native.fallback_reason), MISSING_CORE_REMEDY)
     for name in unknown_variables():
         yield failed_finding(
             "environment", f"{name} is not a setting", "correct or unset it; `pychain node --help` lists settings"
