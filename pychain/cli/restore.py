@@ -106,18 +106,7 @@ def _describe(about: Description, datadir: Path, copies: list[Path], *, is_chose
         "The old node must stay off, because both have the same peer id.",
         "An order that was paid since then could be paid twice, so check it before a program repeats it.",
     ]
-    if is_closed(datadir):
-        lines.append(
-            "Unless a member has the later changes, whoever was revoked since then is admitted again, and later "
-            "payments, cards and versions are gone."
-        )
-    else:
-        lines.append("Unless a peer has the later blocks, later payments are gone.")
-    if holds_network_key(datadir):
-        lines.append(
-            "So if there are members, add --no-mine-alone, and sign nothing until the node has met one. Otherwise "
-            "revoke again, and give later cards their names with `pychain network name`."
-        )
+    lines += _describe_later_changes(datadir)
     lines += describe_outside(about.outside)
     lines += [f"The node has its own copy of '{copy.name}': --app {shell_path(str(copy))}" for copy in copies]
     options = f" --datadir {shell_path(str(datadir))}" if is_chosen else ""
@@ -126,3 +115,20 @@ def _describe(about: Description, datadir: Path, copies: list[Path], *, is_chose
     if about.damage:
         lines.append(f"The chain was damaged when it was saved, so first run `pychain chain reindex{options}`.")
     return [*lines, f"Next, with the options that you used before: `pychain node{options}`"]
+
+
+def _describe_later_changes(datadir: Path) -> list[str]:
+    """Returns the lines about what has happened on the network since the backup."""
+    from pychain.daemon.closed.restored import must_catch_up
+
+    if not is_closed(datadir):
+        return ["Unless a peer has the later blocks, later payments are gone."]
+    loss = (
+        "Unless a member has the later changes, whoever was revoked since then is admitted again, and later payments, "
+        "cards and versions are gone."
+    )
+    if must_catch_up(datadir):
+        return [loss, "The node does not mine until it has caught up with a member. Sign nothing before that."]
+    if holds_network_key(datadir):
+        return [loss, "The backup lists no member. If you have invited one since, add --no-mine-alone."]
+    return [loss]

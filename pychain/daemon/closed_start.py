@@ -12,6 +12,7 @@ from pychain.base.networks import MAX_SPEC_BYTES
 from pychain.chain.spec import parse_spec
 from pychain.daemon.closed import is_closed
 from pychain.daemon.closed.files import Member, read_manifest, read_membership
+from pychain.daemon.closed.restored import must_catch_up
 from pychain.daemon.settings import Settings, refuse_libp2p_options
 from pychain.daemon.web_settings import is_loopback
 from pychain.p2p.endpoint import Endpoint
@@ -47,7 +48,8 @@ def load_membership(settings: Settings, identity_key: bytes) -> Membership:
     """Returns the membership of the node whose public identity key is `identity_key`. Raises like `check_start`."""
     member, manifest = check_start(settings)
     joined_at = None if member.joined_at is None else Endpoint(member.joined_at)
-    return Membership(member.credentials, identity_key, manifest, joined_at)
+    waits = not settings.options.mine_alone and must_catch_up(settings.datadir)
+    return Membership(member.credentials, identity_key, manifest, joined_at, must_catch_up=waits)
 
 
 def with_previous_spec(settings: Settings) -> Settings | None:

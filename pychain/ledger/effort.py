@@ -22,6 +22,8 @@ class Effort:
         self.load = load
         """The share of the time in which the miner searches, until a block is late."""
         self.has_peer = False
+        self.must_catch_up = False
+        """Whether the node was restored from a backup, and must not search until it has a peer's blocks."""
         self.full_load_ns: int | None = None
         """The monotonic time at which the running search must switch to full load, or None if it need not."""
         self._mines_alone = mines_alone
@@ -31,8 +33,8 @@ class Effort:
 
     @property
     def needs_peer(self) -> bool:
-        """Whether the miner must not search now, because the node has no peer."""
-        return not (self._mines_alone or self.has_peer)
+        """Whether the miner must not search now, because the node has no peer or has not caught up with one."""
+        return self.must_catch_up or not (self._mines_alone or self.has_peer)
 
     def on_search(self, tip: Entry, now: Now) -> float:
         """Returns the load for a search on `tip` that starts now. A new template on the same tip continues the wait."""

@@ -32,6 +32,11 @@ REFRESH_NS = 2 * NS
 LATE_S = 60
 """A warning is logged if mining must wait longer than this for the clock. Fast dev chains often wait for seconds."""
 WAITS_FOR_PEER = "mining is paused until a peer is connected; use --mine-alone to mine without peers"
+WAITS_FOR_MEMBER = (
+    "this node was restored from a backup, and does not mine until it has caught up with a member, because its blocks "
+    "could replace theirs. Start a member's node, or connect to one with `pychain peers add HOST:PORT`. If no member "
+    "has later blocks, use --mine-alone"
+)
 TRANSFERS_PER_TURN = 2_500
 """Transfers considered for a template in one turn, a few ms of Python."""
 
@@ -106,14 +111,26 @@ class Mining:
     def start(self, now: Now) -> None:
         """Begin to mine, if a recipient is configured. Called when the node starts."""
         self._pace.on_tip_change(now)
-        if self.effort.needs_peer:
+        if self.effort.must_catch_up:
+            self._outbox.publish(Notice("warning", WAITS_FOR_MEMBER))
+        elif self.effort.needs_peer:
             self.set_has_peer(False)
         self._wake(0)
+
+    def warnings(self) -> list[str]:
+        return [WAITS_FOR_MEMBER] if self.effort.must_catch_up else []
+
+    def on_first_catch_up(self) -> None:
+        """End the wait of a restored node, because it now has all blocks of a peer."""
+        if self.effort.must_catch_up:
+            self.effort.must_catch_up = False
+            self._outbox.publish(Notice("info", "this restored node has caught up with a member, and may mine again"))
+            self._wake(0)
 
     def set_has_peer(self, has_peer: bool) -> None:
         """Start or pause the search in this turn, because the node has got its first peer or lost its last one."""
         self.effort.has_peer = has_peer
-        if self.recipient is not None:
+        if self.recipient is not None and not self.effort.must_catch_up:
             text = "mining resumes, because a peer is connected" if has_peer else WAITS_FOR_PEER
             self._outbox.publish(Notice("info", text))
             self._wake(0)

@@ -372,7 +372,9 @@ class Parts:
         config, ledger, peers, outbox = self._config, self.ledger, self.peers, self.outbox
         pace = Pace(config.rulebook.spec, config.mine_interval_s, self._random())
         effort = Effort(config.rulebook.spec.spacing_s, config.mine_load, mines_alone=config.mine_alone)
+        effort.must_catch_up = config.membership is not None and config.membership.must_catch_up
         self.mining = Mining(ledger, pace, config.mine_to, refreshes=config.refreshes_template, effort=effort)
+        self.sync.outage.on_first_catch_up = self.mining.on_first_catch_up
         tables: dict[str, Table] = {"bans": self.misbehaviour, "anchors": self.slots.anchors}
         if self.dialler is not None:
             tables["members"] = self.dialler

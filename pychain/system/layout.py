@@ -41,6 +41,8 @@ NETWORK_KEY_FILE: Final = "network.key"
 MEMBER_FILE: Final = "member.key"
 MANIFEST_FILE: Final = "manifest.json"
 INVITED_FILE: Final = "invited.json"
+CATCH_UP_MARKER: Final = ".catching-up"
+"""Keeps a restored administrator from mining until the node has caught up with a member."""
 
 # The store
 BLOCKS_DIRECTORY: Final = "blocks"
@@ -105,6 +107,7 @@ LAYOUT: Final[dict[str, Kind]] = {
     MEMBER_FILE: Kind.KEPT,
     MANIFEST_FILE: Kind.KEPT,
     INVITED_FILE: Kind.KEPT,
+    CATCH_UP_MARKER: Kind.KEPT,
     BLOCKS_DIRECTORY: Kind.KEPT,
     f"{BLOCKS_DIRECTORY}/blk<number>.dat": Kind.GROWING,
     STATE_DIRECTORY: Kind.KEPT,

@@ -13,6 +13,7 @@ from pychain.base.networks import NETWORK_NAME, PACKAGED_NETWORKS
 from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.cli.context import Context
 from pychain.daemon.closed.files import DamagedFileError, administrator_files, read_manifest, write_files
+from pychain.daemon.closed.restored import mark_restored
 from pychain.p2p.membership.certificates import NetworkKey
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.netaddress import NetAddress
@@ -68,6 +69,8 @@ def restore_administrator(
     """Write the administrator's files into a locked directory, and return the text for the user."""
     manifest = with_stored(datadir, fetched)
     write_files(datadir, administrator_files(key, manifest, member_address))
+    if member_address is not None:
+        mark_restored(datadir)
     lines = [
         f"Restored the administrator of the network '{spec.name}' in {datadir}. Next:",
         f"  `pychain node --network {spec.name}`",

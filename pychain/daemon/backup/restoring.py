@@ -3,7 +3,8 @@
 The directory may be a mount point, so it cannot be replaced by a rename. A restore has these steps instead:
 
 1. It creates the marker `.restoring`. While that exists, no node starts in the directory.
-2. It unpacks the archive into `.restoring.part/`, syncs the files and checks their digests.
+2. It unpacks the archive into `.restoring.part/`, syncs the files and checks their digests. For an administrator
+   with members, it adds the file that keeps the node from mining (`closed.restored`).
 3. It writes the names of the top-level entries into the marker, and moves these entries into place.
 4. It removes the marker.
 
@@ -21,6 +22,7 @@ from typing import Final
 
 from pychain.base.errors import PychainError
 from pychain.daemon.backup.archive import ArchiveError, Member
+from pychain.daemon.closed.restored import mark_restored
 from pychain.daemon.datadir import LOCK_FILE, LOST_AND_FOUND, RESTORE_MARKER, DataDirectory
 from pychain.system.changes import ignore_termination
 from pychain.system.files import make_directory, open_internal, sync_directory, sync_file
@@ -51,6 +53,7 @@ def restore_backup(members: Iterable[Member], datadir: Path) -> None:
             _remove_restored(datadir)
             _write_marker(datadir, [])
             directories = _unpack(members, datadir)
+            mark_restored(datadir / _STAGE)
             _move_into_place(datadir, directories)
         except BaseException:
             with suppress(OSError):
@@ -73,11 +76,17 @@ def _require_empty(datadir: Path) -> None:
     if not datadir.is_dir():
         raise PychainError(f"{datadir} is not a directory; choose another with --datadir")
     others = sorted(set(os.listdir(datadir)).difference(_RESERVED, _moved_names(datadir)))
-    if others:
-        raise PychainError(
-            f"{datadir} is not empty, because it has '{others[0]}'; a restore overwrites nothing, so move that "
-            "directory away or choose another with --datadir"
-        )
+    if not others:
+        return
+    # Moving a link away would leave the data where it is, and a mount point cannot be moved at all.
+    if datadir.is_symlink():
+        remedy = f"keep this link, and move the contents of {os.path.realpath(datadir)} away,"
+    else:
+        remedy = "move its contents away" if os.path.ismount(datadir) else "move that directory away"
+    raise PychainError(
+        f"{datadir} is not empty, because it has '{others[0]}'; a restore overwrites nothing, so {remedy} or choose "
+        "another directory with --datadir"
+    )
 
 
 def _moved_names(datadir: Path) -> list[str]:

@@ -31,6 +31,10 @@ class PeerOutage:
         """Returns whether this node has an address to dial. The node's assembly sets it."""
         self.download: MempoolDownload | None = None
         """The second step. The node's assembly sets it."""
+        self.has_caught_up = False
+        """Whether the node has had all blocks of a peer on its disk, at some time since its start."""
+        self.on_first_catch_up: Callable[[], None] = lambda: None
+        """Called when `has_caught_up` becomes true. The node's assembly sets it."""
         self._has_had_peer = False
         self._count = 0
         """The number of outages since the start."""
@@ -54,6 +58,9 @@ class PeerOutage:
             self._reset_download()
             return
         self._has_had_peer = True
+        if not self.has_caught_up and self._has_all_blocks_of_a_peer():
+            self.has_caught_up = True
+            self.on_first_catch_up()
         if self._name is None:
             return
         if self._ledger.is_behind():
@@ -78,6 +85,19 @@ class PeerOutage:
         tree = self._ledger.tree
         weight = tree.best_weight if self._ledger.is_withheld else tree.weight(self._ledger.commits.durable)
         return all(source.claimed_weight <= weight for source in self._sources)
+
+    def _has_all_blocks_of_a_peer(self) -> bool:
+        """Like `_has_current_chain`, but blocks or headers that a peer is slow to deliver still count as missing."""
+        ledger = self._ledger
+        weight = ledger.tree.weight(ledger.commits.durable)
+        if weight < ledger.tree.best_weight or not self._has_current_chain():
+            return False
+        # Sync lowers a claim that is not proved in time, so the claim is read from the peer's hello.
+        return any(
+            ledger.claimed_weight(int.from_bytes(hello.tip_work, "big"), hello.tip_height) <= weight
+            for source in self._sources
+            if _has_chain(source) and (hello := source.peer.hello) is not None
+        )
 
 
 def _has_chain(source: Source) -> bool:

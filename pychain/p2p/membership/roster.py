@@ -49,12 +49,14 @@ class Membership(Struct, frozen=True):
     identity_key: the public key with which the node's channels authenticate.
     manifest: the stored manifests, whose spec the node runs.
     joined_at: the node from which this member fetched its first manifest, or None.
+    must_catch_up: whether the node was restored, and must not mine until it has caught up with a member.
     """
 
     credentials: Credentials
     identity_key: bytes
     manifest: ManifestSet
     joined_at: Endpoint | None = None
+    must_catch_up: bool = False
 
 
 class Roster(Manager):
