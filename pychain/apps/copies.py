@@ -17,7 +17,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
@@ -27,14 +26,11 @@ from pychain.apps.version_lists import VersionList, read_versions, write_version
 from pychain.base.errors import ConfigError, DecodeError, format_os_error
 from pychain.base.formats import decode_document, encode_document
 from pychain.system.files import atomic_replace, make_directory, sync_directory
+from pychain.system.layout import APPS_DIRECTORY, PREVIOUS_APPS_DIRECTORY, SET_ASIDE_DIRECTORY
 from pychain.system.reading import expand_home, read_bytes
 
 _log = logging.getLogger(__name__)
 
-DIRECTORY: Final = "apps"
-"""The directory of the applications' tables and of the running lists, in the data directory."""
-PREVIOUS_DIRECTORY: Final = "previous-apps"
-SET_ASIDE_DIRECTORY: Final = "set-aside"
 _ABOUT_FILE, _FORMAT = ".copy.json", "pychain-app-copy"
 _MAX_ABOUT_BYTES = 1_000_000
 
@@ -62,7 +58,7 @@ def store_running(datadir: Path, name: str, source: VersionList) -> None:
     }
     # JSON cannot hold the name of a directory that is not UTF-8.
     paths = {height: path.encode(errors="replace").decode() for height, path in paths.items()}
-    directory, about = datadir / DIRECTORY / name, _About(is_published=source.is_published, paths=paths)
+    directory, about = datadir / APPS_DIRECTORY / name, _About(is_published=source.is_published, paths=paths)
     if _read_about(directory) == about and _read_contents(directory) == source.contents:
         return
     new = directory.with_name(f".{name}.new")
@@ -76,7 +72,7 @@ def store_running(datadir: Path, name: str, source: VersionList) -> None:
 
 def read_running(datadir: Path, name: str) -> VersionList | None:
     """Returns the copy of the list that a node runs, with the paths that its files had. Returns None if it has none."""
-    directory = datadir / DIRECTORY / name
+    directory = datadir / APPS_DIRECTORY / name
     about = _read_about(directory)
     if about is None:
         return None
@@ -113,7 +109,7 @@ def set_aside(datadir: Path, name: str, contents: Mapping[int, bytes]) -> Path:
 
 def set_aside_running(datadir: Path, name: str, new: VersionList) -> None:
     """Save the copy of the running list if `new` lacks one of its versions. Raises OSError if the disk fails."""
-    running = datadir / DIRECTORY / name
+    running = datadir / APPS_DIRECTORY / name
     about, contents = _read_about(running), _read_contents(running)
     # A published list is saved when the manifest changes.
     if about is not None and about.is_published and new.is_published:
@@ -124,13 +120,13 @@ def set_aside_running(datadir: Path, name: str, new: VersionList) -> None:
 
 def list_unpublished(datadir: Path) -> list[Path]:
     """Returns the copies of the running lists that came from the operator's files, and not from a manifest."""
-    copies = sorted((datadir / DIRECTORY).glob("[!.]*"))
+    copies = sorted((datadir / APPS_DIRECTORY).glob("[!.]*"))
     return [copy for copy in copies if (about := _read_about(copy)) is not None and not about.is_published]
 
 
 def keep_previous(datadir: Path, name: str, new: VersionList, discarded: Discarded) -> None:
     """Move the copy of the old list to `previous-apps/NAME`, unless that holds another list. Raises OSError."""
-    running, previous = datadir / DIRECTORY / name, datadir / PREVIOUS_DIRECTORY / name
+    running, previous = datadir / APPS_DIRECTORY / name, datadir / PREVIOUS_APPS_DIRECTORY / name
     about, contents = _read_about(running), _read_contents(running)
     # The administrator answers for a change of a published list, and a member has nothing to decide about it.
     if about is None or contents in (None, new.contents) or (about.is_published and new.is_published):
@@ -177,7 +173,7 @@ class PreviousDirectory:
 
 def find_previous(datadir: Path, name: str, running: VersionList) -> PreviousDirectory | None:
     """Returns the previous list of an application, or None if the node keeps none."""
-    directory = datadir / PREVIOUS_DIRECTORY / name
+    directory = datadir / PREVIOUS_APPS_DIRECTORY / name
     about = _read_about(directory)
     if about is None or not about.heads:
         return None

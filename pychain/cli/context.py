@@ -15,6 +15,7 @@ import click
 from pychain import __version__
 from pychain.base.errors import INVALID_PARAMS, METHOD_NOT_FOUND, ConfigError
 from pychain.base.networks import PACKAGED_NETWORKS
+from pychain.system.layout import SPEC_FILE, WALLETS_DIRECTORY
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -108,7 +109,7 @@ class Context:
         """Select the network `dev`, unless an option, PYCHAIN_NETWORK or the data directory names a network."""
         if self.options.keys() & _NODE_OPTIONS or "PYCHAIN_NETWORK" in os.environ:
             return
-        from pychain.system.networks import SPEC_FILE, chosen_datadir, data_directory, locate
+        from pychain.system.networks import chosen_datadir, data_directory, locate
 
         datadir = chosen_datadir(None, None)
         if datadir is None or not (data_directory(datadir, "dev") / SPEC_FILE).is_file():
@@ -135,7 +136,7 @@ class Context:
         """The wallets of the data directory."""
         from pychain.wallet.keystore import Keystore
 
-        return Keystore(self.datadir / "wallets", self._find_wallet_elsewhere)
+        return Keystore(self.datadir / WALLETS_DIRECTORY, self._find_wallet_elsewhere)
 
     def network_advice(self) -> str | None:
         """Returns advice to add --network if the user chose no network, and has a wallet or a node on another one.
@@ -145,7 +146,9 @@ class Context:
         from pychain.daemon.datadir import is_in_use
         from pychain.system.networks import other_networks
 
-        others = other_networks(self.location, lambda path: is_in_use(path) or any(path.glob("wallets/*.json")))
+        others = other_networks(
+            self.location, lambda path: is_in_use(path) or any(path.glob(f"{WALLETS_DIRECTORY}/*.json"))
+        )
         if not others:
             return None
         return f"the default is '{self.location.name}', but there is a wallet or node {_suggest_networks(others)}"
@@ -158,7 +161,7 @@ class Context:
         from pychain.system.networks import other_networks
         from pychain.wallet.keystore import Keystore
 
-        others = other_networks(self.location, lambda datadir: name in Keystore(datadir / "wallets").names())
+        others = other_networks(self.location, lambda datadir: name in Keystore(datadir / WALLETS_DIRECTORY).names())
         return f"on '{self.location.name}', but there is one {_suggest_networks(others)}" if others else None
 
     def query_node(self, question: Callable[[Client], Awaitable[T]]) -> T:

@@ -20,9 +20,10 @@ from pychain.client.confirmations import fetch_status
 from pychain.client.orders import new_automatic_key
 from pychain.client.outages import ChainState
 from pychain.client.waiting import WAIT_S, BlockingScheduler, Deadline
+from pychain.system.layout import FAUCET_FILE
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import PrivateKey
-from pychain.wallet.keystore.faucet import FAUCET_FILE, read_faucet_key
+from pychain.wallet.keystore.faucet import read_faucet_key
 from pychain.wallet.payment import Payment
 
 

@@ -9,7 +9,7 @@ from pychain.base.errors import PychainError
 from pychain.base.text import printable
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.tail import Tail, show_lines
-from pychain.daemon.datadir import LOG_FILE
+from pychain.system.layout import LOG_FILE
 
 
 @click.command("logs")

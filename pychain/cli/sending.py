@@ -30,6 +30,7 @@ from pychain.client.outages import OUTAGE_WAIT_S, ChainState, OutageWait
 from pychain.client.payments import Habits, Payer, earlier_transfer
 from pychain.client.waiting import BlockingScheduler
 from pychain.system.files import write_whole
+from pychain.system.layout import OUTAGE_FILE
 from pychain.wallet.keys import Signer
 from pychain.wallet.keystore import AccountInfo
 from pychain.wallet.payment import Payment, sign_transfer
@@ -43,8 +44,6 @@ Sign = Callable[[int, Payment], Transfer]
 
 RETRY_S = 15.0
 """How long a command tries again after a lost answer, or while programs keep taking the account's next sequence."""
-OUTAGE_FILE = ".outage"
-"""In the data directory: the node's latest outage, and the Unix time until which commands wait for its end."""
 
 
 def _to_key(ctx: click.Context, parameter: click.Parameter, value: str | None) -> str | None:

@@ -16,10 +16,9 @@ import msgspec
 from pychain import __version__
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.client.errors import ClientError, NotConnectedError, UnreachableError
+from pychain.system.layout import COOKIE_FILE, READY_FILE
 from pychain.system.sockets import is_own_address
 
-READY_FILE = "ready.json"
-COOKIE_FILE = ".cookie"
 MAX_FILE_BYTES = 64 * 1024
 """Both files are well under a kilobyte."""
 RPC_PATH = "/rpc"

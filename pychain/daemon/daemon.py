@@ -40,7 +40,7 @@ from pychain.daemon.net.resolver import resolve
 from pychain.daemon.net.transport import Transport
 from pychain.daemon.reporting.event_log import EventLog, logged_kinds
 from pychain.daemon.reporting.greeting import banner, startup_lines
-from pychain.daemon.reporting.log import LOG_FILE, close_log, reopen_log, set_up_log
+from pychain.daemon.reporting.log import close_log, reopen_log, set_up_log
 from pychain.daemon.rlimit import raise_descriptor_limit
 from pychain.daemon.settings import Settings, unknown_variables
 from pychain.daemon.store.block_files import BlockFiles
@@ -69,6 +69,7 @@ from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.limits import MAX_HALF_OPEN, MAX_INBOUND
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.entropy import SystemEntropy
+from pychain.system.layout import BLOCKS_DIRECTORY, LOG_FILE
 from pychain.system.networks import is_spec_path
 from pychain.system.proxy import ProxyClient
 from pychain.system.signals import on_first_signal, unignored_signals
@@ -289,7 +290,7 @@ class Daemon:
             port_warnings=self._api_ports.warnings,
             invited=lambda: _invited(directory.path),
             prune_height=prune_height_getter(engine),
-            block_file_bytes=BlockFiles(directory.path / "blocks").total_bytes,
+            block_file_bytes=BlockFiles(directory.path / BLOCKS_DIRECTORY).total_bytes,
             prune=engine.prune,
         )
         self.context = Context(DaemonBackend(engine, self._events, machine))

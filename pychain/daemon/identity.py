@@ -12,13 +12,12 @@ from pychain.libp2p.identity import Identity
 from pychain.libp2p.keys import ED25519_BYTES
 from pychain.libp2p.noise import KEY_BYTES
 from pychain.system.files import atomic_replace
-
-KEY_FILE = "node.key"
+from pychain.system.layout import NODE_KEY_FILE
 
 
 def load_identity(datadir: Path, entropy: Entropy) -> Identity:
     """Load the node's identity key, creating it on the first start. Raises ConfigError if the file is damaged."""
-    path = datadir / KEY_FILE
+    path = datadir / NODE_KEY_FILE
     try:
         seed = path.read_bytes()
     except FileNotFoundError:

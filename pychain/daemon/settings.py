@@ -30,8 +30,8 @@ from pychain.ledger.mempool.pool import DEFAULT_MAX_IDEMPOTENCY_KEYS
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
 from pychain.p2p.limits import MAX_APPS, PING_INTERVAL_NS
 from pychain.p2p.netaddress import NO_PROXY, AddressError, NetAddress
+from pychain.system.layout import CONFIG_FILE
 from pychain.system.networks import (
-    CONFIG_FILE,
     Location,
     UnnamedSpecError,
     data_directory,

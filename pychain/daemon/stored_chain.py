@@ -14,6 +14,7 @@ from pychain.chain.spec import packaged_spec
 from pychain.daemon.settings import Settings
 from pychain.daemon.store.block_files import BlockFiles
 from pychain.daemon.store.block_scanner import Gap, scan_records
+from pychain.system.layout import BLOCKS_DIRECTORY
 
 
 def require_own_chain(settings: Settings, genesis: bytes | None) -> None:
@@ -29,7 +30,7 @@ def require_own_chain(settings: Settings, genesis: bytes | None) -> None:
 
 def _first_genesis(datadir: Path) -> bytes | None:
     """Returns the hash of the genesis block with which the block files begin, or None if that record is not intact."""
-    with suppress(OSError), BlockFiles(datadir / "blocks").path(0).open("rb") as file:
+    with suppress(OSError), BlockFiles(datadir / BLOCKS_DIRECTORY).path(0).open("rb") as file:
         first = next(scan_records(file, 0, 0, MAX_SPEC_BYTES, MAX_SPEC_BYTES))
         if not isinstance(first, Gap) and first[1][PREV_HASH] == bytes(HASH_BYTES):
             return native.sha256d(first[1][:HEADER_BYTES])

@@ -31,10 +31,9 @@ from pychain.devnet.record import (
 )
 from pychain.system.files import atomic_replace, make_directory
 from pychain.system.irreplaceable import refuse_irreplaceable
+from pychain.system.layout import STORE_DIRECTORIES
 
 SPEC_FILE = "network.toml"
-STORES = ("blocks", "state")
-"""The subdirectories of a node that hold its chain."""
 MAX_FILE_BYTES = 64 << 30
 """The size limit of an imported file. It is generous because a database file may be sparse."""
 _STORED = re.compile(r"node\d{1,2}/(?:blocks|state)/[A-Za-z0-9_.-]{1,64}")
@@ -90,7 +89,7 @@ def import_devnet(file: Path, directory: Path) -> Record:
 def _store_files(directory: Path, record: Record) -> Iterator[Path]:
     """Yields the files of every node's block store and state database."""
     for node in record.nodes:
-        for store in STORES:
+        for store in STORE_DIRECTORIES:
             yield from sorted(path for path in (directory / node.directory / store).glob("*") if path.is_file())
 
 

@@ -23,10 +23,10 @@ from pychain.devnet.errors import DevnetError
 from pychain.devnet.identity import Identity, identify
 from pychain.devnet.programs import Program
 from pychain.system.files import make_directory
+from pychain.system.layout import READY_FILE
 from pychain.system.processes import STOP_ON_EOF, isolated_python, parent_pipe
 
 LOG_FILE = "output.log"
-READY_FILE = "ready.json"
 DETACHED = subprocess.DEVNULL
 """The standard input for a process that must outlive its parent."""
 START_TIMEOUT_S = 60.0

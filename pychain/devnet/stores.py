@@ -11,6 +11,8 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
+from pychain.system.layout import LMDB_LOCK_FILE
+
 USES_SEMAPHORES = sys.platform != "linux"
 
 
@@ -26,6 +28,6 @@ def release_semaphores(directory: Path) -> None:
         return
     import lmdb  # not needed on Linux
 
-    for lock in directory.rglob("lock.mdb"):
+    for lock in directory.rglob(LMDB_LOCK_FILE):
         with suppress(lmdb.Error):  # LMDB also removes them when it refuses a damaged store
             lmdb.open(str(lock.parent), readonly=True, create=False).close()

@@ -18,11 +18,10 @@ from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import parse_toml
 from pychain.base.networks import DEFAULT_NETWORK, MAX_SPEC_BYTES, NETWORK_NAME, PACKAGED_NETWORKS
 from pychain.base.text import did_you_mean
+from pychain.system.layout import CONFIG_FILE, SPEC_FILE
 from pychain.system.reading import NoFileError, read_text, user_directory
 
 APP_NAME = "pychain"
-SPEC_FILE = "spec.toml"
-CONFIG_FILE = "pychain.toml"
 MAX_CONFIG_BYTES = 1_000_000
 """A larger file is refused before it is parsed."""
 

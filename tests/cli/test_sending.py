@@ -14,6 +14,7 @@ import pytest
 from pychain.cli import sending
 from pychain.client import BlockingClient, UnreachableError
 from pychain.client.client import LooplessClient
+from pychain.system.layout import OUTAGE_FILE
 from pychain.wallet.keys import dev_key
 from tests.cli.members import Member
 from tests.cli.payer import MINER, PASSWORD, PAYEE, fund, mine
@@ -194,7 +195,7 @@ def test_corrected_offline_payment_gets_the_default_file_name_and_keeps_older_fi
 
 def test_commands_wait_once_for_each_outage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """All commands share one wait of 10 s for each outage. "first" and "second" identify two outages."""
-    file = tmp_path / sending.OUTAGE_FILE
+    file = tmp_path / OUTAGE_FILE
     monkeypatch.setattr(sending.time, "time", lambda: 1_000.0)
     assert sending._grant_wait_s(file, "first") == 10
     monkeypatch.setattr(sending.time, "time", lambda: 1_011.0)

@@ -16,10 +16,11 @@ import pytest
 
 from pychain.base.errors import ConfigError
 from pychain.daemon.clock import Clock
-from pychain.daemon.identity import KEY_FILE, load_identity
+from pychain.daemon.identity import load_identity
 from pychain.daemon.watchdog import IDLE_PERIOD_S, PERIOD_S, STALL_S, LoopWatchdog
 from pychain.system.cpus import usable_cpus
 from pychain.system.entropy import SystemEntropy
+from pychain.system.layout import NODE_KEY_FILE
 from pychain.system.process_metrics import collect_without_proc
 from pychain.system.sensors import cpu_temperature
 from pychain.system.threads import lower_priority, set_os_thread_name
@@ -125,13 +126,13 @@ def test_node_identity_is_persistent_and_private(tmp_path: Path) -> None:
     first, second = (load_identity(tmp_path, SystemEntropy()) for _ in range(2))
     assert first.peer_id == second.peer_id
     assert first.proof != second.proof, "each start must use a new handshake key"
-    assert (tmp_path / KEY_FILE).stat().st_mode & 0o777 == 0o600
+    assert (tmp_path / NODE_KEY_FILE).stat().st_mode & 0o777 == 0o600
     assert first.peer_id.startswith("12D3KooW")
-    assert [path.name for path in tmp_path.iterdir()] == [KEY_FILE]
+    assert [path.name for path in tmp_path.iterdir()] == [NODE_KEY_FILE]
 
 
 def test_damaged_identity_file_gives_a_clear_error(tmp_path: Path) -> None:
-    (tmp_path / KEY_FILE).write_bytes(b"short")
+    (tmp_path / NODE_KEY_FILE).write_bytes(b"short")
     with pytest.raises(ConfigError, match="is not a node key: it has 5 bytes, not 32"):
         load_identity(tmp_path, SystemEntropy())
 

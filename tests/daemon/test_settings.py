@@ -21,7 +21,8 @@ from pychain.daemon.settings import (
     load_spec,
     unknown_variables,
 )
-from pychain.system.networks import CONFIG_FILE, MAX_CONFIG_BYTES
+from pychain.system.layout import CONFIG_FILE
+from pychain.system.networks import MAX_CONFIG_BYTES
 from pychain.testing.chainspec.network import Network
 
 OPTION_NAMES = [field.name for field in msgspec.structs.fields(Options)]

@@ -10,8 +10,8 @@ from itertools import islice
 from pathlib import Path
 
 from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
-from pychain.client.endpoint import READY_FILE
 from pychain.daemon.datadir import is_in_use
+from pychain.system.layout import READY_FILE, WALLETS_DIRECTORY
 
 LEAST_FREE_BYTES = 1_000_000_000
 """A node that runs out of space stops."""
@@ -57,7 +57,7 @@ def _check_permissions(directory: Path) -> Finding:
 
 def _check_wallet_files(directory: Path) -> Finding:
     """Check that the wallet files are private. They are encrypted, but a weak password can be cracked offline."""
-    wallets = sorted((directory / "wallets").glob("*.json"))
+    wallets = sorted((directory / WALLETS_DIRECTORY).glob("*.json"))
     for path in wallets:
         if path.stat().st_mode & _OTHERS:
             return failed_finding("wallets", f"others may read {path}", f"chmod 600 {path}")

@@ -21,7 +21,7 @@ from pychain.cli.output import warn
 from pychain.client.errors import UnreachableError
 from pychain.daemon.closed.files import has_original_key
 from pychain.p2p.membership.signing import Change, sign_revocation
-from pychain.system.networks import SPEC_FILE
+from pychain.system.layout import SPEC_FILE
 from pychain.system.reading import prefix_errors, read_text
 
 

@@ -17,12 +17,13 @@ from pychain.chain.address import encode_address
 from pychain.cli.context import Context
 from pychain.cli.network.member_chains import seen_members
 from pychain.cli.output import note, warn
-from pychain.daemon.closed import NETWORK_KEY_FILE, holds_network_key, is_closed
+from pychain.daemon.closed import holds_network_key, is_closed
 from pychain.daemon.closed.files import has_original_key, read_invited, read_membership, read_own_network_key
 from pychain.p2p.membership.certificates import ADMIN, NetworkKey, is_member_name
 from pychain.p2p.membership.manifest import VerifiedManifest
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.signing import Change, sign_change
+from pychain.system.layout import NETWORK_KEY_FILE
 
 CONFIRMATION_TIMEOUT_S = 3.0
 """How long a command waits for the connected members to confirm a manifest."""

@@ -29,8 +29,7 @@ from pychain.p2p.membership.manifest import sign_manifest
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.signing import sign_with_new_key
 from pychain.system.entropy import SystemEntropy
-from pychain.system.networks import CONFIG_FILE, SPEC_FILE
-from pychain.wallet.keystore.faucet import FAUCET_FILE
+from pychain.system.layout import CONFIG_FILE, FAUCET_FILE, SPEC_FILE
 
 
 @click.command()

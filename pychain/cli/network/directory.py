@@ -15,7 +15,8 @@ from pychain.daemon.datadir import DataDirectory, is_in_use
 from pychain.p2p.membership.certificates import NetworkId
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.changes import uninterruptible
-from pychain.system.networks import SPEC_FILE, chosen_datadir, data_directory
+from pychain.system.layout import BLOCKS_DIRECTORY, SPEC_FILE, STORE_INDEX
+from pychain.system.networks import chosen_datadir, data_directory
 from pychain.system.reading import prefix_errors, read_text
 
 
@@ -36,7 +37,7 @@ def new_datadir(context: Context, name: str) -> Path:
 
 def has_chain(datadir: Path) -> bool:
     """Returns True if a node has stored a chain in the directory."""
-    return (datadir / "state" / "data.mdb").exists() or any((datadir / "blocks").glob("*"))
+    return (datadir / STORE_INDEX).exists() or any((datadir / BLOCKS_DIRECTORY).glob("*"))
 
 
 def require_same_chain(datadir: Path, genesis: bytes) -> None:

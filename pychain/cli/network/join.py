@@ -14,7 +14,7 @@ from pychain.cli.network.admission import checked_spec, explain_published, resto
 from pychain.cli.network.directory import changing, new_datadir, parse_host, require_same_chain, stored_keys
 from pychain.cli.network.pasting import read_invitation
 from pychain.cli.network.show import report
-from pychain.daemon.closed import INVITED_FILE, NETWORK_KEY_FILE, holds_network_key
+from pychain.daemon.closed import holds_network_key
 from pychain.daemon.closed.files import (
     DamagedFileError,
     Member,
@@ -26,8 +26,9 @@ from pychain.daemon.closed.files import (
 )
 from pychain.p2p.membership.certificates import NetworkId, NetworkKey
 from pychain.p2p.netaddress import NetAddress
+from pychain.system.layout import INVITED_FILE, NETWORK_KEY_FILE, REPLACED_SUFFIX
 
-REPLACED_KEY_FILE = f"{NETWORK_KEY_FILE}.replaced"
+REPLACED_KEY_FILE = NETWORK_KEY_FILE + REPLACED_SUFFIX
 
 
 @click.command()

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import click
 
-from pychain.apps.copies import SET_ASIDE_DIRECTORY, set_aside
+from pychain.apps.copies import set_aside
 from pychain.base.errors import ConfigError, PychainError
 from pychain.chain.address import encode_address
 from pychain.chain.spec import parse_spec
@@ -24,7 +24,7 @@ from pychain.p2p.membership.merging import Candidate, Decision, Voter, decide
 from pychain.p2p.membership.parts import ACCOUNT, APP, EXTRA, SPEC
 from pychain.p2p.membership.signing import Change
 from pychain.system.files import make_directory, write_whole
-from pychain.system.networks import SPEC_FILE
+from pychain.system.layout import SET_ASIDE_DIRECTORY, SPEC_FILE
 
 _SUBJECTS = {SPEC: "the chain spec", ACCOUNT: "the account '{}'", APP: "the application '{}'", EXTRA: "the entry '{}'"}
 """What the output calls each kind of part."""

@@ -17,15 +17,15 @@ from pychain.cli.network.admission import checked_spec, restore_administrator
 from pychain.cli.network.directory import changing, new_datadir, parse_host, require_same_chain, stored_keys
 from pychain.cli.network.show import report
 from pychain.cli.output import warn
-from pychain.daemon.closed import MANIFEST_FILE, NETWORK_KEY_FILE
 from pychain.daemon.closed.files import DamagedFileError, KeyFile, read_key_file, read_manifest_file, write_files
 from pychain.p2p.membership.certificates import ADMIN
 from pychain.p2p.membership.invitation import Invitation
 from pychain.p2p.membership.joining import OldMemberError
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.netaddress import NetAddress
+from pychain.system.layout import FAUCET_FILE, MANIFEST_FILE, NETWORK_KEY_FILE
 from pychain.system.networks import chosen_datadir, data_directory
-from pychain.wallet.keystore.faucet import FAUCET_FILE, encode_faucet_key, read_faucet_key
+from pychain.wallet.keystore.faucet import encode_faucet_key, read_faucet_key
 
 
 @click.command()

@@ -23,8 +23,8 @@ from pychain.daemon.datadir import is_in_use
 from pychain.daemon.net.listeners import reachable_host
 from pychain.p2p.membership.manifest_set import CONFLICT, ManifestSet
 from pychain.p2p.netaddress import NetAddress
-from pychain.system.networks import SPEC_FILE
-from pychain.wallet.keystore.faucet import FAUCET_FILE, read_faucet_key
+from pychain.system.layout import FAUCET_FILE, SPEC_FILE
+from pychain.wallet.keystore.faucet import read_faucet_key
 
 
 class NamedAccount(Struct):

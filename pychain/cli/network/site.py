@@ -16,7 +16,7 @@ from pychain.cli.context import Context
 from pychain.client.endpoint import endpoint_of, remote_url_of, serves_web, tls_of
 from pychain.daemon.net.listeners import reachable_host
 from pychain.daemon.web_settings import is_loopback
-from pychain.system.networks import CONFIG_FILE
+from pychain.system.layout import CONFIG_FILE
 from pychain.system.sockets import is_own_address
 
 _TIMEOUT_S = 10

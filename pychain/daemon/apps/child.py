@@ -24,7 +24,7 @@ from typing import NoReturn
 from msgspec import msgpack
 
 from pychain.api.apps.worker import Worker, describe
-from pychain.apps.copies import DIRECTORY, keep_previous, set_aside_running, store_running
+from pychain.apps.copies import keep_previous, set_aside_running, store_running
 from pychain.apps.definition import Definition
 from pychain.apps.jobs import Connect, Discarded, DryRun, Failure, Message, Read, Rewind, RunView
 from pychain.apps.loader import AppFile, load_application
@@ -47,6 +47,7 @@ from pychain.daemon.apps.link import (
     Results,
     frame,
 )
+from pychain.system.layout import APPS_DIRECTORY
 from pychain.system.processes import limit_memory
 
 MEMORY_BYTES = 2**30
@@ -145,7 +146,7 @@ class _Child:
         # `previous-apps` is not enough, because it holds only one list, and only if there were tables to discard.
         if request.keeps_previous:
             set_aside_running(datadir, loaded.name, source)
-        path = datadir / DIRECTORY / f"{loaded.name}.sqlite"
+        path = datadir / APPS_DIRECTORY / f"{loaded.name}.sqlite"
         self._storage = open_storage(path, genesis_hash, loaded.versions, before_discard)
         store_running(datadir, loaded.name, source)
         executor = VersionedExecutor(loaded, genesis_hash, self._storage, self._on_call)

@@ -20,7 +20,7 @@ from pychain.base.errors import ConfigError, DecodeError, PychainError, format_o
 from pychain.base.formats import NewerFormatError, decode_document, encode_document
 from pychain.base.text import shell_path
 from pychain.chain.spec import parse_spec
-from pychain.daemon.closed import INVITED_FILE, MANIFEST_FILE, MEMBER_FILE, NETWORK_KEY_FILE, REPAIR_ADVICE
+from pychain.daemon.closed import REPAIR_ADVICE
 from pychain.daemon.datadir import back_up_spec
 from pychain.p2p.membership.certificates import (
     ADMIN,
@@ -37,7 +37,7 @@ from pychain.p2p.membership.parts import APP, entries_of
 from pychain.p2p.messages import U16, Hash, Manifest, Signature
 from pychain.p2p.netaddress import AddressError, NetAddress
 from pychain.system.files import atomic_replace
-from pychain.system.networks import SPEC_FILE
+from pychain.system.layout import INVITED_FILE, MANIFEST_FILE, MEMBER_FILE, NETWORK_KEY_FILE, SPEC_FILE
 from pychain.system.reading import NoFileError, read_bytes
 
 _log = logging.getLogger(__name__)

@@ -9,7 +9,8 @@ from pychain.base.errors import ConfigError, PychainError
 from pychain.base.networks import DEFAULT_NETWORK
 from pychain.chain.spec import packaged_text, parse_spec
 from pychain.daemon.closed.files import read_manifest
-from pychain.system.networks import SPEC_FILE, Location
+from pychain.system.layout import SPEC_FILE
+from pychain.system.networks import Location
 from pychain.system.reading import prefix_errors
 
 

@@ -45,6 +45,7 @@ from pychain.node.effects import Commit, Effect, Publish, ReadBlocks, VerifyBloc
 from pychain.node.events import NewTip
 from pychain.node.node import Node
 from pychain.system.entropy import SystemEntropy
+from pychain.system.layout import STORE_INDEX
 
 _log = logging.getLogger(__name__)
 
@@ -149,7 +150,7 @@ class Engine:
             store.mark_checked()
             return
         coins = f"{format_coins(supply)} coins, but {format_coins(issued)} were issued"
-        self.warnings = (f"state/data.mdb is damaged: the balances add up to {coins}. {REINDEX_ADVICE}",)
+        self.warnings = (f"{STORE_INDEX} is damaged: the balances add up to {coins}. {REINDEX_ADVICE}",)
         _log.warning("%s", *self.warnings)
 
     def _on_damage(self, error: DamagedStoreError) -> None:

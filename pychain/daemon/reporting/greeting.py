@@ -11,8 +11,8 @@ from pychain.base.units import COIN
 from pychain.chain.address import encode_address
 from pychain.chain.spec import ChainSpec
 from pychain.daemon.datadir import Ready
-from pychain.daemon.reporting.log import LOG_FILE
 from pychain.daemon.settings import Settings
+from pychain.system.layout import LOG_FILE
 from pychain.wallet.keys import DEV_KEY_COUNT, dev_key
 
 

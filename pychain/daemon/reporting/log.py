@@ -18,7 +18,6 @@ from typing import Literal, TextIO, cast
 
 from pychain.base.text import printable
 from pychain.chain.hashes import hash_hex
-from pychain.daemon.datadir import LOG_FILE as LOG_FILE
 from pychain.node.events import (
     BlockRefused,
     Event,

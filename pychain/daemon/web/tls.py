@@ -18,12 +18,10 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from pychain.base.errors import ConfigError, format_os_error
 from pychain.system.files import atomic_replace
+from pychain.system.layout import REPLACED_SUFFIX, TLS_CERTIFICATE_FILE, TLS_KEY_FILE
 
 _log = logging.getLogger(__name__)
 
-CERTIFICATE_FILE, KEY_FILE = "api.crt", "api.key"
-REPLACED_SUFFIX = ".replaced"
-"""Ends the names of the previous certificate and key. They are kept, because a wrong clock may have replaced them."""
 LIFETIME = timedelta(days=825)
 """The longest lifetime that Apple's systems accept."""
 RENEWAL = timedelta(days=30)
@@ -93,7 +91,7 @@ class ServedCertificate:
         begins, expires = self.current.begins, self.current.expires
         if now < begins:
             # A self-signed one is not replaced unasked, because the clock may be what is wrong.
-            step = "replace api_tls_cert" if self._files else f"delete {CERTIFICATE_FILE} in the data directory"
+            step = "replace api_tls_cert" if self._files else f"delete {TLS_CERTIFICATE_FILE} in the data directory"
             return (
                 f"the HTTPS certificate is not valid yet, but only from {begins:%Y-%m-%d %H:%M} UTC. Check this "
                 f"machine's clock. If it is right, {step}, and send the node SIGHUP or restart it"
@@ -153,12 +151,12 @@ def own_certificate(datadir: Path, addresses: Iterable[str], now: datetime | Non
     addresses: the IP addresses that a new certificate names, in addition to loopback.
     """
     now = now or datetime.now(UTC)
-    files = datadir / CERTIFICATE_FILE, datadir / KEY_FILE
+    files = datadir / TLS_CERTIFICATE_FILE, datadir / TLS_KEY_FILE
     if files[0].exists():
         try:
             certificate = load_certificate(*files)
         except ConfigError:
-            problem = f"or its {KEY_FILE} cannot be used"
+            problem = f"or its {TLS_KEY_FILE} cannot be used"
         else:
             if not _is_current(certificate, now) and _restore_replaced(files, now):
                 return load_certificate(*files)

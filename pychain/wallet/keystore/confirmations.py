@@ -9,6 +9,7 @@ from pathlib import Path
 
 from pychain.chain.condition import Condition
 from pychain.system.files import atomic_replace
+from pychain.system.layout import CONFIRMATIONS_DIRECTORY
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keystore.errors import KeystoreError
 from pychain.wallet.keystore.locks import exclusive_lock
@@ -19,7 +20,7 @@ class Confirmations:
     """The confirmations that one data directory has seen."""
 
     def __init__(self, datadir: Path) -> None:
-        self._directory = datadir / "shared"
+        self._directory = datadir / CONFIRMATIONS_DIRECTORY
 
     def load(self, condition: Condition) -> SharedAccount | None:
         """Returns the account of this condition with its confirmations, or None if none were stored."""

@@ -16,11 +16,11 @@ from pychain.base.formats import decode_document, encode_document
 from pychain.base.input import normalise_name
 from pychain.chain.address import MAX_ADDRESS_CHARACTERS
 from pychain.system.files import atomic_replace
+from pychain.system.layout import CONTACTS_FILE
 from pychain.wallet.keystore.accounts import check_label
 from pychain.wallet.keystore.errors import KeystoreError
 from pychain.wallet.keystore.locks import exclusive_lock
 
-FILE = "contacts.json"
 MAX_CONTACTS = 10_000
 MAX_FILE_BYTES = 8 * 1024 * 1024
 """The size limit of the file. It has room for the most contacts with the longest names."""
@@ -38,7 +38,7 @@ class Contacts:
     """The address book of one data directory: addresses of its network, by name."""
 
     def __init__(self, datadir: Path) -> None:
-        self.path = datadir / FILE
+        self.path = datadir / CONTACTS_FILE
 
     def load(self) -> dict[str, str]:
         """Returns all addresses by name, in the order in which they were added. Raises KeystoreError for a bad file."""

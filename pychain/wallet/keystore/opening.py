@@ -7,6 +7,7 @@ from pathlib import Path
 
 from pychain.base.errors import PychainError, format_os_error
 from pychain.chain.signing import Signer
+from pychain.system.layout import WALLETS_DIRECTORY
 from pychain.system.networks import locate
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keystore.files import DEFAULT_WALLET, Keystore
@@ -32,7 +33,7 @@ def open_wallet(
     Raises WalletError if the wallet cannot be opened. A signer that uses the agent raises it when the agent has ended.
     """
     try:
-        return _open_account(locate(network, datadir).datadir / "wallets", name, account, password)
+        return _open_account(locate(network, datadir).datadir / WALLETS_DIRECTORY, name, account, password)
     except OSError as error:
         raise WalletError(f"cannot open wallet '{name}': {format_os_error(error)}") from None
     except (PychainError, UnicodeError) as error:

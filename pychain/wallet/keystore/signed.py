@@ -15,10 +15,10 @@ import msgspec
 from pychain.base.errors import DecodeError
 from pychain.base.formats import decode_document, encode_document
 from pychain.system.files import atomic_replace
+from pychain.system.layout import SIGNED_FILE
 from pychain.wallet.keystore.errors import KeystoreError
 from pychain.wallet.keystore.locks import exclusive_lock
 
-FILE = "signed.json"
 MAX_SIGNED = 1_000
 """The number of payments that are remembered. Older sequence numbers were used up long ago."""
 MAX_FILE_BYTES = 1024 * 1024
@@ -34,7 +34,7 @@ class SignedPayments:
     """The payments that this data directory's wallets have signed for shared accounts."""
 
     def __init__(self, datadir: Path) -> None:
-        self._path = datadir / FILE
+        self._path = datadir / SIGNED_FILE
 
     def has_conflict(self, account: bytes, sequence: int, digest: bytes) -> bool:
         """Returns True if a payment other than `digest` was signed for this account and sequence."""

@@ -16,6 +16,7 @@ import msgspec
 from pychain.base.errors import DecodeError
 from pychain.base.formats import decode_document, encode_document
 from pychain.system.files import atomic_replace
+from pychain.system.layout import SWEEPS_FILE
 from pychain.wallet.keystore.errors import KeystoreError
 from pychain.wallet.keystore.locks import exclusive_lock
 
@@ -34,7 +35,7 @@ class Sweeps:
     """The payments of `all` that were made from one data directory."""
 
     def __init__(self, datadir: Path) -> None:
-        self._path = datadir / "sweeps.json"
+        self._path = datadir / SWEEPS_FILE
 
     def has(self, account: bytes, sequence: int, digest: bytes) -> bool:
         """Returns True if this payment was made with the amount `all`. `digest` is the payment's `payment_digest`."""

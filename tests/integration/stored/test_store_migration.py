@@ -15,6 +15,7 @@ from pychain.daemon.store import LmdbStore, StoreRefusedError, migration
 from pychain.daemon.store.environment import Environment
 from pychain.daemon.store.inspection import check_store, salvage_store
 from pychain.ledger.store import DamagedStoreError, StoreError, TransactionPlace
+from pychain.system.layout import CONVERSION_DIRECTORY
 from tests.integration.stored.test_stored_data import RELEASES, ReleaseData
 from tests.support.header_index import indexed_headers
 
@@ -119,14 +120,14 @@ def test_interrupted_migration_keeps_the_old_store_and_succeeds_at_the_next_star
                 store = LmdbStore(directory, genesis)
         except KilledError:
             assert files_of(killed) == files
-            assert not (directory / "state" / migration.WORK_DIRECTORY).exists()
+            assert not (directory / "state" / CONVERSION_DIRECTORY).exists()
             store = LmdbStore(killed, genesis)
         assert_same_rows(store, tables)
         assert store.is_unchecked
         store.close()
         if not killed.exists():
             break
-        assert not (killed / "state" / migration.WORK_DIRECTORY).exists()
+        assert not (killed / "state" / CONVERSION_DIRECTORY).exists()
     assert allowed_writes >= 8, "the migration must have taken several writes"
 
 
