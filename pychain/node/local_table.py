@@ -11,8 +11,9 @@ An entry of the log is its length (4 bytes, big-endian) and a table (`p2p.saved`
 idempotency key is part of its transfer's change, so a crash keeps both or neither.
 
 A transfer must not survive a power cut elsewhere while its key is lost here. So the store syncs the log before each
-commit, which may have the transfer in a block or in the saved mempool. A key that a caller has chosen is synced at
-once, because peers and miners get its transfer in the same turn. All transfers of a turn share that sync.
+commit, which may have the transfer in a block or in the saved mempool. A chosen or automatic key is synced at once,
+because peers and miners get its transfer in the same turn. All transfers of a turn share that sync. A browser's key
+needs none, because a browser repeats only the same signed bytes, which cannot pay twice.
 """
 
 from __future__ import annotations
@@ -161,7 +162,7 @@ class LocalTable:
     def write_log_with_keys(self, accepted: Iterable[Candidate], now: Now) -> None:
         """Append the changes since the last call, together with the idempotency keys of the accepted transfers.
 
-        If a caller has chosen one of the keys, this waits for the disk. Raises StoreError if the disk fails.
+        This waits for the disk, unless all keys are those of browsers. Raises StoreError if the disk fails.
         """
         records: dict[bytes, tuple[bytes, ...]] = {}
         running_s, needs_sync = self._running.seconds, False
@@ -169,7 +170,7 @@ class LocalTable:
             if candidate.submission is not None and (key := candidate.submission.key) is not None:
                 raw = candidate.transfer.raw
                 records[raw] = (*records.get(raw, ()), new_record(key, candidate.transfer, running_s, now.wall_s))
-                needs_sync = needs_sync or key.pool is KeyPool.CALLER
+                needs_sync = needs_sync or key.pool is not KeyPool.WEB
         if not records:
             self.write_log()
             return

@@ -112,8 +112,8 @@ def test_uncertain_transfer_pays_once_unless_the_call_is_repeated_too(node: Node
     assert mine_and_get_shop_balance(node) == paid
 
 
-@pytest.mark.parametrize(("key", "paid"), [("order-17", 500), (None, 1000)])
-def test_only_a_chosen_key_protects_a_call_that_is_repeated_after_a_power_cut(key: str | None, paid: int) -> None:
+@pytest.mark.parametrize("key", ["order-17", None], ids=["chosen key", "automatic key"])
+def test_call_that_is_repeated_after_a_power_cut_pays_once(key: str | None) -> None:
     """payments.md"""
     with network(2, world="virtual", seed=1) as net:
         with pytest.raises(UnreachableError) as lost:
@@ -125,7 +125,7 @@ def test_only_a_chosen_key_protects_a_call_that_is_repeated_after_a_power_cut(ke
         net[0].restart()
         net.wait(lambda: net[0].call("getrawmempool") == lost.value.uncertain_txids)
         PayingClient(net[0]).pay(key=lost.value.idempotency_key)
-        assert mine_and_get_shop_balance(net[0]) == paid
+        assert mine_and_get_shop_balance(net[0]) == 500
 
 
 @pytest.mark.parametrize("miner", [0, 1])

@@ -232,8 +232,8 @@ def test_submission_is_not_saved_during_its_signature_check(pool: KeyPool, save)
     assert node.mempool() == []
 
 
-@pytest.mark.parametrize(("pool", "survivors"), [(KeyPool.CALLER, 1), (KeyPool.AUTOMATIC, 0), (KeyPool.WEB, 0)])
-def test_only_a_callers_key_is_synced_in_the_turn_that_accepts_its_transfer(pool: KeyPool, survivors: int) -> None:
+@pytest.mark.parametrize(("pool", "survivors"), [(KeyPool.CALLER, 1), (KeyPool.AUTOMATIC, 1), (KeyPool.WEB, 0)])
+def test_key_is_synced_in_the_accepting_turn_unless_it_is_a_browsers(pool: KeyPool, survivors: int) -> None:
     node = NodeWithKeys()
     node.submit_with_keys(sequences=[0], pool=pool)
 
