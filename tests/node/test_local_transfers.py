@@ -14,6 +14,7 @@ import pytest
 
 from pychain.base.errors import DecodeError
 from pychain.base.time import NS
+from pychain.chain.hashes import hash_hex
 from pychain.ledger.mempool import MempoolLimits
 from pychain.ledger.store import Batch, StoreError
 from pychain.node import local_table
@@ -256,11 +257,34 @@ def test_deferred_transfer_is_replaced_only_by_a_higher_fee():
     refusal = node.refusal_of(NEWCOMER.pay(SHOP, amount=1, sequence=1))
     assert refusal.code == "bad-tx-sequence-gap"
     assert "keeps sequence 0" in refusal.text
+    assert "Send this transfer after that one" in refusal.text
 
     replacement = NEWCOMER.pay(SHOP, amount=1, sequence=0, fee=2_000)
     node.submit(replacement)
     assert node.pending(NEWCOMER) == [replacement]
     assert node.drop_reason(deferred) == "replaced"
+
+
+@pytest.mark.parametrize("remedy", ["send again", "drop"])
+def test_refusal_behind_a_lost_predecessor_names_the_remedies(remedy):
+    node = NodeWithChain()
+    lost, kept, following = [ALICE.pay(SHOP, sequence=sequence) for sequence in range(3)]
+    node.connect_peer().send_transfers(lost)
+    node.submit(kept)
+    node.restart(after="crash")
+
+    refusal = node.refusal_of(following)
+    assert refusal.code == "bad-tx-sequence-gap"
+    assert "Send sequence 0 again" in refusal.text
+    assert f"droptransaction {hash_hex(txid(kept))}" in refusal.text
+
+    if remedy == "drop":
+        node.request(DropTransfer(txid(kept)))
+        assert node.queries.pending.next_sequence(ALICE.key) == 0
+    else:
+        node.submit(lost)
+        node.submit(following)
+        assert node.mempool() == [lost, kept, following]
 
 
 def test_disconnected_transfer_of_a_peer_returns_with_its_funding():

@@ -26,6 +26,7 @@ from collections.abc import Callable, Collection, Container, Iterable, Sequence
 from pychain.base.deadlines import Deadlines
 from pychain.base.rolling import RollingSet
 from pychain.base.time import Now
+from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import Transfer
 from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import ReadTransfer
@@ -327,12 +328,22 @@ class TransferIntake:
             self._held.add_orphan(Orphan(transfer, candidate.peer, policy, since))
             self.expiry.schedule()
         elif policy is Policy.SEQUENCE_GAP and (deferred := self._held.first_deferred(transfer.sender, 1)):
-            kept = f"this node keeps sequence {deferred[0].sequence} until the mempool can accept it"
-            error = PolicyError(policy, f"{error.detail}; {kept}. Send this transfer after that one")
+            error = PolicyError(policy, f"{error.detail}; {self._explain_gap(deferred[0])}")
         elif not policy.is_temporary and policy is not Policy.KNOWN and transfer.sender not in self._checks.by_sender:
             # Only if no transfer of this account is being verified, because a forged one may have caused the refusal.
             self._remember_rejection(transfer.txid)
         self._report_refusal(Refusal(transfer.txid, error, candidate.peer, candidate.submission, waits))
+
+    def _explain_gap(self, kept: Transfer) -> str:
+        """Returns the advice for a transfer that is refused for a gap, given its account's first deferred transfer."""
+        text = f"this node keeps sequence {kept.sequence} until the mempool can accept it"
+        missing = self.mempool.next_sequence(kept.sender)
+        # A transfer that is being verified may be the missing one.
+        if kept.sequence <= missing or kept.sender in self._checks.by_sender:
+            return f"{text}. Send this transfer after that one"
+        # Waiting does not help if every node has lost the predecessor.
+        drop = f"drop the kept transfer with `pychain rpc droptransaction {hash_hex(kept.txid)}`"
+        return f"{text}, but lacks sequence {missing}. Send sequence {missing} again, or {drop}"
 
     def _report_refusal(self, refusal: Refusal) -> None:
         self._outcomes.refused.append(refusal)
