@@ -57,6 +57,8 @@ class Disk:
         self.store = MemoryStore()
         self.read_ns = READ_NS
         self.commit_ns = COMMIT_NS
+        self.unclean_stops = 0
+        """How often the node has crashed or failed, and so could not save its mempool."""
         self._heap = heap
         digest = native.sha256d(f"{seed}/{name}/disk".encode())
         self._random = Random(int.from_bytes(digest[:_SEED_BYTES], "little"))
@@ -155,6 +157,7 @@ class Disk:
         """Simulate a power failure: the commit in progress is lost, or torn after `tear_next_crash`."""
         torn = self._tear_commit() if self._tears and self.store.under_way else ()
         self._tears = False
+        self.unclean_stops += 1
         self.store.crash(torn)
 
     def _tear_commit(self) -> tuple[bytes, ...]:

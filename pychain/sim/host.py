@@ -695,6 +695,7 @@ class Host:
     def _on_stopped(self, effect: Stopped) -> None:
         """Clean up after the node has stopped itself, cleanly or with a fault."""
         self.fault = effect.fault
+        self.disk.unclean_stops += effect.fault is not None
         self._node = None
         self._set_template(None)
         self._replies.clear()

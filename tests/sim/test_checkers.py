@@ -8,19 +8,23 @@ from __future__ import annotations
 import pytest
 
 from pychain.base.time import NS
+from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.state import Account
 from pychain.ledger import activation
+from pychain.ledger.mempool.intake import TransferIntake
+from pychain.node.requests import SubmitTransfer
 from pychain.p2p import limits
 from pychain.sim.checkers import audit_accounts, check, check_running, check_supply, convergence
+from pychain.sim.checkers.inspector import Inspector
 from pychain.sim.host import Host
 from pychain.sim.play import play
 from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.world import World
 from pychain.testing.chainspec.keys import dev_signer
 from tests.sim.genes import PLAIN
-from tests.sim.planted import FAULTS
+from tests.sim.planted import FAULTS, do_nothing
 from tests.support.examples import cases
-from tests.support.networks import Payer, end_mining, line_world
+from tests.support.networks import Payer, end_mining, line_world, quick_spec
 
 
 def settled_network() -> tuple[World, list[Host]]:
@@ -69,6 +73,40 @@ def test_checkers_detect_a_crashed_node() -> None:
     hosts[1].crash()
     assert check_running(hosts) == ["n1 does not run: stopped"]
     assert check(hosts) == ["n1 does not run: stopped"]
+
+
+@pytest.mark.parametrize(
+    ("shutdown", "peer_has_it", "is_excused"), [("crash", False, True), ("crash", True, False), ("stop", False, False)]
+)
+def test_gap_is_excused_only_after_a_crash_and_if_no_running_node_has_the_predecessor(
+    shutdown: str, peer_has_it: bool, is_excused: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = World(Rulebook(quick_spec()), seed=1)
+    till, peer = world.add("till", []), world.add("peer", ["till"])
+    inspector = Inspector(world)
+    inspector.checks_progress = True
+    world.watchers.append(inspector)
+    world.start()
+    genesis = world.rulebook.spec.genesis_hash
+    first, second = [dev_signer(3).transfer(genesis, sequence, dev_signer(4).key, 1, 1000) for sequence in (0, 1)]
+    # The checker is not told of this submission, so no node has to keep the transfer.
+    peer.ask(SubmitTransfer(first))
+    world.run_for(20)
+    inspector.payments.submit(till, second)
+    world.run_for(0.1)
+
+    world.cut([till], [peer])
+    if not peer_has_it:
+        peer.crash()
+    getattr(till, shutdown)()
+    world.run_for(5)
+    # The planted bug makes a clean stop lose the predecessor too.
+    monkeypatch.setattr(TransferIntake, "load", do_nothing)
+    till.start()
+    world.run_for(5)
+
+    waiting = inspector.payments.waiting_transfers([till])
+    assert [transfer.sequence for _, transfer in waiting] == ([] if is_excused else [1])
 
 
 MAX_RUNS = 100

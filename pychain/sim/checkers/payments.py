@@ -37,6 +37,7 @@ class _Accepted(Struct, eq=False):
     """A transfer that a node has accepted from its user.
 
     life_ns: when that node had started.
+    unclean_stops: how often that node had crashed or failed until then.
     reason: why the node has reported it as dropped, or None if it has not.
     is_checked: whether that reason has been verified.
     came_back: whether the node has accepted it again since the drop.
@@ -46,6 +47,7 @@ class _Accepted(Struct, eq=False):
     transfer: Payment
     at_ns: int
     life_ns: int
+    unclean_stops: int
     reason: str | None = None
     is_checked: bool = False
     came_back: bool = False
@@ -121,7 +123,7 @@ class PaymentChecker:
 
     def _track(self, host: Host, transfer: Payment) -> None:
         tracked = self._payments_of(host)
-        accepted = _Accepted(transfer, self._case.now_ns, host.started_ns)
+        accepted = _Accepted(transfer, self._case.now_ns, host.started_ns, host.disk.unclean_stops)
         tracked.accepted[transfer.txid] = tracked.unmined[transfer.txid] = accepted
         self._holders.setdefault(transfer.txid, {})[host.name] = None
 
@@ -332,20 +334,24 @@ class PaymentChecker:
         """Returns True if the node reports a sequence gap or missing funds for a transfer, and is not to blame."""
         obstacle = tracked.host.node.queries.pending.obstacle(accepted.transfer.txid)
         if obstacle == GAP:
-            has_restarted = accepted.life_ns != tracked.host.started_ns
-            if has_restarted and self._is_gap_unclaimed(tracked, accepted.transfer):
+            has_crashed = accepted.unclean_stops != tracked.host.disk.unclean_stops
+            if has_crashed and self._is_gap_unclaimed(tracked, accepted.transfer):
                 return True
             return self._has_lost_predecessor(tracked, accepted.transfer)
         return obstacle == UNFUNDED and self._has_lost_funding(tracked, accepted)
 
     def _is_gap_unclaimed(self, tracked: _NodePayments, transfer: Payment) -> bool:
-        """Returns True if no node has accepted the sender's first unmined transfer from its user.
+        """Returns True if all nodes have lost the sender's first unmined transfer, and none had to keep it.
 
-        Such a transfer came only in a block that was disconnected, so no node has to keep it through a crash.
+        A node has to keep a transfer through a crash only if it has accepted the transfer from its user. If a running
+        node still has the transfer, relay must close the gap.
         """
         sequence = self._case.oracle.state(tracked.chain.tip).account(transfer.sender).sequence
         missing = [each.txid for each in self._history.up_to(transfer) if each.sequence == sequence]
-        return bool(missing) and not any(txid in node.accepted for node in self._nodes.values() for txid in missing)
+        if not missing or any(txid in node.accepted for node in self._nodes.values() for txid in missing):
+            return False
+        running = [host for host in self._case.scene.hosts.values() if host.is_running and is_honest(host)]
+        return not any(txid in host.node.queries.pending for host in running for txid in missing)
 
     def _has_lost_predecessor(self, tracked: _NodePayments, transfer: Payment) -> bool:
         """Returns True if a transfer waits behind a sequence gap that a conflict has caused.
