@@ -162,9 +162,10 @@ class AsyncAppClient:
         return await self._payer.send(Sender.of(signer), [Order(address, 0, memo) for memo in memos], deadline)
 
     async def _find_actions(self, node: Caller) -> dict[str, Schema]:
-        """Returns the parameters of each action, or nothing if this node cannot know them and only relays the calls.
+        """Returns the parameters of each action, or nothing if this node does not run the application.
 
-        Raises RefusedError if the application's name is probably misspelt, because the node knows only others.
+        Raises RefusedError if the application's name is probably misspelt, because the node knows only others. It
+        also does so if the application is behind or stalled, and its parameters at the tip are therefore unknown.
         """
         try:
             actions: dict[str, Schema] = (await describe_app(node, self.name))["actions"]
@@ -175,7 +176,7 @@ class AsyncAppClient:
                 if known and self.name not in known:
                     advice = "If other nodes run it, open it with `dry_run=False`"
                     raise RefusedError(error.code, f"{error.message}. {advice}") from None
-            elif error.code not in (NOT_READY, METHOD_NOT_FOUND):  # version 0.3 has no applications
+            elif error.code != METHOD_NOT_FOUND:  # version 0.3 has no applications
                 raise
             return {}
         return actions
@@ -262,8 +263,8 @@ class AsyncAppClient:
 class AppClient:
     """The client of one application. Get it with `BlockingClient.app`, or in a test with `node.app`.
 
-    Threads may share it. All methods except `send_many` raise RefusedError with the code -10 if the application is
-    stalled or far behind the chain, and with -5 if the node does not run it.
+    Threads may share it. Its methods raise RefusedError with the code -10 if the application is stalled or far behind
+    the chain, and with -5 if the node does not run it. `send_many` has its own rules for both cases.
     """
 
     def __init__(self, app: AsyncAppClient) -> None:
@@ -294,6 +295,8 @@ class AppClient:
         Raises CallError before anything is sent if a call has more than 512 bytes, or does not match the parameters of
         its action. Only the size is checked with `dry_run=False`, or if the node does not run the application. To catch
         a misspelt name, it raises RefusedError if the node knows only other applications, unless `dry_run=False`.
+        The check of a published or versioned application needs its current version, so it raises RefusedError with the
+        code -10 while such an application is stalled or far behind the chain.
 
         Any other ClientError has the attribute `txids`, with the calls that were sent before it, and `uncertain_txids`,
         with the calls after those that the node may have.

@@ -134,8 +134,8 @@ def test_send_many_sends_nothing_to_an_unknown_application(node: Node) -> None:
 
 @pytest.mark.parametrize(
     ("code", "own", "others"),
-    [(-5, [], []), (-5, ["ballot"], ["log"]), (-10, ["log"], []), (-32601, [], [])],
-    ids=["no application", "a peer runs it", "stalled", "version 0.3"],
+    [(-5, [], []), (-5, ["ballot"], ["log"]), (-32601, [], [])],
+    ids=["no application", "a peer runs it", "version 0.3"],
 )
 def test_send_many_sends_through_a_node_that_cannot_check_the_calls(code: int, own: Any, others: Any) -> None:
     answers = {"listapps": [{"name": name} for name in own], "getnetworkinfo": {"network_apps": others}}
@@ -148,6 +148,19 @@ def test_send_many_sends_through_a_node_that_cannot_check_the_calls(code: int, o
 
         app = apps_module.app_over(call, lambda: 0.0, lambda _: None, "log")
         assert app.send_many(net[0].wallet(0), [("add", {"text": "a"})]) == net[0].call("getrawmempool")
+
+
+@pytest.mark.parametrize("details", [{"published": True}, {"versions": [1, 3]}], ids=["published", "two versions"])
+def test_send_many_sends_nothing_while_the_types_of_a_lagging_application_are_unknown(node: Node, details: Any) -> None:
+    def call(method: str, *params: Any, **_: Any) -> Any:
+        if method == "listappreceipts":
+            raise RefusedError(-10, "the application is behind")
+        return {"state": "stalled", **details} if method == "getapp" else node.call(method, *params)
+
+    app = apps_module.app_over(call, lambda: 0.0, lambda _: None, "log")
+    with pytest.raises(RefusedError) as refused:
+        app.send_many(node.wallet(0), [("add", {"text": "a"}), ("add", {"text": 3})])
+    assert (refused.value.code, node.call("getrawmempool")) == (-10, [])
 
 
 def test_network_info_names_the_applications_of_peers(file: Path) -> None:
