@@ -11,6 +11,7 @@ import logging
 import secrets
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import AsyncExitStack
 from ipaddress import IPv4Address
 from typing import Final
 
@@ -62,24 +63,29 @@ class LocalPeers:
         self._name = f"{secrets.token_hex(16)}.{SERVICE}"
         self._lookups: dict[asyncio.Task[None], None] = {}
         self._names = TokenBucket(LOOKUP_RATE, time.monotonic_ns())
+        self._opened = AsyncExitStack()
 
     async def start(self) -> None:
-        """Announce this node and start browsing for others. Raises OSError if multicast is not available."""
+        """Announce this node and start browsing for others. Raises OSError if multicast is not available.
+
+        Call `close` also if this fails or is cancelled.
+        """
         self._zeroconf = AsyncZeroconf(interfaces=self._hosts)
+        self._opened.push_async_callback(self._zeroconf.async_close)
+        self._opened.push_async_callback(self._zeroconf.async_unregister_all_services)
         if self._text:
             own = AsyncServiceInfo(
                 SERVICE, self._name, port=0, properties=self._text, parsed_addresses=self._hosts, server=self._name
             )
             await self._zeroconf.async_register_service(own)
-        self._browser = AsyncServiceBrowser(self._zeroconf.zeroconf, SERVICE, handlers=[self._on_service_change])
+        browser = AsyncServiceBrowser(self._zeroconf.zeroconf, SERVICE, handlers=[self._on_service_change])
+        self._opened.push_async_callback(browser.async_cancel)
 
     async def close(self) -> None:
         """Withdraw the announcement and stop browsing."""
         for lookup in list(self._lookups):
             lookup.cancel()
-        await self._browser.async_cancel()
-        await self._zeroconf.async_unregister_all_services()
-        await self._zeroconf.async_close()
+        await self._opened.aclose()
 
     def _on_service_change(
         self, zeroconf: Zeroconf, service_type: str, name: str, state_change: ServiceStateChange

@@ -56,6 +56,7 @@ async def find_local_peers(
 ) -> None:
     """Announce this node by mDNS and feed the addresses of other local nodes, until `stack` closes.
 
+    mDNS starts again whenever this host's addresses change, because its sockets and its announcement depend on them.
     Raises ConfigError if the `discovery` extra is not installed.
     """
     try:
@@ -75,13 +76,38 @@ async def find_local_peers(
                 addresses.append(endpoint.address)
         feed(NameResolved("mdns", tuple(addresses)))
 
-    try:
-        hosts = local_ipv4_hosts([address.host for address in listening])
-        own = [str(Endpoint(NetAddress(host, listening[0].port), peer_id)) for host in hosts]
+    def read_hosts() -> tuple[list[str], list[str]]:
+        """Returns the hosts to announce, and those of the interfaces to search on."""
+        hosts = sorted(local_ipv4_hosts([address.host for address in listening]))
         # A node that listens on no IPv4 address announces nothing, but still searches on all interfaces.
-        peers = LocalPeers(hosts or local_ipv4_hosts([EVERY_HOST]), own, found)
-        await peers.start()
-    except OSError as error:
-        _log.warning("mDNS discovery in the local network could not start: %s", printable(str(error)))
-        return
-    stack.push_async_callback(peers.close)
+        return hosts, hosts or sorted(local_ipv4_hosts([EVERY_HOST]))
+
+    async def run_until_moved() -> None:
+        """Run mDNS on the current addresses, and return when they change. Raises OSError if it cannot run."""
+        known = announced, searched = read_hosts()
+        own = [str(Endpoint(NetAddress(host, listening[0].port), peer_id)) for host in announced]
+        peers = LocalPeers(searched, own, found)
+        try:
+            if searched:  # otherwise no network is up yet
+                await peers.start()
+            while read_hosts() == known:  # noqa: ASYNC110 (no portable event reports a new address)
+                await asyncio.sleep(ADDRESS_POLL_S)
+        finally:
+            await peers.close()
+
+    async def follow() -> None:
+        reported = None
+        while True:
+            try:
+                await run_until_moved()
+                reported = None
+            except OSError as error:
+                if str(error) != reported:
+                    reported = str(error)
+                    _log.warning("mDNS discovery in the local network could not start: %s", printable(reported))
+                await asyncio.sleep(ADDRESS_POLL_S)
+
+    task = asyncio.get_running_loop().create_task(follow())
+    # The stack first cancels the task, and then waits until the task has withdrawn the announcement.
+    stack.push_async_callback(asyncio.wait, [task])
+    stack.callback(task.cancel)

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import ifaddr
 import pytest
 
+from pychain.daemon.discovery import mdns, service
 from pychain.daemon.discovery.mdns import SERVICE, LocalPeers, local_ipv4_hosts
+from pychain.libp2p.keys import PeerId
+from pychain.p2p.netaddress import NetAddress
 from tests.conftest import Run
 from tests.daemon.process import Daemon
 
@@ -49,6 +53,51 @@ def test_wildcard_expands_to_interface_addresses_without_loopback(monkeypatch: p
     monkeypatch.setattr(ifaddr, "get_adapters", lambda: [ifaddr.Adapter("all", "all", addresses)])
     assert local_ipv4_hosts(["0.0.0.0", "::"]) == ["192.0.2.7"]
     assert local_ipv4_hosts([LOOPBACK, "::1"]) == [LOOPBACK]
+
+
+def test_mdns_follows_the_machines_addresses(
+    run: Run[None], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """The network comes up late, multicast fails twice on its first address, and then the address changes."""
+    machine: list[str] = []
+    events: asyncio.Queue[str] = asyncio.Queue()
+    errors = [OSError("no multicast")] * 2
+
+    class RecordedPeers:
+        def __init__(self, hosts: list[str], multiaddrs: list[str], found: object) -> None:
+            self.hosts = ",".join(hosts)
+            assert [address.split("/")[2] for address in multiaddrs] == hosts
+
+        async def start(self) -> None:
+            if errors:
+                raise errors.pop()
+            events.put_nowait(f"start {self.hosts}")
+
+        async def close(self) -> None:
+            await asyncio.sleep(0)
+            events.put_nowait(f"close {self.hosts}")
+
+    monkeypatch.setattr(service, "ADDRESS_POLL_S", 0.0)
+    monkeypatch.setattr(mdns, "LocalPeers", RecordedPeers)
+    monkeypatch.setattr(mdns, "local_ipv4_hosts", lambda listening: list(machine))
+
+    async def scenario() -> None:
+        async with AsyncExitStack() as stack:
+            await service.find_local_peers([NetAddress("0.0.0.0", 30700)], PeerId(bytes(32)), print, stack)
+            await asyncio.sleep(0)
+            machine[:] = ["192.0.2.7"]
+            expected = ["close ", "close 192.0.2.7", "close 192.0.2.7", "start 192.0.2.7"]
+            assert [await events.get() for _ in expected] == expected
+
+            machine[:] = ["192.0.2.8"]
+            assert [await events.get(), await events.get()] == ["close 192.0.2.7", "start 192.0.2.8"]
+            for _ in range(5):
+                await asyncio.sleep(0)
+            assert events.empty()
+        assert events.get_nowait() == "close 192.0.2.8"
+
+    run(scenario())
+    assert caplog.text.count("could not start: no multicast") == 1
 
 
 def test_service_name_is_that_of_libp2p() -> None:
