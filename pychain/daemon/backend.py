@@ -73,7 +73,7 @@ class DaemonProcess(Struct, frozen=True):
     transport: Transport
     stop: Callable[[], None]
     start_warnings: tuple[str, ...]
-    port_warnings: Callable[[], list[str]]
+    current_warnings: Callable[[], list[str]]
     prune_height: Callable[[], int | None]
     block_file_bytes: Callable[[], int]
     prune: Callable[[int], Coroutine[Any, Any, None]]
@@ -81,7 +81,7 @@ class DaemonProcess(Struct, frozen=True):
 
     @property
     def warnings(self) -> tuple[str, ...]:
-        return (*self.start_warnings, *self.port_warnings())
+        return (*self.start_warnings, *self.current_warnings())
 
     @property
     def addresses(self) -> tuple[NetAddress, ...]:

@@ -7,14 +7,17 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from pychain.api.hub import EventHub
 from pychain.base.errors import ConfigError
 from pychain.base.networks import MAX_SPEC_BYTES
 from pychain.chain.spec import parse_spec
 from pychain.daemon.closed import is_closed
 from pychain.daemon.closed.files import Member, read_manifest, read_membership
-from pychain.daemon.closed.restored import must_catch_up
+from pychain.daemon.closed.restored import must_catch_up, unmark_restored
 from pychain.daemon.settings import Settings, refuse_libp2p_options
 from pychain.daemon.web_settings import is_loopback
+from pychain.ledger.events import Notice
+from pychain.ledger.mining import CAUGHT_UP
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.roster import Membership
@@ -50,6 +53,19 @@ def load_membership(settings: Settings, identity_key: bytes) -> Membership:
     joined_at = None if member.joined_at is None else Endpoint(member.joined_at)
     waits = not settings.options.mine_alone and must_catch_up(settings.datadir)
     return Membership(member.credentials, identity_key, manifest, joined_at, must_catch_up=waits)
+
+
+def record_catch_up(datadir: Path, events: EventHub) -> None:
+    """Remove the marker of a restore when the node reports that it has caught up, or at once if no member is left."""
+
+    def on_notice(notice: Notice) -> None:
+        if notice.text == CAUGHT_UP:
+            unmark_restored(datadir)
+
+    if must_catch_up(datadir):
+        events.listen(on_notice, Notice)
+    else:
+        unmark_restored(datadir)
 
 
 def with_previous_spec(settings: Settings) -> Settings | None:

@@ -41,6 +41,7 @@ from pychain.daemon.net.transport import Transport
 from pychain.daemon.reporting.event_log import EventLog, logged_kinds
 from pychain.daemon.reporting.greeting import banner, startup_lines
 from pychain.daemon.reporting.log import close_log, reopen_log, set_up_log
+from pychain.daemon.reporting.shared_identity import SharedIdentityWarning
 from pychain.daemon.rlimit import raise_descriptor_limit
 from pychain.daemon.settings import Settings, unknown_variables
 from pychain.daemon.store.block_files import BlockFiles
@@ -63,6 +64,7 @@ from pychain.node.effects import (
     StartMining,
     StopMining,
 )
+from pychain.node.events import PeerUp
 from pychain.node.inputs import BlockMined, BodyDamaged, Input, Start, Stop
 from pychain.p2p.connections.secure_channel import channels
 from pychain.p2p.endpoint import Endpoint
@@ -274,6 +276,7 @@ class Daemon:
         self._watchdog = LoopWatchdog(self._loop, meters.lag.observe)
         self._apps: AppService | None = None
         self._stratum = self._create_stratum_server(descriptors // STRATUM_SHARE)
+        self._shared_identity = SharedIdentityWarning(identity.peer_id, engine.node.queries.peers)
         machine = DaemonProcess(
             name=settings.datadir.name,
             node_id=identity.peer_id,
@@ -287,7 +290,7 @@ class Daemon:
             transport=self._transport,
             stop=self._stop_wanted.set,
             start_warnings=(*warnings, *engine.warnings),
-            port_warnings=self._api_ports.warnings,
+            current_warnings=lambda: [*self._api_ports.warnings(), *self._shared_identity.warnings()],
             invited=lambda: _invited(directory.path),
             prune_height=prune_height_getter(engine),
             block_file_bytes=BlockFiles(directory.path / BLOCKS_DIRECTORY).total_bytes,
@@ -327,7 +330,7 @@ class Daemon:
             self._directory.keep_spec(self._settings.spec_text)
         # The loaded header index lives as long as the node. Scanning it in every full collection would stall the loop.
         gc.freeze()
-        self._events.listen(EventLog().log, *logged_kinds())
+        self._listen_to_events()
         self._watchdog.start()
         self._stack.callback(self._watchdog.stop)
         self._stack.push_async_callback(self._engine.workers.close)
@@ -361,6 +364,15 @@ class Daemon:
             _log.info("%s", line)
         if self._api_ports.has_changing_address or self._api_ports.certificate is not None:
             self._stack.callback(self.context.backend.spawn(self._follow_api_ports(ready)).cancel)
+
+    def _listen_to_events(self) -> None:
+        """Log the node's events, and handle the events that follow a restore."""
+        self._events.listen(EventLog().log, *logged_kinds())
+        self._events.listen(self._shared_identity.on_peer_up, PeerUp)
+        if is_closed(self._directory.path):
+            from pychain.daemon.closed_start import record_catch_up
+
+            record_catch_up(self._directory.path, self._events)
 
     async def _follow_api_ports(self, ready: Ready) -> None:
         """Reload the certificate on SIGHUP. Keep it and the URLs current in `ready.json`, which commands read."""

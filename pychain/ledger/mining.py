@@ -37,6 +37,8 @@ WAITS_FOR_MEMBER = (
     "could replace theirs. Start a member's node, or connect to one with `pychain peers add HOST:PORT`. If no member "
     "has later blocks, use --mine-alone"
 )
+CAUGHT_UP = "this restored node has caught up with a member, and may mine again"
+"""At this notice the daemon records that later starts need not wait."""
 TRANSFERS_PER_TURN = 2_500
 """Transfers considered for a template in one turn, a few ms of Python."""
 
@@ -122,10 +124,9 @@ class Mining:
 
     def on_first_catch_up(self) -> None:
         """End the wait of a restored node, because it now has all blocks of a peer."""
-        if self.effort.must_catch_up:
-            self.effort.must_catch_up = False
-            self._outbox.publish(Notice("info", "this restored node has caught up with a member, and may mine again"))
-            self._wake(0)
+        self.effort.must_catch_up = False
+        self._outbox.publish(Notice("info", CAUGHT_UP))
+        self._wake(0)
 
     def set_has_peer(self, has_peer: bool) -> None:
         """Start or pause the search in this turn, because the node has got its first peer or lost its last one."""

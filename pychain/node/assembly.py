@@ -173,6 +173,9 @@ class Parts:
     def _is_mining_wanted(self, now: Now) -> bool:
         return self.mining.is_wanted(now)
 
+    def _mining_warnings(self) -> list[str]:
+        return self.mining.warnings()
+
     def _make_transfer_relay(self) -> None:
         """Create the parts that announce, request and relay transfers."""
         ledger, peers, hides = self.ledger, self.peers, not self._config.rulebook.spec.dev
@@ -221,6 +224,7 @@ class Parts:
             self.clocks,
             ask_headers=self.sync.ask_headers,
             mines=self._is_mining_wanted,
+            mining_warnings=self._mining_warnings,
             has_addresses=self._has_addresses_to_dial,
         )
 
@@ -372,9 +376,10 @@ class Parts:
         config, ledger, peers, outbox = self._config, self.ledger, self.peers, self.outbox
         pace = Pace(config.rulebook.spec, config.mine_interval_s, self._random())
         effort = Effort(config.rulebook.spec.spacing_s, config.mine_load, mines_alone=config.mine_alone)
-        effort.must_catch_up = config.membership is not None and config.membership.must_catch_up
         self.mining = Mining(ledger, pace, config.mine_to, refreshes=config.refreshes_template, effort=effort)
-        self.sync.outage.on_first_catch_up = self.mining.on_first_catch_up
+        if config.membership is not None and config.membership.must_catch_up:
+            effort.must_catch_up = True
+            self.sync.outage.on_first_catch_up = self.mining.on_first_catch_up
         tables: dict[str, Table] = {"bans": self.misbehaviour, "anchors": self.slots.anchors}
         if self.dialler is not None:
             tables["members"] = self.dialler

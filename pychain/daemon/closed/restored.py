@@ -6,14 +6,10 @@ blocks would compete with theirs, and could replace them. The marker is a file, 
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import os
-from collections.abc import Callable
-from contextlib import suppress
 from os.path import lexists
 from pathlib import Path
-from typing import Final
 
 from pychain.base.errors import PychainError, format_os_error
 from pychain.daemon.closed import holds_network_key
@@ -23,9 +19,6 @@ from pychain.system.layout import CATCH_UP_MARKER, INVITED_FILE
 from pychain.system.owners import give_to_owner
 
 _log = logging.getLogger(__name__)
-
-_CHECK_S: Final = 0.5
-"""How often a restored node checks whether it has caught up."""
 
 
 def mark_restored(directory: Path) -> None:
@@ -58,15 +51,9 @@ def _may_have_members(datadir: Path) -> bool:
         return True
 
 
-async def unmark_when_caught_up(datadir: Path, has_caught_up: Callable[[], bool]) -> None:
-    """Remove the marker as soon as it no longer applies. A node runs this as a task, and cancels it when it stops."""
-    if must_catch_up(datadir):
-        with suppress(asyncio.CancelledError):
-            while not has_caught_up():  # noqa: ASYNC110 - the node publishes no event for this
-                await asyncio.sleep(_CHECK_S)
-        if not has_caught_up():
-            return
+def unmark_restored(datadir: Path) -> None:
+    """Remove the marker, if there is one. A failure is only logged, because it is safe to wait again."""
     try:
         (datadir / CATCH_UP_MARKER).unlink(missing_ok=True)
     except OSError as error:
-        _log.warning("the node will wait for a member again at its next start: %s", format_os_error(error))
+        _log.warning("the node may wait for a member again at its next start: %s", format_os_error(error))

@@ -31,10 +31,8 @@ class PeerOutage:
         """Returns whether this node has an address to dial. The node's assembly sets it."""
         self.download: MempoolDownload | None = None
         """The second step. The node's assembly sets it."""
-        self.has_caught_up = False
-        """Whether the node has had all blocks of a peer on its disk, at some time since its start."""
-        self.on_first_catch_up: Callable[[], None] = lambda: None
-        """Called when `has_caught_up` becomes true. The node's assembly sets it."""
+        self.on_first_catch_up: Callable[[], None] | None = None
+        """Called once, when all blocks of a peer are on the disk. The node's assembly sets it for a restored node."""
         self._has_had_peer = False
         self._count = 0
         """The number of outages since the start."""
@@ -58,9 +56,9 @@ class PeerOutage:
             self._reset_download()
             return
         self._has_had_peer = True
-        if not self.has_caught_up and self._has_all_blocks_of_a_peer():
-            self.has_caught_up = True
+        if self.on_first_catch_up is not None and self._has_all_blocks_of_a_peer():
             self.on_first_catch_up()
+            self.on_first_catch_up = None
         if self._name is None:
             return
         if self._ledger.is_behind():

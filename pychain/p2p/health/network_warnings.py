@@ -75,12 +75,14 @@ class NetworkWarnings(Manager):
         *,
         ask_headers: Callable[[int, Now], None],
         mines: Callable[[Now], bool],
+        mining_warnings: Callable[[], list[str]],
         has_addresses: Callable[[], bool],
     ) -> None:
         """Create the manager.
 
         ask_headers: requests the headers of a peer again.
         mines: returns whether this node or an external miner is mining on this node's chain.
+        mining_warnings: returns a warning while the miner of a restored node waits for a member.
         has_addresses: returns whether this node has any address to dial.
         """
         self._tree = ledger.tree
@@ -94,6 +96,7 @@ class NetworkWarnings(Manager):
         self._has_addresses = has_addresses
         self._upgrade_signalling = upgrade_signalling
         self._mines = mines
+        self._mining_warnings = mining_warnings
         self._has_had_peer = False
         self._failed_dial = ""
         """The latest dial that failed since this node had a peer, as text for the log."""
@@ -115,6 +118,7 @@ class NetworkWarnings(Manager):
         lines += self._clocks.warnings()
         lines += self._future_blocks.warnings(self._now)
         lines += self._reorganisations.warnings(self._now)
+        lines += self._mining_warnings()
         return lines if self._alone_warning is None else [*lines, self._alone_warning]
 
     def sync_problem(self) -> SyncProblem | None:

@@ -1,0 +1,105 @@
+"""A restored administrator does not mine until the node has caught up with a member."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from pychain.chain.address import encode_address
+from pychain.daemon.closed.restored import mark_restored
+from pychain.daemon.closed_start import load_membership
+from pychain.daemon.settings import load_settings
+from pychain.ledger.mining import WAITS_FOR_MEMBER
+from pychain.system.layout import CATCH_UP_MARKER
+from pychain.wallet.keys import dev_key
+from tests.cli.run import EXIT_FAILURE, Shell
+from tests.daemon.process import Daemon
+from tests.support.applications import write_office_spec
+
+ADMIN = ("--datadir", "admin")
+INVITE = ("network", "invite", "anna", "--host", "127.0.0.1:1", *ADMIN)
+
+
+@pytest.fixture
+def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
+    """A shell in a directory that has the data directory `admin` of a new closed network."""
+    monkeypatch.chdir(tmp_path)
+    shell = Shell(capsys)
+    shell.ok("network", "close", "--network", str(write_office_spec(tmp_path)), *ADMIN)
+    return shell
+
+
+def back_up_and_restore(shell: Shell, source: str, target: str) -> str:
+    shell.ok("backup", f"{target}.tar", "--datadir", source)
+    return shell.ok("restore", f"{target}.tar", "--datadir", target).out
+
+
+def waits(datadir: str, **options: bool) -> bool:
+    return load_membership(load_settings({"datadir": datadir, **options}), bytes(32)).must_catch_up
+
+
+def test_administrator_with_members_waits_after_each_restore_unless_told_to_mine_alone(shell: Shell) -> None:
+    shell.ok(*INVITE)
+    assert not waits("admin")
+    shown = back_up_and_restore(shell, "admin", "new")
+    assert "does not mine until" in shown
+    assert "mine-alone" not in shown
+    assert [waits("new"), waits("new", mine_alone=False), waits("new", mine_alone=True)] == [True, True, False]
+    back_up_and_restore(shell, "new", "newer")
+    assert waits("newer")
+
+
+def test_network_of_one_node_does_not_wait(shell: Shell) -> None:
+    assert "lists no member" in back_up_and_restore(shell, "admin", "new")
+    shell.ok("network", "invite", "anna", "--host", "127.0.0.1:1", "--datadir", "new")
+    assert not waits("new")
+
+
+@pytest.mark.parametrize("content", [None, b"damaged"])
+def test_administrator_waits_if_the_invited_names_are_unknown(shell: Shell, content: bytes | None) -> None:
+    Path("admin/invited.json").unlink()
+    if content is not None:
+        Path("admin/invited.json").write_bytes(content)
+    mark_restored(Path("admin"))
+    assert waits("admin")
+
+
+def test_refusal_names_the_directory_behind_a_link(shell: Shell, tmp_path: Path) -> None:
+    shell.ok("backup", "b.tar", *ADMIN)
+    Path("link").symlink_to("admin")
+    refusal = shell.fails(EXIT_FAILURE, "restore", "b.tar", "--datadir", "link")
+    assert f"keep this link, and move the contents of {tmp_path.resolve() / 'admin'} away" in refusal
+
+
+@pytest.mark.wide
+def test_restored_node_mines_on_the_members_chain_also_after_a_restart(shell: Shell, tmp_path: Path) -> None:
+    payee = encode_address(load_settings({"datadir": "admin"}).spec.hrp, dev_key(0).public_key)
+    Path("invitation").write_text(shell.ok(*INVITE).out)
+    back_up_and_restore(shell, "admin", "new")
+    join = ("network", "join", "--invitation-file", "invitation", "--host")
+    with Daemon(tmp_path / "admin").wait_ready() as old:
+        shell.ok(*join, old.p2p, "--datadir", "anna")
+    shutil.rmtree("admin")
+
+    with Daemon(tmp_path / "new", mine=payee).wait_ready() as node:
+        # Somebody who joins has no chain, and so is nobody to catch up with.
+        shell.ok(*join, node.p2p, "--datadir", "joined")
+        assert "was restored from a backup" in shell.ok("status", "--datadir", "new").out
+        assert WAITS_FOR_MEMBER in node.log
+        assert node.height == 0
+        node.stop()
+    with Daemon(tmp_path / "anna").wait_ready() as anna, Daemon(tmp_path / "new", mine=payee).wait_ready() as node:
+        last = anna.rpc("generatetoaddress", 3, payee)[-1]
+        assert WAITS_FOR_MEMBER in node.rpc("getblockchaininfo")["warnings"]
+        assert node.height == 0
+        shell.ok("peers", "add", anna.p2p, "--datadir", "new")
+        node.wait_until(lambda: node.height > 3)
+        assert node.rpc("getblockhash", 3) == last
+        assert WAITS_FOR_MEMBER not in node.rpc("getblockchaininfo")["warnings"]
+        node.stop()
+    assert not Path("new", CATCH_UP_MARKER).exists()
+    with Daemon(tmp_path / "new", mine=payee).wait_ready() as node:
+        height = node.height
+        node.wait_until(lambda: node.height > height)
