@@ -26,6 +26,16 @@ from pychain.consensus.state import Account, Reward
 REINDEX_ADVICE = "Run `pychain chain reindex` to rebuild it from the blocks"
 """The last sentence of every message about a damaged or missing state."""
 
+MEND_ADVICE = "To mend it, stop the node and run `pychain chain import FILE` with an export that has the block"
+"""The last sentence of every message about a damaged block."""
+
+NO_BLOCK_FILES_ADVICE = (
+    "If the block files are on another disk, mount it. If they are lost, restore a backup with `pychain restore FILE "
+    "--datadir NEW`. Without a backup, run `pychain chain reindex --allow-loss`, and let peers or `pychain chain "
+    "import` supply the blocks"
+)
+"""The end of every message about a chain whose block files are all missing."""
+
 
 class StoreError(OSError):
     """The store cannot be read or written, or is closed.
@@ -63,7 +73,7 @@ class DamagedBlockError(StoreError):
 
     def __init__(self, block_hash: bytes, fault: str, where: str = "") -> None:
         """`fault` describes the damage. `where` is the location on disk, in the form ` in FILE ...`, or empty."""
-        super().__init__(f"block {hash_hex(block_hash)}{where} is damaged: {fault}")
+        super().__init__(f"block {hash_hex(block_hash)}{where} is damaged: {fault}. {MEND_ADVICE}")
         self.block_hash = block_hash
 
 

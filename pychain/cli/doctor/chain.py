@@ -9,12 +9,14 @@ from pychain.base.errors import ConfigError
 from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
 from pychain.cli.output import progress
 from pychain.daemon.datadir import is_in_use
-from pychain.ledger.store import REINDEX_ADVICE
+from pychain.ledger.store import MEND_ADVICE, NO_BLOCK_FILES_ADVICE, REINDEX_ADVICE
 
 
 def check_chain(directory: Path) -> Iterator[Finding]:
     """Check the store in a data directory, if it has one. No file is changed."""
-    from pychain.daemon.store.inspection import check_store  # imported late, because LMDB is slow to load
+    # These are imported late, because LMDB is slow to load.
+    from pychain.daemon.store.block_files import BlockFiles
+    from pychain.daemon.store.inspection import check_store
 
     try:
         with progress("checking", "rows") as bar:
@@ -34,7 +36,12 @@ def check_chain(directory: Path) -> Iterator[Finding]:
         yield failed_finding("state", fault, "`pychain chain reindex` rebuilds it from the blocks")
     elif report.height is not None:
         yield ok_finding("state", f"no damage found, at height {report.height:,}")
-    if report.damaged_blocks:
+    if report.damaged_blocks and not BlockFiles(directory / "blocks").exist():
+        yield failed_finding("blocks", f"{directory / 'blocks'} has no block files", NO_BLOCK_FILES_ADVICE)
+    elif report.damaged_blocks:
         others = ", and so are other blocks" if report.damaged_blocks[1:] else ""
-        advice = "`pychain chain verify --blocks 0` makes a running node fetch it from a peer; else restore a backup"
-        yield failed_finding("blocks", report.damaged_blocks[0] + others, advice)
+        advice = (
+            "`pychain chain import FILE` mends it from an export, and `pychain chain verify --blocks 0` makes a "
+            "running node fetch it from a peer"
+        )
+        yield failed_finding("blocks", report.damaged_blocks[0].removesuffix(f". {MEND_ADVICE}") + others, advice)

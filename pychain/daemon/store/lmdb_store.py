@@ -21,8 +21,9 @@ merges the sorted runs of the indexes (see `runs`).
 **Visibility.** The node's reads see a commit only after `advance`, so that the state does not change in the middle of a
 turn. Bodies are visible as soon as they are committed. `environment` describes one harmless exception.
 
-**Damage.** Every row has a checksum (see `checked_table`), and so has every body. A damaged body can be downloaded
-again. A damaged row is reported to `on_damage`, because the node must stop until `pychain chain reindex` has run.
+**Damage.** Every row has a checksum (see `checked_table`), and so has every body. A damaged body can be downloaded or
+imported again. A damaged row is reported to `on_damage`, because the node must stop until `pychain chain reindex` has
+run.
 
 **Failures.** After a failed commit or sweep, nothing more is written until the store is reopened, because only
 reopening shows what reached the disk.
@@ -116,7 +117,8 @@ class LmdbStore:
         stored: for a store that is rebuilt from its block files. Returns where a body is, by its hash. The store then
             leaves the block files as they are.
 
-        Raises StoreRefusedError if the directory holds another chain or format, and StoreError if it cannot be used.
+        Raises StoreRefusedError if the directory holds another chain or format, or has lost its index or all its block
+        files. Raises StoreError if it cannot be used.
         """
         self._files = BlockFiles(directory / "blocks", roll_bytes)
         self._stored = stored
@@ -141,11 +143,10 @@ class LmdbStore:
 
     def _open_environment(self, directory: Path, state: Path, map_bytes: int) -> None:
         """Open LMDB's files, which are created unless that would hide the loss of an index."""
-        if not self._read_only:
-            make_directory(directory / "blocks")
         if not schema.has_data_file(state):
             self._require_new_store(directory)
-        if not self._read_only:
+            # An index must not be created while `blocks` is a link to a disk that is not mounted.
+            make_directory(directory / "blocks")
             make_directory(state)
         self._environment = Environment(state, read_only=self._read_only, map_bytes=map_bytes)
 
@@ -169,6 +170,10 @@ class LmdbStore:
         if self._read_only:
             return version
         schema.require_closed_files(environment, tables, version, closed=closed)
+        # New blocks would go to the mount point of a missing disk, and disappear when the disk is back.
+        if self._stored is None:
+            schema.require_block_files(environment, tables, genesis_hash, self._files)
+        make_directory(directory / "blocks")
         if version != SCHEMA:
             map_bytes = environment.map_bytes()
             migrate(environment, tables, version, self._files)

@@ -14,13 +14,13 @@ from msgspec import Struct
 from pychain.base.formats import NewerFormatError
 from pychain.chain.hashes import hash_hex
 from pychain.daemon.closed import REPAIR_ADVICE
-from pychain.daemon.store.block_files import START, Position
+from pychain.daemon.store.block_files import START, BlockFiles, Position
 from pychain.daemon.store.checked_table import CheckedTable
 from pychain.daemon.store.environment import DATA_FILE, SMALL_MAP_BYTES, Environment
 from pychain.daemon.store.errors import StoreRefusedError
 from pychain.daemon.store.legacy_tables import OLD_CLOSED_SCHEMA, OLD_SCHEMAS, RUNS_SCHEMA, OldTable, old_name
-from pychain.daemon.store.records import encode_end, number_key
-from pychain.ledger.store import REINDEX_ADVICE, DamagedStoreError
+from pychain.daemon.store.records import decode_end, encode_end, number_key
+from pychain.ledger.store import NO_BLOCK_FILES_ADVICE, REINDEX_ADVICE, DamagedStoreError
 
 SCHEMA = 8
 """The format version of a store. Every change to a row or file format needs a new version."""
@@ -170,6 +170,19 @@ def no_store(directory: Path, *, has_blocks: bool) -> StoreRefusedError:
         missing = f"{directory / 'state' / DATA_FILE} is missing or empty"
         return StoreRefusedError(f"{directory} has block files without their index: {missing}. {REINDEX_ADVICE}")
     return StoreRefusedError(f"{directory} holds no store: no node has used it as its data directory")
+
+
+def require_block_files(environment: Environment, tables: Tables, genesis_hash: bytes, files: BlockFiles) -> None:
+    """Raises StoreRefusedError if the index has blocks after genesis, but all block files are missing.
+
+    Pruning never deletes the last file. A chain of only genesis needs no file, because the spec has that block.
+    """
+    tip, end = environment.newest.get(tables.meta, TIP), environment.newest.get(tables.meta, END)
+    if tip and tip != genesis_hash and end is not None and not files.exist() and decode_end(end)[0] != START:
+        raise StoreRefusedError(
+            f"{files.path(0).parent} has no block files, but {environment.directory} has the index of a chain. "
+            f"{NO_BLOCK_FILES_ADVICE}"
+        )
 
 
 def has_data_file(state: Path) -> bool:
