@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -235,12 +236,19 @@ def import_(context: Context, file: Path) -> None:
         zstdcat chain.dat.zst | pychain chain import - --datadir copy
     """
     from pychain.daemon.chain_files.importing import import_chain
+    from pychain.daemon.chain_files.replaced import counted
 
     with progress("loading", "bytes") as bar:
         done = import_chain(context.settings, file, lambda at: bar(at.read_bytes, at.file_bytes))
     if context.json:
-        print_json({"height": done.height, "best": done.is_best})
-    elif done.is_best:
+        replaced = None if done.replaced is None else asdict(done.replaced)
+        print_json({"height": done.height, "best": done.is_best, "mended": done.mended, "replaced": replaced})
+        return
+    if done.mended:
+        click.echo(f"mended {counted(done.mended, 'damaged block')}")
+    if done.replaced is not None:
+        warn(done.replaced.describe())
+    if done.is_best:
         click.echo(f"the chain ends at height {done.height:,} now")
     else:
         click.echo(f"the file's chain has no more work than ours, so it is kept as a branch at height {done.height:,}")

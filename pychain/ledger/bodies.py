@@ -50,6 +50,8 @@ Blocks share a job because a job costs several times as much as connecting a sma
 """
 MAX_REPAIRS = 256
 """The most damaged bodies that are downloaded again at a time. Further ones are reported again by their next reader."""
+NO_PEER_ADVICE = "If no peer has it, stop the node and run `pychain chain import FILE` with an export that has it"
+"""The last sentence of a message about a block that must be downloaded again."""
 _BODY = int(Status.BODY)
 
 
@@ -163,6 +165,14 @@ class Bodies:
     def in_repair(self) -> tuple[bytes, ...]:
         """Hashes of damaged bodies that have not been fetched again yet."""
         return tuple(self._in_repair)
+
+    def warnings(self) -> list[str]:
+        """Returns a warning while a damaged body has not been fetched again."""
+        heights = [entry.height for entry in map(self._tree.get, self._in_repair) if entry is not None]
+        if not heights:
+            return []
+        others = ", and so are other blocks" if heights[1:] else ""
+        return [f"block {min(heights)} is damaged on the disk{others}. {NO_PEER_ADVICE}"]
 
     @property
     def verifying(self) -> int:

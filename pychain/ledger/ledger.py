@@ -40,7 +40,7 @@ from pychain.consensus.rules import Blame, Rule, RuleError
 from pychain.consensus.semantic import ReadTransfer, read_transfers
 from pychain.consensus.state import Reward, genesis_accounts
 from pychain.ledger.activation import Activation, Finality
-from pychain.ledger.bodies import Bodies
+from pychain.ledger.bodies import NO_PEER_ADVICE, Bodies
 from pychain.ledger.commits import Commits
 from pychain.ledger.events import BlockRefused, Notice
 from pychain.ledger.headers import HeaderIntake
@@ -216,7 +216,7 @@ class Ledger:
 
     def _warn_lost_body(self, entry: Entry, how: str) -> None:
         """Warn that a block's body must be downloaded again. `how` describes what happened to it."""
-        text = f"block {entry.height} ({hash_hex(entry.hash)}) {how} and will be fetched again"
+        text = f"block {entry.height} ({hash_hex(entry.hash)}) {how} and will be fetched again. {NO_PEER_ADVICE}"
         self.outbox.publish(Notice("warning", text))
 
     def commit(self, *, at_once: bool = False, hold: bool = False) -> None:

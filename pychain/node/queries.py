@@ -223,6 +223,7 @@ class Queries:
             self._ledger.stored_rules,
             self._ledger.finality,
             self._ledger.suspects,
+            self._ledger.bodies,
             self._sync,
             self._network_warnings,
             self._refusals,

@@ -21,6 +21,7 @@ from tests.daemon.process import Daemon
 
 SPEC = packaged_spec("dev")
 MINER = encode_address(SPEC.hrp, dev_key(9).public_key)
+UNCHANGED = {"mended": 0, "replaced": None}
 
 
 @pytest.fixture(scope="module")
@@ -60,7 +61,10 @@ def read_chain_state(directory: Path) -> tuple[bytes | None, list[tuple[int, int
 def test_empty_chain_can_be_exported_and_imported(shell: Shell, exported: Path, tmp_path: Path) -> None:
     empty, new, full = tmp_path / "empty.dat", str(tmp_path / "new"), str(tmp_path / "full")
     empty.touch()
-    assert shell.ok("chain", "import", str(empty), "--datadir", new, "--json").json == {"height": 0, "best": True}
+    assert (
+        shell.ok("chain", "import", str(empty), "--datadir", new, "--json").json
+        == {"height": 0, "best": True} | UNCHANGED
+    )
     assert shell.ok("chain", "export", str(tmp_path / "again.dat"), "--datadir", new, "--json").json["bytes"] == 0
     shell.ok("chain", "import", str(exported), "--datadir", full)
     assert shell.ok("chain", "import", str(empty), "--datadir", full).out == "the chain ends at height 30 now\n"
@@ -73,6 +77,7 @@ def test_import_reproduces_the_exported_chain_state(shell: Shell, node: Daemon, 
     assert shell.ok("chain", "import", str(exported), "--datadir", str(copy), "--json").json == {
         "height": 30,
         "best": True,
+        **UNCHANGED,
     }
 
 
@@ -99,7 +104,10 @@ def test_import_keeps_the_good_blocks_of_a_damaged_file(
 def test_import_accepts_a_file_that_has_the_chain_twice(shell: Shell, exported: Path, tmp_path: Path) -> None:
     twice, copy = tmp_path / "twice.dat", str(tmp_path / "copy")
     twice.write_bytes(2 * exported.read_bytes())
-    assert shell.ok("chain", "import", str(twice), "--datadir", copy, "--json").json == {"height": 30, "best": True}
+    assert (
+        shell.ok("chain", "import", str(twice), "--datadir", copy, "--json").json
+        == {"height": 30, "best": True} | UNCHANGED
+    )
 
 
 def test_export_can_be_piped_into_import(node: Daemon, tmp_path: Path) -> None:
@@ -126,6 +134,7 @@ def test_import_names_an_invalid_block_and_keeps_earlier_blocks(shell: Shell, ex
     assert shell.ok("chain", "import", str(exported), "--datadir", str(copy), "--json").json == {
         "height": 30,
         "best": True,
+        **UNCHANGED,
     }
 
 

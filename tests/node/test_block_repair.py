@@ -56,6 +56,19 @@ def test_damaged_body_is_fetched_from_a_peer_and_stored_again() -> None:
     assert peer.wanted(BLOCK) == [blocks["a11"].hash], "the repaired block is not requested again"
 
 
+def test_damaged_body_is_a_warning_until_it_is_repaired() -> None:
+    blocks = Blocks("genesis - a1..a40")
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a40"))
+    node.deliver(BodyDamaged(blocks["a11"].hash))
+    (warning,) = [line for line in node.node.queries.warnings() if "damaged" in line]
+    assert warning.startswith("block 11 is damaged on the disk")
+    assert "pychain chain import" in warning
+    node.connect_chain_peer(blocks.up_to("a40"))
+    node.wait(SCHEDULING_S)
+    assert warning not in node.node.queries.warnings()
+
+
 def test_wrong_body_does_not_repair_the_block() -> None:
     blocks = Blocks("genesis - a1..a40")
     node = NodeWithChain()

@@ -15,6 +15,7 @@ import pytest
 from pychain.base.entropy import Random
 from pychain.chain.hashes import hash_hex
 from pychain.consensus.rulebook import Rulebook
+from pychain.ledger.bodies import NO_PEER_ADVICE
 from pychain.ledger.store import Batch, DamagedBlockError
 from pychain.node.events import NewTip, Notice
 from pychain.sim.disk import COMMIT_NS, SLOW_FACTOR, Disk, DiskFaults
@@ -110,7 +111,9 @@ def test_damaged_body_is_fetched_again_from_a_peer() -> None:
     world.run_until(lambda: is_readable(follower.disk, entry.hash), 60)
     assert follower.body(entry.hash) == raw
     notices = [event.text for event in follower.events if isinstance(event, Notice)]
-    assert notices == [f"block 3 ({hash_hex(entry.hash)}) is damaged on the disk and will be fetched again"]
+    assert notices == [
+        f"block 3 ({hash_hex(entry.hash)}) is damaged on the disk and will be fetched again. {NO_PEER_ADVICE}"
+    ]
 
 
 def test_damaged_body_is_detected_when_a_peer_requests_it() -> None:
@@ -139,7 +142,7 @@ def test_damage_found_at_startup_is_repaired_without_a_read() -> None:
     follower.disk.damage(tip.hash)
     follower.start()
     assert [event.text for event in follower.events if isinstance(event, Notice)] == [
-        f"block {tip.height} ({hash_hex(tip.hash)}) is damaged on the disk and will be fetched again"
+        f"block {tip.height} ({hash_hex(tip.hash)}) is damaged on the disk and will be fetched again. {NO_PEER_ADVICE}"
     ]
     world.run_until(lambda: is_readable(follower.disk, tip.hash), 60)
 

@@ -19,6 +19,8 @@ from pychain.api.meters import Meters
 from pychain.base.errors import PychainError
 from pychain.chain.header import HEADER_BYTES, PREV_HASH
 from pychain.daemon.chain_files.format import RECORD_BYTES, ChainFileError, read_chain
+from pychain.daemon.chain_files.mending import Mender
+from pychain.daemon.chain_files.replaced import Replaced, counted, find_replaced
 from pychain.daemon.datadir import DataDirectory
 from pychain.daemon.engine.engine import Engine, disk_limits
 from pychain.daemon.interpreter import BATCH_TUNING
@@ -64,10 +66,14 @@ class Imported:
 
     height: the height of the durable tip.
     is_best: True if the file's last block is in the active chain. Otherwise it is stored on a branch with less work.
+    mended: the number of damaged stored blocks that were written again.
+    replaced: the blocks and transfers that have left the active chain, if any.
     """
 
     height: int
     is_best: bool
+    mended: int = 0
+    replaced: Replaced | None = None
 
 
 def import_chain(settings: Settings, path: Path, report: Callable[[Progress], None]) -> Imported:
@@ -143,43 +149,70 @@ class Loader:
 
 
 async def _load(settings: Settings, source: BinaryIO, file_bytes: int, report: Callable[[Progress], None]) -> Imported:
-    """Start an engine, submit the file's blocks chunk by chunk, and stop the engine.
+    """Start an engine, submit the file's blocks, and stop the engine.
 
     A damaged record raises ChainFileError only after the blocks before it are committed. Raises ImportFailedError if a
-    block is rejected or the node fails.
+    block is rejected or the node fails. Both errors also describe the stored blocks that were mended or replaced.
     """
     async with AsyncExitStack() as stack:
         loader = Loader(settings, stack)
-        driver = loader.engine.driver
-        driver.feed(Start())
-        waiting: deque[asyncio.Task[None]] = deque()
+        driver, chain, store = loader.engine.driver, loader.engine.node.queries, loader.engine.store
+        old_tip, mender = chain.tip, Mender(chain, store)
         chunks = _Chunks(read_chain(source, settings.spec.genesis_hash, settings.spec.largest_block_bytes))
+        mender.mend_genesis()
+        refusal = None
+        driver.feed(Start())
         try:
-            for chunk, is_continuation in chunks:
-                # Another branch waits for the verdict on the blocks before it, so that the import ends at a fault.
-                while waiting and not is_continuation:
-                    await waiting.popleft()
-                waiting.append(asyncio.create_task(loader.submit_blocks(chunk)))
-                # Yield to the event loop, so that the chunk is submitted before the next blocking read.
-                await asyncio.sleep(0)
-                # Waiting for the oldest chunk limits how much of the file is in memory.
-                while len(waiting) >= CHUNKS_AHEAD:
-                    await waiting.popleft()
-                report(Progress(loader.height, chunks.read_bytes, file_bytes))
-            for task in waiting:
-                await task
+            await _submit(
+                chunks, loader, mender, lambda: report(Progress(loader.height, chunks.read_bytes, file_bytes))
+            )
+        except ImportFailedError as error:
+            refusal = str(error)
         finally:
-            for task in waiting:
-                task.cancel()
             driver.feed(Stop())
             fault = await driver.ended
-        if fault is not None:
-            raise ImportFailedError(fault)
+        done = Imported(loader.height, loader.is_best, mender.count, find_replaced(chain, store, old_tip))
+        if failure := refusal or fault:
+            raise ImportFailedError(failure + _describe_changes(done))
         if chunks.fault is not None:
             before = f"; the blocks before it are imported, up to height {loader.height:,}" if chunks.read_bytes else ""
-            raise ChainFileError(f"{chunks.fault}{before}")
+            raise ChainFileError(f"{chunks.fault}{before}{_describe_changes(done)}")
         report(Progress(loader.height, file_bytes, file_bytes))
-        return Imported(loader.height, loader.is_best)
+        return done
+
+
+async def _submit(chunks: _Chunks, loader: Loader, mender: Mender, report: Callable[[], None]) -> None:
+    """Mend and submit the blocks chunk by chunk. Raises ImportFailedError if one is rejected."""
+    waiting: deque[asyncio.Task[None]] = deque()
+    try:
+        for chunk, is_continuation in chunks:
+            # Another branch waits for the verdict on the blocks before it, so that the import ends at a fault.
+            while waiting and not is_continuation:
+                await waiting.popleft()
+            if (refused := mender.mend(chunk)) is not None:
+                entry, error = refused
+                raise ImportFailedError(
+                    f"block {entry.height:,} is damaged in the data directory, and its copy in the file is refused: "
+                    f"{error}. Import another export"
+                )
+            waiting.append(asyncio.create_task(loader.submit_blocks(chunk)))
+            # Yield to the event loop, so that the chunk is submitted before the next blocking read.
+            await asyncio.sleep(0)
+            # Waiting for the oldest chunk limits how much of the file is in memory.
+            while len(waiting) >= CHUNKS_AHEAD:
+                await waiting.popleft()
+            report()
+        for task in waiting:
+            await task
+    finally:
+        for task in waiting:
+            task.cancel()
+
+
+def _describe_changes(done: Imported) -> str:
+    """Returns the end of an error message, about the stored blocks that were mended or replaced before the error."""
+    mended = f". The import has mended {counted(done.mended, 'damaged block')}" if done.mended else ""
+    return mended + ("" if done.replaced is None else f". Up to there, {done.replaced.describe()}")
 
 
 class _Chunks:

@@ -50,6 +50,9 @@ _LOSS_ADVICE: Final = (
     "can still return the old txid without paying, so check it with `gettransferstatus`. Keep your last backup under "
     "another name, because it may have these blocks and the next backup would replace it"
 )
+_MEND_ADVICE: Final = (
+    "If state/ is intact, `pychain chain import FILE` mends damaged blocks from an export, with no loss"
+)
 _RESTORE_ADVICE: Final = "Restore a backup with `pychain restore FILE --datadir NEW`"
 
 
@@ -165,9 +168,10 @@ async def _build(
             raise PychainError(f"{fault}; nothing was changed, and the command can be run again")
         loss = find_loss(chain, old, blocks, files, loader.refused)
         if loss is not None and loss.is_certain and not allow_loss:
+            mend = "" if blocks.first_gap is None or not files.exist() else f". {_MEND_ADVICE}"
             raise PychainError(
                 f"{loss.text}; nothing was changed. {_RESTORE_ADVICE}, or run `pychain chain reindex --allow-loss`, "
-                "after which peers can supply the rest"
+                f"after which peers can supply the rest{mend}"
             )
         if loss is not None:
             lost.insert(0, f"{loss.text}. {_LOSS_ADVICE}" if loss.is_certain else loss.text)
