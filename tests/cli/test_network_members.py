@@ -21,6 +21,7 @@ from pychain.wallet.keys import dev_key
 from tests.cli.run import Shell
 from tests.cli.terminal import PYCHAIN
 from tests.daemon.process import TIMEOUT_S, Daemon
+from tests.support.applications import write_office_spec
 
 PAYEE = encode_address(packaged_spec("dev").hrp, dev_key(5).public_key)
 
@@ -118,3 +119,21 @@ def test_error_for_a_file_of_another_user_suggests_chown(admin: Daemon, monkeypa
     with pytest.raises(PychainError, match="chown -R 54321") as refused:
         files.read_member(admin.datadir)
     assert "new-key" not in str(refused.value)
+
+
+@pytest.mark.wide
+def test_doctor_expects_peers_only_after_somebody_is_invited(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+    shell = Shell(capsys, "--datadir", str(tmp_path / "admin"))
+
+    def peers_are_ok() -> list[bool]:
+        return [each["ok"] for each in shell("doctor", "--json").json if each["check"] == "peers"]
+
+    shell.ok("network", "close", "--network", str(write_office_spec(tmp_path)))
+    with Daemon(tmp_path / "admin").wait_ready() as node:
+        assert peers_are_ok() == [True]
+        shell.ok("network", "invite", "anna", "--host", node.p2p)
+        assert peers_are_ok() == [False]
+        (node.datadir / "invited.json").write_text("damaged")
+        assert peers_are_ok() == [False]

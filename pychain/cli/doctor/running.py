@@ -8,9 +8,11 @@ from pychain.base.errors import PychainError
 from pychain.base.text import format_offset
 from pychain.cli.context import Context
 from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
+from pychain.cli.network.administration import may_have_members
 from pychain.cli.status import describe_sync
 from pychain.client import Client
 from pychain.client.results import ChainInfo, Peer
+from pychain.daemon.closed import holds_network_key
 from pychain.p2p.health.clocks import clock_tolerance_s
 
 MAX_NAMED = 5
@@ -36,8 +38,18 @@ def check_node(context: Context) -> Iterator[Finding]:
     if peers:
         yield ok_finding("peers", f"{len(peers)}")
         yield from _check_clock_offsets(chain, peers, clock_tolerance_s(context.spec.max_future_s))
+    elif _is_only_node(context):
+        yield ok_finding("peers", "none, because this is the network's only node")
     elif not context.spec.dev:
         yield failed_finding("peers", "none", "`pychain peers add HOST:PORT` connects one")
+
+
+def _is_only_node(context: Context) -> bool:
+    """Returns True if this is certainly the only node of a closed network."""
+    try:
+        return holds_network_key(context.datadir) and not may_have_members(context)
+    except (PychainError, OSError):
+        return False
 
 
 def _check_clock_offsets(chain: ChainInfo, peers: list[Peer], tolerance_s: int) -> Iterator[Finding]:

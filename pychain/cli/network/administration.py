@@ -87,7 +87,7 @@ class Administration:
             if len(reached) == len({peer.member for peer in peers}) or time.monotonic() > deadline:
                 break
             time.sleep(_POLL_S)
-        is_only_node = not peers and not self._may_have_members()
+        is_only_node = not peers and not may_have_members(self.context)
         if warns and not reached and not is_only_node:
             text = (
                 "the change has reached 0 members, so it applies only to this node for now. If the network has other "
@@ -97,16 +97,19 @@ class Administration:
             warn(self.context.add_options_to_hints(text))
         return Reach(len(reached), is_only_node)
 
-    def _may_have_members(self) -> bool:
-        """Returns False if nobody was ever invited. A restored directory cannot know, and a copy may have invited."""
-        datadir = self.context.datadir
-        if read_invited(datadir) or not has_original_key(datadir):
-            return True
-        return any(member.known != "self" for member in seen_members(self.context))
-
     def connected_members(self) -> list[ConnectedMember]:
         peers = self.context.query_node(lambda node: node.call("getpeerinfo", result=list[ConnectedMember]))
         return [peer for peer in peers if peer.member is not None]
+
+
+def may_have_members(context: Context) -> bool:
+    """Returns False if the administrator, whose node runs, has never invited anybody.
+
+    A restored directory cannot know, and a copy of the directory may have invited.
+    """
+    if read_invited(context.datadir) or not has_original_key(context.datadir):
+        return True
+    return any(member.known != "self" for member in seen_members(context))
 
 
 def warn_of_dropped_names(context: Context, before: ManifestSet, after: ManifestSet, reason: str) -> None:
