@@ -21,7 +21,7 @@ from pychain.ledger.mining import CAUGHT_UP
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.roster import Membership
-from pychain.system.networks import SPEC_FILE
+from pychain.system.layout import SPEC_FILE
 from pychain.system.reading import read_text
 
 _log = logging.getLogger(__name__)

@@ -25,18 +25,10 @@ import msgspec
 from pychain.base.errors import ConfigError, PychainError
 from pychain.base.networks import MAX_SPEC_BYTES
 from pychain.system.files import atomic_replace, make_directory, open_internal
-from pychain.system.networks import SPEC_FILE
+from pychain.system.layout import COOKIE_FILE, LOCK_FILE, READY_FILE, RESTORE_MARKER, SPEC_FILE
 from pychain.system.owners import create_for_owner
 from pychain.system.reading import read_text
 
-LOG_FILE = "node.log"
-"""Name of the log in a data directory."""
-LOCK_FILE = ".lock"
-RESTORE_MARKER = ".restoring"
-LOST_AND_FOUND = "lost+found"
-"""The directory that a new file system has at its mount point."""
-_READY = "ready.json"
-_COOKIE = ".cookie"
 _COOKIE_USER = "__cookie__"
 
 _WRITABLE_BY_OTHERS = stat.S_IWGRP | stat.S_IWOTH
@@ -109,11 +101,11 @@ class DataDirectory:
 
     def write_cookie(self, secret: str) -> None:
         """Write `.cookie`, which holds the API password of local programs."""
-        self._write(_COOKIE, f"{_COOKIE_USER}:{secret}".encode(), private=True)
+        self._write(COOKIE_FILE, f"{_COOKIE_USER}:{secret}".encode(), private=True)
 
     def write_ready_file(self, ready: Ready) -> None:
         """Write `ready.json` atomically."""
-        self._write(_READY, msgspec.json.encode(ready) + b"\n", private=False)
+        self._write(READY_FILE, msgspec.json.encode(ready) + b"\n", private=False)
 
     def keep_spec(self, text: str) -> None:
         """Write `spec.toml`, unless it has this text already. A file with another text is backed up first."""
@@ -143,7 +135,7 @@ class DataDirectory:
         return lines
 
     def _remove_runtime_files(self) -> None:
-        for name in (_READY, _COOKIE):
+        for name in (READY_FILE, COOKIE_FILE):
             (self.path / name).unlink(missing_ok=True)
 
     def _write(self, name: str, content: bytes, *, private: bool) -> None:

@@ -47,12 +47,13 @@ CATCH_UP_MARKER: Final = ".catching-up"
 # The store
 BLOCKS_DIRECTORY: Final = "blocks"
 STATE_DIRECTORY: Final = "state"
-STORE_DIRECTORIES: Final = (STATE_DIRECTORY, BLOCKS_DIRECTORY)
+STORE_DIRECTORIES: Final = (BLOCKS_DIRECTORY, STATE_DIRECTORY)
 LMDB_DATA_FILE: Final = "data.mdb"
 LMDB_LOCK_FILE: Final = "lock.mdb"
 STORE_INDEX: Final = f"{STATE_DIRECTORY}/{LMDB_DATA_FILE}"
 STORE_LOCK: Final = f"{STATE_DIRECTORY}/{LMDB_LOCK_FILE}"
 CONVERSION_DIRECTORY: Final = "converting"
+"""Holds the index in its new format until the conversion is complete."""
 REINDEX_DIRECTORY: Final = "reindexing"
 
 # Applications
@@ -68,6 +69,7 @@ CONTACTS_FILE: Final = "contacts.json"
 SIGNED_FILE: Final = "signed.json"
 SWEEPS_FILE: Final = "sweeps.json"
 OUTAGE_FILE: Final = ".outage"
+"""Holds the node's latest outage, and the Unix time until which commands wait for its end."""
 
 # The running node, backup and restore
 LOCK_FILE: Final = ".lock"

@@ -10,6 +10,7 @@ from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
 from pychain.cli.output import progress
 from pychain.daemon.datadir import is_in_use
 from pychain.ledger.store import MEND_ADVICE, NO_BLOCK_FILES_ADVICE, REINDEX_ADVICE
+from pychain.system.layout import BLOCKS_DIRECTORY, STATE_DIRECTORY
 
 
 def check_chain(directory: Path) -> Iterator[Finding]:
@@ -20,7 +21,7 @@ def check_chain(directory: Path) -> Iterator[Finding]:
 
     try:
         with progress("checking", "rows") as bar:
-            report = check_store(directory / "state", directory / "blocks", locks=False, report=bar)
+            report = check_store(directory / STATE_DIRECTORY, directory / BLOCKS_DIRECTORY, locks=False, report=bar)
     except ConfigError as error:
         yield failed_finding("state", str(error), "use the version of pychain that has written it")
         return
@@ -36,8 +37,8 @@ def check_chain(directory: Path) -> Iterator[Finding]:
         yield failed_finding("state", fault, "`pychain chain reindex` rebuilds it from the blocks")
     elif report.height is not None:
         yield ok_finding("state", f"no damage found, at height {report.height:,}")
-    if report.damaged_blocks and not BlockFiles(directory / "blocks").exist():
-        yield failed_finding("blocks", f"{directory / 'blocks'} has no block files", NO_BLOCK_FILES_ADVICE)
+    if report.damaged_blocks and not BlockFiles(directory / BLOCKS_DIRECTORY).exist():
+        yield failed_finding("blocks", f"{directory / BLOCKS_DIRECTORY} has no block files", NO_BLOCK_FILES_ADVICE)
     elif report.damaged_blocks:
         others = ", and so are other blocks" if report.damaged_blocks[1:] else ""
         advice = (

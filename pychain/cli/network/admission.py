@@ -17,7 +17,7 @@ from pychain.daemon.closed.restored import mark_restored
 from pychain.p2p.membership.certificates import NetworkKey
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.netaddress import NetAddress
-from pychain.wallet.keystore.faucet import FAUCET_FILE
+from pychain.system.layout import FAUCET_FILE
 
 
 def checked_spec(context: Context, manifest: ManifestSet, origin: str) -> ChainSpec:

@@ -23,13 +23,13 @@ from typing import Final
 from pychain.base.errors import PychainError
 from pychain.daemon.backup.archive import ArchiveError, Member
 from pychain.daemon.closed.restored import mark_restored
-from pychain.daemon.datadir import LOCK_FILE, LOST_AND_FOUND, RESTORE_MARKER, DataDirectory
+from pychain.daemon.datadir import DataDirectory
 from pychain.system.changes import ignore_termination
 from pychain.system.files import make_directory, open_internal, sync_directory, sync_file
+from pychain.system.layout import LOCK_FILE, LOST_AND_FOUND, RESTORE_MARKER, RESTORE_STAGE
 from pychain.system.owners import give_to_owner
 
-_STAGE: Final = f"{RESTORE_MARKER}.part"
-_RESERVED: Final = (LOCK_FILE, LOST_AND_FOUND, RESTORE_MARKER, _STAGE)
+_RESERVED: Final = (LOCK_FILE, LOST_AND_FOUND, RESTORE_MARKER, RESTORE_STAGE)
 """The entries that a directory may have before a restore, and that no backup has."""
 
 
@@ -53,7 +53,7 @@ def restore_backup(members: Iterable[Member], datadir: Path) -> None:
             _remove_restored(datadir)
             _write_marker(datadir, [])
             directories = _unpack(members, datadir)
-            mark_restored(datadir / _STAGE)
+            mark_restored(datadir / RESTORE_STAGE)
             _move_into_place(datadir, directories)
         except BaseException:
             with suppress(OSError):
@@ -97,12 +97,14 @@ def _moved_names(datadir: Path) -> list[str]:
     except FileNotFoundError:
         return []
     listed = set(map(os.fsdecode, named))
-    return [name for name in os.listdir(datadir) if name in listed and not os.path.lexists(datadir / _STAGE / name)]
+    return [
+        name for name in os.listdir(datadir) if name in listed and not os.path.lexists(datadir / RESTORE_STAGE / name)
+    ]
 
 
 def _remove_restored(datadir: Path) -> None:
     """Remove what an unfinished restore has written, except for its marker."""
-    for path in [datadir / name for name in (*_moved_names(datadir), _STAGE)]:
+    for path in [datadir / name for name in (*_moved_names(datadir), RESTORE_STAGE)]:
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)
         else:
@@ -120,7 +122,7 @@ def _write_marker(datadir: Path, names: Iterable[str]) -> None:
 
 def _unpack(members: Iterable[Member], datadir: Path) -> list[Member]:
     """Write the members into the stage, and sync them. Returns the directories, which do not have their modes yet."""
-    stage, directories = datadir / _STAGE, []
+    stage, directories = datadir / RESTORE_STAGE, []
     stage.mkdir(mode=0o700)
     give_to_owner(stage, datadir)
     for member in members:
@@ -144,7 +146,7 @@ def _unpack(members: Iterable[Member], datadir: Path) -> list[Member]:
 
 
 def _write_file(member: Member, chunks: Iterable[bytes], datadir: Path) -> None:
-    descriptor = os.open(datadir / _STAGE / member.name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    descriptor = os.open(datadir / RESTORE_STAGE / member.name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with os.fdopen(descriptor, "wb") as file:
         give_to_owner(descriptor, datadir)
         file.writelines(chunks)
@@ -156,7 +158,7 @@ def _write_file(member: Member, chunks: Iterable[bytes], datadir: Path) -> None:
 
 def _move_into_place(datadir: Path, directories: list[Member]) -> None:
     """Move the checked files out of the stage, and remove the marker."""
-    stage = datadir / _STAGE
+    stage = datadir / RESTORE_STAGE
     names = sorted(os.listdir(stage))
     ignore_termination()
     _write_marker(datadir, names)

@@ -17,10 +17,8 @@ from __future__ import annotations
 from os.path import lexists
 from pathlib import Path
 
-MEMBER_FILE = "member.key"
-MANIFEST_FILE = "manifest.json"
-NETWORK_KEY_FILE = "network.key"
-INVITED_FILE = "invited.json"
+from pychain.system.layout import MANIFEST_FILE, MEMBER_FILE, NETWORK_KEY_FILE
+
 REPAIR_ADVICE = (
     "Use your invitation again with `pychain network join`. The administrator runs `pychain network restore` with the "
     "network key. If that key is lost, run `pychain network close --new-key` and invite everybody again"

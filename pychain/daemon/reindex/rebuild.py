@@ -30,7 +30,7 @@ from pychain.daemon.reindex.feeding import Feeder
 from pychain.daemon.reindex.losses import find_loss
 from pychain.daemon.reindex.ordering import OrderedBlocks
 from pychain.daemon.settings import Settings
-from pychain.daemon.store import LmdbStore, migration
+from pychain.daemon.store import LmdbStore
 from pychain.daemon.store.block_files import BlockFiles, BodyLocation
 from pychain.daemon.store.inspection import Salvage, salvage_store
 from pychain.daemon.store.schema import SCHEMA
@@ -40,11 +40,16 @@ from pychain.node.inputs import Start, Stop
 from pychain.node.requests import PreciousBlock
 from pychain.system.changes import commit_rename
 from pychain.system.files import make_directory, sync_directory
+from pychain.system.layout import (
+    BLOCKS_DIRECTORY,
+    CONVERSION_DIRECTORY,
+    LMDB_DATA_FILE,
+    LMDB_LOCK_FILE,
+    REINDEX_DIRECTORY,
+    STATE_DIRECTORY,
+)
 from pychain.system.owners import give_to_owner
 
-WORK_DIRECTORY: Final = "reindexing"
-_DATA_FILE: Final = "data.mdb"
-_LOCK_FILE: Final = "lock.mdb"
 _LOSS_ADVICE: Final = (
     "Unless a peer has the lost blocks, their payments are undone. An order that is repeated under its idempotency key "
     "can still return the old txid without paying, so check it with `gettransferstatus`. Keep your last backup under "
@@ -71,9 +76,9 @@ def reindex(settings: Settings, report: Callable[[int, int], None], *, allow_los
     state is then unchanged.
     """
     datadir = settings.datadir
-    state, files = datadir / "state", BlockFiles(datadir / "blocks")
+    state, files = datadir / STATE_DIRECTORY, BlockFiles(datadir / BLOCKS_DIRECTORY)
     refuse_half_restored(datadir)
-    if not (files.exist() or (state / _DATA_FILE).exists()):
+    if not (files.exist() or (state / LMDB_DATA_FILE).exists()):
         raise PychainError(f"{datadir} holds no chain; select the node's directory with --network or --datadir")
     # A closed network's node checks a newly published spec against its chain when it starts, and may reject it.
     with suppress(ConfigError):
@@ -86,7 +91,7 @@ def reindex(settings: Settings, report: Callable[[int, int], None], *, allow_los
         _require_rebuildable(datadir, old, allow_loss=allow_loss)
         work = _work_directory(datadir)
         try:
-            for directory in (work, datadir / "blocks"):
+            for directory in (work, datadir / BLOCKS_DIRECTORY):
                 _make_for_owner(directory, datadir)
             BATCH_TUNING.apply()
             with asyncio.Runner(loop_factory=loop_factory()) as runner:
@@ -99,10 +104,10 @@ def reindex(settings: Settings, report: Callable[[int, int], None], *, allow_los
 
 def _require_rebuildable(datadir: Path, old: Salvage, *, allow_loss: bool) -> None:
     """Raises PychainError if blocks were pruned, or if a newer version may have written the store."""
-    if old.pruned_below or min(BlockFiles(datadir / "blocks").numbers(), default=0) > 0:
+    if old.pruned_below or min(BlockFiles(datadir / BLOCKS_DIRECTORY).numbers(), default=0) > 0:
         raise PychainError(
-            f"the first blocks in {datadir / 'blocks'} are pruned or lost, so the state cannot be rebuilt; nothing "
-            f"was changed. {_RESTORE_ADVICE}, or move blocks/ and state/ away to sync again from peers"
+            f"the first blocks in {datadir / BLOCKS_DIRECTORY} are pruned or lost, so the state cannot be rebuilt; "
+            f"nothing was changed. {_RESTORE_ADVICE}, or move blocks/ and state/ away to sync again from peers"
         )
     version = old.format or 0
     # The version has no checksum. A number that is far too high, and one bit away from ours, is damage.
@@ -116,9 +121,9 @@ def _require_rebuildable(datadir: Path, old: Salvage, *, allow_loss: bool) -> No
 
 def _work_directory(datadir: Path) -> Path:
     """Returns where to build the new state, after removing what a killed reindex or migration has left."""
-    state = datadir / "state"
-    beside, inside = datadir / WORK_DIRECTORY, state / WORK_DIRECTORY
-    for left in (beside, inside, state / migration.WORK_DIRECTORY):
+    state = datadir / STATE_DIRECTORY
+    beside, inside = datadir / REINDEX_DIRECTORY, state / REINDEX_DIRECTORY
+    for left in (beside, inside, state / CONVERSION_DIRECTORY):
         if left.is_dir():
             shutil.rmtree(left)
     if state.is_symlink() and not state.exists():
@@ -132,7 +137,7 @@ async def _build(
 ) -> Reindexed:
     """Build the new state in the directory `work`. Raises PychainError if that fails, or if it would lose blocks."""
     datadir, genesis = settings.datadir, settings.spec.genesis_hash
-    files = BlockFiles(datadir / "blocks")
+    files = BlockFiles(datadir / BLOCKS_DIRECTORY)
     blocks = OrderedBlocks(files, settings.spec)
     locations: dict[bytes, BodyLocation] = {}
     async with AsyncExitStack() as stack:
@@ -145,7 +150,7 @@ async def _build(
             cache_bytes=disk_limits(settings.options).cache_bytes,
         )
         stack.callback(store.close)
-        for name in (_DATA_FILE, _LOCK_FILE):
+        for name in (LMDB_DATA_FILE, LMDB_LOCK_FILE):
             give_to_owner(work / name, datadir)
         loader = Loader(settings, stack, store)
         engine, driver, chain = loader.engine, loader.engine.driver, loader.engine.node.queries
@@ -157,7 +162,7 @@ async def _build(
             with suppress(NodeEndedError):
                 await Feeder(engine, locations).feed(blocks, report)
                 if needs_old_headers(old, chain):
-                    old = salvage_store(datadir / "state", locks=False)
+                    old = salvage_store(datadir / STATE_DIRECTORY, locks=False)
                 lost = await invalidate_again(driver, old, chain)
                 if old.tip is not None:
                     await driver.ask(PreciousBlock(old.tip))
@@ -175,7 +180,7 @@ async def _build(
             )
         if loss is not None:
             lost.insert(0, f"{loss.text}. {_LOSS_ADVICE}" if loss.is_certain else loss.text)
-        lost += describe_lost_tables(old, datadir / "state", chain.rulebook)
+        lost += describe_lost_tables(old, datadir / STATE_DIRECTORY, chain.rulebook)
         # Genesis is recorded again, because an intact copy may have turned up. If none has, the node now finds the
         # damage among the newest bodies at its start, and repairs it from the spec.
         store.commit(Batch(bodies={genesis: settings.spec.genesis.raw}, tables=tables_to_carry(old)))
@@ -190,10 +195,10 @@ def _make_for_owner(directory: Path, datadir: Path) -> None:
 
 def _replace_state(work: Path, datadir: Path) -> None:
     """Put the new index, which is closed and synced, in the place of the old one."""
-    state = datadir / "state"
+    state = datadir / STATE_DIRECTORY
     _make_for_owner(state, datadir)
     # A reader that still has the old index open must not share its transaction ids with the new one.
-    (state / _LOCK_FILE).unlink(missing_ok=True)
-    commit_rename(work / _DATA_FILE, state / _DATA_FILE)
-    commit_rename(work / _LOCK_FILE, state / _LOCK_FILE)
+    (state / LMDB_LOCK_FILE).unlink(missing_ok=True)
+    commit_rename(work / LMDB_DATA_FILE, state / LMDB_DATA_FILE)
+    commit_rename(work / LMDB_LOCK_FILE, state / LMDB_LOCK_FILE)
     sync_directory(state)

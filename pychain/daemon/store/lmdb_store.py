@@ -50,7 +50,7 @@ from pychain.daemon.store.block_files import ROLL_BYTES, START, AppendResult, Bl
 from pychain.daemon.store.block_rows import BlockReader, BlockRows
 from pychain.daemon.store.block_scanner import find_intact_end
 from pychain.daemon.store.cache import CACHED_BYTES
-from pychain.daemon.store.environment import DATA_FILE, MAP_BYTES, Environment
+from pychain.daemon.store.environment import MAP_BYTES, Environment
 from pychain.daemon.store.journal import replay
 from pychain.daemon.store.legacy_block_rows import block_reader
 from pychain.daemon.store.legacy_tables import RUNS_SCHEMA
@@ -66,6 +66,7 @@ from pychain.daemon.store.transfer_log import FileLog
 from pychain.daemon.store.writing import Counters, prepare_changes, write_batch
 from pychain.ledger.store import Batch, DamagedBlockError, DamagedStoreError, IndexSlice, StoreError, TransactionPlace
 from pychain.system.files import make_directory, sync_directory
+from pychain.system.layout import BLOCKS_DIRECTORY, LMDB_DATA_FILE, STATE_DIRECTORY
 
 _log = logging.getLogger(__name__)
 
@@ -120,7 +121,7 @@ class LmdbStore:
         Raises StoreRefusedError if the directory holds another chain or format, or has lost its index or all its block
         files. Raises StoreError if it cannot be used.
         """
-        self._files = BlockFiles(directory / "blocks", roll_bytes)
+        self._files = BlockFiles(directory / BLOCKS_DIRECTORY, roll_bytes)
         self._stored = stored
         self._read_only = read_only
         self._memtable_limit = cache_bytes // 2
@@ -128,7 +129,7 @@ class LmdbStore:
         self._sweep: Iterator[None] | None = None
         self._write_lock = threading.Lock()
         self._failure = StoreError("the store is open for reading only") if read_only else None
-        state = state or directory / "state"
+        state = state or directory / STATE_DIRECTORY
         self.transfer_log = FileLog(state)
         with _as_store_error(f"cannot open the store in {directory}"):
             self._open_environment(directory, state, map_bytes)
@@ -146,7 +147,7 @@ class LmdbStore:
         if not schema.has_data_file(state):
             self._require_new_store(directory)
             # An index must not be created while `blocks` is a link to a disk that is not mounted.
-            make_directory(directory / "blocks")
+            make_directory(directory / BLOCKS_DIRECTORY)
             make_directory(state)
         self._environment = Environment(state, read_only=self._read_only, map_bytes=map_bytes)
 
@@ -173,7 +174,7 @@ class LmdbStore:
         # New blocks would go to the mount point of a missing disk, and disappear when the disk is back.
         if self._stored is None:
             schema.require_block_files(environment, tables, genesis_hash, self._files)
-        make_directory(directory / "blocks")
+        make_directory(directory / BLOCKS_DIRECTORY)
         if version != SCHEMA:
             map_bytes = environment.map_bytes()
             migrate(environment, tables, version, self._files)
@@ -218,7 +219,7 @@ class LmdbStore:
             _log.warning(
                 "%s does not know the last blocks in %s, which is harmless after a crash or `pychain restore`. If you "
                 "have replaced state/ with an older copy, stop the node and run `pychain chain reindex`",
-                self._environment.directory / DATA_FILE,
+                self._environment.directory / LMDB_DATA_FILE,
                 self._files.path(self._end.file),
             )
 
@@ -452,7 +453,7 @@ class LmdbStore:
         try:
             return replay(chain.from_iterable(self._environment.pinned.slices(self._tables.journal, _JOURNAL_SLICE)))
         except DamagedStoreError as error:
-            raise DamagedStoreError(error.fault, self._environment.directory / DATA_FILE) from None
+            raise DamagedStoreError(error.fault, self._environment.directory / LMDB_DATA_FILE) from None
 
     def _stored_end(self) -> tuple[Position, list[bytes]]:
         """Returns the committed end of the block files, and the hashes of the bodies written last."""

@@ -25,7 +25,7 @@ from pychain.consensus.accounts import ROW
 from pychain.daemon.store.block_files import START, BlockFiles, BodyLocation, Position
 from pychain.daemon.store.block_rows import BlockRows, header_rows
 from pychain.daemon.store.checked_table import CheckedTable, Row
-from pychain.daemon.store.environment import DATA_FILE, LOCK_FILE, Environment
+from pychain.daemon.store.environment import Environment
 from pychain.daemon.store.legacy_block_rows import OldBlockRows, decode_old_header_row
 from pychain.daemon.store.legacy_tables import RUNS_SCHEMA
 from pychain.daemon.store.pruning import pruned_below
@@ -47,6 +47,7 @@ from pychain.daemon.store.schema import (
 )
 from pychain.native import sort_records
 from pychain.system.files import make_directory, sync_directory
+from pychain.system.layout import CONVERSION_DIRECTORY, LMDB_DATA_FILE, LMDB_LOCK_FILE
 from pychain.system.owners import create_for_owner, give_to_owner
 
 _log = logging.getLogger(__name__)
@@ -59,8 +60,6 @@ STEP_LONG_ROWS = 256
 REPORT_S = 5.0
 """The seconds between two log lines about the progress."""
 
-WORK_DIRECTORY = "converting"
-"""The directory in `state/` that has the new file until it is complete."""
 
 _TX_NUMBER_BYTES = LOCATION_RECORD_BYTES - KEY_BYTES
 
@@ -70,7 +69,7 @@ def migrate(old: Environment, tables: Tables, version: int, files: BlockFiles) -
 
     Raises OSError if that fails, which leaves the old file as it was.
     """
-    state, work = old.directory, old.directory / WORK_DIRECTORY
+    state, work = old.directory, old.directory / CONVERSION_DIRECTORY
     count = f"{old.newest.count(tables.headers):,}"
     _log.info("converting the store to format %d, with %s headers; an interruption loses nothing", SCHEMA, count)
     shutil.rmtree(work, ignore_errors=True)
@@ -81,10 +80,10 @@ def migrate(old: Environment, tables: Tables, version: int, files: BlockFiles) -
             _Copy(old, tables, version, new).copy_all(files)
         old.close()
         # Another process may still read the old file, and the lock file has the state of that file.
-        (state / LOCK_FILE).unlink(missing_ok=True)
-        give_to_owner(work / DATA_FILE, state)
-        (work / DATA_FILE).replace(state / DATA_FILE)
-        create_for_owner(state / LOCK_FILE, state)
+        (state / LMDB_LOCK_FILE).unlink(missing_ok=True)
+        give_to_owner(work / LMDB_DATA_FILE, state)
+        (work / LMDB_DATA_FILE).replace(state / LMDB_DATA_FILE)
+        create_for_owner(state / LMDB_LOCK_FILE, state)
         sync_directory(state)
     finally:
         shutil.rmtree(work, ignore_errors=True)

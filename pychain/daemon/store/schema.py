@@ -16,11 +16,12 @@ from pychain.chain.hashes import hash_hex
 from pychain.daemon.closed import REPAIR_ADVICE
 from pychain.daemon.store.block_files import START, BlockFiles, Position
 from pychain.daemon.store.checked_table import CheckedTable
-from pychain.daemon.store.environment import DATA_FILE, SMALL_MAP_BYTES, Environment
+from pychain.daemon.store.environment import SMALL_MAP_BYTES, Environment
 from pychain.daemon.store.errors import StoreRefusedError
 from pychain.daemon.store.legacy_tables import OLD_CLOSED_SCHEMA, OLD_SCHEMAS, RUNS_SCHEMA, OldTable, old_name
 from pychain.daemon.store.records import decode_end, encode_end, number_key
 from pychain.ledger.store import NO_BLOCK_FILES_ADVICE, REINDEX_ADVICE, DamagedStoreError
+from pychain.system.layout import BLOCKS_DIRECTORY, LMDB_DATA_FILE, STATE_DIRECTORY, STORE_INDEX
 
 SCHEMA = 8
 """The format version of a store. Every change to a row or file format needs a new version."""
@@ -111,7 +112,7 @@ def read_format(environment: Environment) -> int | None:
         return number
     # A flipped bit in the version cannot be told from another format.
     directory = environment.directory.parent
-    otherwise = f"If no such version has used it, {environment.directory / DATA_FILE} is damaged. {REINDEX_ADVICE}"
+    otherwise = f"If no such version has used it, {environment.directory / LMDB_DATA_FILE} is damaged. {REINDEX_ADVICE}"
     if number > SCHEMA:
         raise StoreRefusedError(f"{directory}: {NewerFormatError('a store', number)}. {otherwise}")
     supported = f"this version reads only formats {OLD_SCHEMAS[0]} to {SCHEMA}"
@@ -167,7 +168,7 @@ def require_closed_files(environment: Environment, tables: Tables, version: int,
 def no_store(directory: Path, *, has_blocks: bool) -> StoreRefusedError:
     """Returns the error for a data directory whose `state/` is missing or empty."""
     if has_blocks:
-        missing = f"{directory / 'state' / DATA_FILE} is missing or empty"
+        missing = f"{directory / STORE_INDEX} is missing or empty"
         return StoreRefusedError(f"{directory} has block files without their index: {missing}. {REINDEX_ADVICE}")
     return StoreRefusedError(f"{directory} holds no store: no node has used it as its data directory")
 
@@ -187,15 +188,16 @@ def require_block_files(environment: Environment, tables: Tables, genesis_hash: 
 
 def has_data_file(state: Path) -> bool:
     """Returns True if LMDB has written to the directory `state`."""
-    return (state / DATA_FILE).exists() and (state / DATA_FILE).stat().st_size > 0
+    return (state / LMDB_DATA_FILE).exists() and (state / LMDB_DATA_FILE).stat().st_size > 0
 
 
 def check_genesis(directory: Path, genesis_hash: bytes) -> None:
     """Raises StoreRefusedError if a stopped node's store has another chain or format. No file is changed."""
-    refusal = partial(no_store, directory, has_blocks=any(directory.glob("blocks/blk*.dat")))
-    if not has_data_file(directory / "state"):
+    refusal = partial(no_store, directory, has_blocks=any(directory.glob(f"{BLOCKS_DIRECTORY}/blk*.dat")))
+    state = directory / STATE_DIRECTORY
+    if not has_data_file(state):
         raise refusal()
-    with closing(Environment(directory / "state", read_only=True, map_bytes=SMALL_MAP_BYTES, locks=False)) as opened:
+    with closing(Environment(state, read_only=True, map_bytes=SMALL_MAP_BYTES, locks=False)) as opened:
         version = read_format(opened)
         if version is None:
             raise refusal()

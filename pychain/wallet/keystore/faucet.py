@@ -16,7 +16,6 @@ from pychain.system.reading import read_bytes
 from pychain.wallet.keys import PrivateKey
 from pychain.wallet.keystore.errors import KeystoreError
 
-FAUCET_FILE = "faucet.key"
 _FORMAT = "pychain-faucet-key"
 _MAX_FILE_BYTES = 4096
 
