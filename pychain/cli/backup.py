@@ -18,7 +18,12 @@ from pychain.system.files import STANDARD, is_standard_output
 from pychain.system.networks import locate_despite_config
 
 if TYPE_CHECKING:
+    from pychain.daemon.backup.keeping import Kept
     from pychain.daemon.settings import Settings
+
+_SAME_DISK = "It is on the same disk as the node. Copy it to another disk, or check that the backup disk is mounted."
+_MAX_NAMED = 5
+"""The most keys and accounts that a warning names."""
 
 
 @click.command("backup")
@@ -30,8 +35,9 @@ def command(context: Context, file: Path) -> None:
     """Save the data directory in FILE: keys, wallets, settings, applications and the chain.
 
     The node may keep running. FILE is a tar archive that holds secret keys. It replaces an earlier backup of the same
-    chain, but no other file. If the stored chain is damaged, the archive is written to FILE.damaged, and the exit code
-    is 1. `pychain restore` brings a backup back.
+    chain, but no other file. An earlier backup with other keys, or with more of the chain, is kept as FILE.kept-N. If a
+    key or the stored chain is damaged, the archive is written to FILE.damaged, and the exit code is 1. `pychain
+    restore` brings a backup back.
 
     \b
         pychain backup /mnt/usb/office.tar --network office
@@ -49,24 +55,37 @@ def command(context: Context, file: Path) -> None:
     saved = save_backup(settings, Path(config) if config else None, file, progress)
     about = saved.description
     name = "standard output" if file == STANDARD else str(saved.file)
-    if about.damage:
-        more = f" This is the first of at least {len(about.damage)} faults." if about.damage[1:] else ""
-        kept = "" if saved.file == file else f", and not to {file}"
+    if saved.kept is not None:
+        warn(_describe_kept(saved.kept))
+    if saved.faults:
+        more = f" This is the first of at least {len(saved.faults)} faults." if saved.faults[1:] else ""
+        instead = "" if saved.file == file else f", and not to {file}"
         raise PychainError(
-            f"{about.damage[0]}.{more} The backup has the keys and all else that could be read. It was written to "
-            f"{name}{kept}"
+            f"{saved.faults[0]}.{more} The backup has all that could be read. It was written to {name}{instead}"
         )
     if context.json:
         facts = {"network": about.network, "height": about.height, "bytes": saved.size, "outside": about.outside}
-        print_json({"file": str(saved.file), **facts, "created": about.created}, err=is_output)
+        kept = {} if saved.kept is None else {"kept": str(saved.kept.file)}
+        print_json({"file": str(saved.file), **facts, "created": about.created, **kept}, err=is_output)
         return
     lines = [
         f"Saved '{about.network}' at height {about.height:,} to {name} ({saved.size / 1e6:,.1f} MB).",
-        "It holds secret keys, so keep it private, and on another disk.",
+        "It holds secret keys, so keep it private.",
+        *([_SAME_DISK] if saved.is_on_same_disk else []),
         "Options from the command line or the environment are not saved, but those in pychain.toml are.",
         *describe_outside(about.outside),
     ]
     click.echo("\n".join(map(escape_controls, lines)), err=is_output)
+
+
+def _describe_kept(kept: Kept) -> str:
+    """Returns the warning that says where the earlier archive is now, and why."""
+    named, others = kept.only_there[:_MAX_NAMED], len(kept.only_there) - _MAX_NAMED
+    what = ", ".join(named) + (f" and {others} more" if others > 0 else "")
+    return (
+        f"the earlier backup is kept as {kept.file}, because the new one lacks what it has: {what}. If this is "
+        "unexpected, check that the node's disks are mounted, and that each node has its own file name"
+    )
 
 
 def _load_settings(context: Context, config: str | None) -> Settings:

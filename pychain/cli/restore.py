@@ -112,6 +112,7 @@ def _describe(about: Description, datadir: Path, copies: list[Path], *, is_chose
     options = f" --datadir {shell_path(str(datadir))}" if is_chosen else ""
     if ((datadir / SPEC_FILE).exists() and not is_chosen) or about.network in PACKAGED_NETWORKS:
         options = f" --network {about.network}{options}"
+    lines += [f"{name} was damaged when it was saved, so copy it from an older backup." for name in about.damaged_keys]
     if about.damage:
         lines.append(f"The chain was damaged when it was saved, so first run `pychain chain reindex{options}`.")
     return [*lines, f"Next, with the options that you used before: `pychain node{options}`"]

@@ -29,6 +29,7 @@ from pychain.daemon.datadir import DataDirectory
 from pychain.daemon.store import LmdbStore, inspection
 from pychain.daemon.store.block_files import SECTOR_BYTES
 from pychain.daemon.store.inspection import check_store
+from pychain.wallet.keys import dev_key
 from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 from tests.cli.stopped_node import HEIGHT, MINER, SPEC, answers, copy_stopped_node, find_order, flip_bit, pay
 from tests.daemon.process import TIMEOUT_S, Daemon
@@ -46,10 +47,18 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
     return Shell(capsys)
 
 
+def valid_content(name: str) -> bytes:
+    """Returns content that a backup does not take for a damaged key or wallet."""
+    if Path(name).match("wallets/*.json"):
+        account = {"label": "rent", "public_key": dev_key(0).public_key.hex(), "watched": True}
+        return json.dumps({"format": "pychain-wallet", "version": 2, "accounts": [account]}).encode()
+    return b"k" * 32 if name == "node.key" else os.fsencode(name)
+
+
 def write_files(datadir: str, *names: str) -> None:
     for name in names:
         Path(datadir, name).parent.mkdir(parents=True, exist_ok=True)
-        Path(datadir, name).write_bytes(os.fsencode(name))
+        Path(datadir, name).write_bytes(valid_content(name))
 
 
 def without_log(tree: Tree) -> Tree:
@@ -220,18 +229,20 @@ def test_chain_on_a_missing_disk_does_not_replace_the_last_backup(shell: Shell) 
     assert Path("b.tar").read_bytes() == good
 
 
-def test_directory_without_a_chain_does_not_replace_a_backup_that_has_one(shell: Shell) -> None:
+def test_directory_without_a_chain_keeps_the_backup_that_has_one(shell: Shell) -> None:
     copy_stopped_node(Path("node"))
     shell.ok("backup", "b.tar", *DEV)
     good = Path("b.tar").read_bytes()
     for name in ("state", "blocks"):  # as two mount points without their disks
         shutil.rmtree(Path("node", name))
         Path("node", name).mkdir()
-    assert "mount it" in shell.fails(EXIT_FAILURE, "backup", "b.tar", *DEV)
+    code, _, warning = shell("backup", "b.tar", *DEV)
+    assert code == 0
+    assert f"height {HEIGHT}" in warning
+    assert "disks are mounted" in warning
     LmdbStore(Path("node"), SPEC.genesis_hash).close()  # a node has started there
-    assert f"height {HEIGHT}" in shell.fails(EXIT_FAILURE, "backup", "b.tar", *DEV)
-    assert Path("b.tar").read_bytes() == good
-    shell.ok("backup", "other.tar", *DEV)
+    shell.ok("backup", "b.tar", *DEV)
+    assert Path("b.tar.kept-1").read_bytes() == good
 
 
 def test_empty_file_system_is_not_backed_up(shell: Shell) -> None:

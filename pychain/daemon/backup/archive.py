@@ -64,6 +64,7 @@ class Description(msgspec.Struct, frozen=True, kw_only=True):
     height: the height of the tip. It is 0 if no node has run, and None if the store is too damaged to tell.
     outside: the paths that the node uses, and that the backup lacks.
     damage: what was wrong with the store or the blocks.
+    damaged_keys: the keys, wallets and manifest that did not decode, by their paths in the data directory.
     """
 
     format: str = FORMAT
@@ -74,6 +75,7 @@ class Description(msgspec.Struct, frozen=True, kw_only=True):
     height: int | None
     outside: list[str] = []
     damage: list[str] = []
+    damaged_keys: list[str] = []
 
 
 class Member(NamedTuple):

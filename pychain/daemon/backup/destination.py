@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO
 
 from pychain.base.errors import PychainError
 from pychain.daemon.backup.archive import ArchiveError, ArchiveReader, NoBackupError
 from pychain.daemon.backup.contents import Contents
-from pychain.system.files import STANDARD, atomic_replace, is_standard_output, open_output
+from pychain.daemon.backup.keeping import Kept, keep_earlier
+from pychain.system.files import PART_SUFFIX, STANDARD, atomic_replace, is_standard_output, open_output, sync_file
 
 _OTHER_NAME = "choose another name, or delete that file if you no longer need it"
 
@@ -22,8 +24,8 @@ def is_stream(path: Path) -> bool:
     return is_standard_output(path) or path.is_fifo() or path.is_char_device()
 
 
-def check_destination(path: Path, datadir: Path, contents: Contents, genesis: str, height: int | None = None) -> None:
-    """Raises PychainError if a backup of the chain `genesis` may not be written to `path`. `height` is its tip's."""
+def check_destination(path: Path, datadir: Path, contents: Contents, genesis: str | None) -> None:
+    """Raises PychainError if a backup may not be written to `path`. `genesis` is None until the chain is known."""
     is_output = is_standard_output(path)
     if is_output and os.isatty(1):
         raise PychainError("a backup holds secret keys and is not text; give a file, or send it into a pipe")
@@ -46,14 +48,20 @@ def check_destination(path: Path, datadir: Path, contents: Contents, genesis: st
         raise PychainError(f"{path} exists and is not a backup; {_OTHER_NAME}") from None
     except ArchiveError as error:
         raise PychainError(f"{path} is not replaced, because {error}; {_OTHER_NAME}") from None
-    if earlier.genesis != genesis:
-        raise PychainError(f"{path} is a backup of another chain, that of '{earlier.network}'; {_OTHER_NAME}")
-    # Without its disk the node looks as if it had never run.
-    if height == 0 and earlier.height:
+    if genesis is not None and earlier.genesis != genesis:
         raise PychainError(
-            f"{path} is not replaced, because it has the chain up to height {earlier.height:,}, and {datadir} has no "
-            f"blocks. If their disk is missing, mount it. Otherwise {_OTHER_NAME}"
+            f"{path} is a backup of another chain, that of '{earlier.network}'; select that network with --network, "
+            "or choose another name"
         )
+
+
+def is_on_same_disk(path: Path, datadir: Path) -> bool:
+    """Returns True if the backup at `path` is a file on the file system of the data directory."""
+    try:
+        status = os.fstat(1) if is_standard_output(path) else path.stat()
+        return stat.S_ISREG(status.st_mode) and status.st_dev == datadir.stat().st_dev
+    except OSError:
+        return False
 
 
 def _is_output_among(datadir: Path, contents: Contents) -> bool:
@@ -66,19 +74,45 @@ def _is_output_among(datadir: Path, contents: Contents) -> bool:
     return False
 
 
-@contextmanager
-def open_destination(path: Path) -> Iterator[BinaryIO]:
-    """Open a checked destination. A file is private, and appears only when the block ends without an error."""
-    if not is_stream(path):
-        with atomic_replace(Path(os.path.realpath(path))) as out:
-            yield out
-        return
+def write_destination(path: Path, write: Callable[[BinaryIO], int]) -> tuple[int, Kept | None]:
+    """Call `write` with a checked destination. Returns its result, and the earlier archive if that was kept."""
+    if is_stream(path):
+        return _write_stream(path, write), None
+    return _write_file(Path(os.path.realpath(path)), write)
+
+
+def _write_file(path: Path, write: Callable[[BinaryIO], int]) -> tuple[int, Kept | None]:
+    """The file is private, and appears only when it is complete."""
+    part, kept = path.with_name(path.name + PART_SUFFIX), None
+    try:
+        with atomic_replace(path) as out:
+            size = write(out)
+            if path.exists():
+                # The earlier archive is compared with what was really written, and moves only when that is durable.
+                out.flush()
+                sync_file(out.fileno())
+                if not part.exists() or not os.path.samestat(os.fstat(out.fileno()), part.stat()):
+                    raise OSError(errno.EBUSY, "another process writes this file too", str(path))
+                try:
+                    kept = keep_earlier(path, part)
+                except ArchiveError as error:
+                    raise PychainError(f"{path} is not replaced, because {error}; {_OTHER_NAME}") from None
+    except OSError:
+        if kept is not None and not path.exists():
+            with suppress(OSError):
+                kept.file.rename(path)
+        raise
+    return size, kept
+
+
+def _write_stream(path: Path, write: Callable[[BinaryIO], int]) -> int:
     with open_output(path) as out:
         is_redirected = stat.S_ISREG(os.fstat(out.fileno()).st_mode)
         if is_redirected:
             with suppress(OSError):  # the file may belong to another user
                 os.fchmod(out.fileno(), 0o600)
-        yield out
+        size = write(out)
         if is_redirected:
             out.flush()
             os.fsync(out.fileno())
+    return size

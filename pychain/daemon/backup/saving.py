@@ -1,6 +1,6 @@
 """Writes a backup of a data directory, on which a node may be running.
 
-The store is checked first and copied afterwards, because the result decides where the archive goes.
+The store and the keys are checked first and copied afterwards, because the result decides where the archive goes.
 """
 
 from __future__ import annotations
@@ -21,7 +21,9 @@ from pychain.base.time import wall_time
 from pychain.chain.hashes import hash_hex
 from pychain.daemon.backup.archive import CHUNK_BYTES, Description, Member, small_file, write_archive
 from pychain.daemon.backup.contents import Contents, list_contents, paths_in_settings
-from pychain.daemon.backup.destination import check_destination, is_stream, open_destination
+from pychain.daemon.backup.destination import check_destination, is_on_same_disk, is_stream, write_destination
+from pychain.daemon.backup.keeping import Kept
+from pychain.daemon.backup.keys import find_damaged_keys
 from pychain.daemon.backup.record import RECORD_FILE, new_record
 from pychain.daemon.backup.store_copy import INDEX_FILE, StoreCopy, is_store_file
 from pychain.daemon.datadir import refuse_half_restored
@@ -33,17 +35,26 @@ from pychain.system.files import atomic_replace
 from pychain.system.owners import create_for_owner, give_to_owner
 
 DAMAGED_SUFFIX: Final = ".damaged"
+_KEY_ADVICE: Final = "Copy it from an earlier backup, which `tar` can unpack, or move it away if you no longer need it"
 
 Report = Callable[[int, int], None]
 Progress = Callable[[str, str], AbstractContextManager[Report]]
 
 
 class Saved(NamedTuple):
-    """A backup that was written. If `description.damage` is not empty, `file` ends in `DAMAGED_SUFFIX` or is a pipe."""
+    """A backup that was written.
+
+    file: it ends in `DAMAGED_SUFFIX`, or is a pipe, if the description lists damage.
+    kept: the archive that had this name before, if it was renamed instead of replaced.
+    faults: a message for each damaged key, table or block, with its remedy.
+    """
 
     file: Path
     size: int
     description: Description
+    kept: Kept | None
+    faults: list[str]
+    is_on_same_disk: bool
 
 
 def save_backup(settings: Settings, config: Path | None, file: Path, progress: Progress) -> Saved:
@@ -57,17 +68,20 @@ def save_backup(settings: Settings, config: Path | None, file: Path, progress: P
     datadir, genesis = settings.datadir, hash_hex(settings.spec.genesis_hash)
     created = wall_time(int(time.time()))
     refuse_half_restored(datadir)
-    check_destination(file, datadir, list_contents(datadir), genesis)
+    # The chains are compared only after `_check`, because the wrong network may be selected.
+    check_destination(file, datadir, list_contents(datadir), None)
     checked = _check(settings, progress)
     damage = [printable(line) for line in (*checked.damage, *checked.damaged_blocks)]
     with ExitStack() as stack:
         store = StoreCopy(datadir, stack, is_damaged=bool(damage))
         # The other files are listed and read after the store, so that none is older than the chain.
         contents = list_contents(datadir)
-        if damage and not is_stream(file):
+        damaged_keys = find_damaged_keys(datadir, contents.names)
+        faults = [printable(f"{datadir / name} is damaged. {_KEY_ADVICE}") for name in damaged_keys] + damage
+        if faults and not is_stream(file):
             file = file.with_name(file.name + DAMAGED_SUFFIX)
         height = checked.height if damage else store.height or 0
-        check_destination(file, datadir, contents, genesis, height)
+        check_destination(file, datadir, contents, genesis)
         description = Description(
             network=settings.spec.name,
             genesis=genesis,
@@ -75,6 +89,7 @@ def save_backup(settings: Settings, config: Path | None, file: Path, progress: P
             height=height,
             outside=_outside_paths(settings, config, contents),
             damage=damage,
+            damaged_keys=damaged_keys,
         )
         record = new_record(datadir, created)
         names = [name for name in contents.names if not is_store_file(name)]
@@ -83,11 +98,12 @@ def save_backup(settings: Settings, config: Path | None, file: Path, progress: P
             [] if record is None else [small_file(RECORD_FILE, record, created)],
             store.members(),
         )
-        with open_destination(file) as out, progress("saving", "bytes") as report:
-            size = write_archive(out, description, _report_progress(members, store.size, report))
-    if record is not None and not damage:
+        with progress("saving", "bytes") as report:
+            counted = _report_progress(members, store.size, report)
+            size, kept = write_destination(file, lambda out: write_archive(out, description, counted))
+    if record is not None and not faults:
         _write_record(datadir, record)
-    return Saved(file, size, description)
+    return Saved(file, size, description, kept, faults, is_on_same_disk(file, datadir))
 
 
 def _check(settings: Settings, progress: Progress) -> StoreReport:

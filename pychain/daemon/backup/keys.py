@@ -1,0 +1,117 @@
+"""The files of a data directory that no peer can supply: which they are, what they hold, and whether they decode."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from functools import partial
+from hashlib import sha256
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from pychain.base.errors import PychainError
+from pychain.daemon.closed.files import read_manifest, read_member, read_network_key, read_own_network_key
+from pychain.libp2p.keys import ED25519_BYTES
+from pychain.system.layout import (
+    FAUCET_FILE,
+    MANIFEST_FILE,
+    MEMBER_FILE,
+    NETWORK_KEY_FILE,
+    NODE_KEY_FILE,
+    WALLETS_DIRECTORY,
+)
+from pychain.wallet.keystore import format as wallet_format
+from pychain.wallet.keystore.faucet import read_faucet_key
+from pychain.wallet.keystore.files import Keystore
+
+MAX_KEY_FILE_BYTES: Final = wallet_format.MAX_FILE_BYTES
+
+_WALLET: Final = re.compile(rf"{WALLETS_DIRECTORY}/[^/.][^/]*\.json")
+
+
+class _Secrets(msgspec.Struct):
+    """The secret fields of the key files that are JSON. Their other fields can change while the key stays."""
+
+    seed: str = ""
+    invitation_key: str = ""
+    secret: str = ""
+    private_key: str = ""
+
+
+def is_key_file(name: str) -> bool:
+    """Returns True if a path in the data directory is that of a key or a wallet."""
+    return name in (NODE_KEY_FILE, NETWORK_KEY_FILE, MEMBER_FILE, FAUCET_FILE) or _WALLET.fullmatch(name) is not None
+
+
+def list_keys(name: str, content: bytes) -> dict[str, str]:
+    """Returns a description of each key or account in a key file, by a fingerprint.
+
+    A new password, label or wallet name changes no fingerprint. A file that does not decode counts as one key.
+    """
+    if _WALLET.fullmatch(name):
+        with suppress(PychainError):
+            return _list_accounts(name, content)
+    else:
+        with suppress(ValueError, RecursionError, msgspec.DecodeError):
+            if (secrets := msgspec.json.decode(content, type=_Secrets)) != _Secrets():
+                content = msgspec.json.encode(secrets)
+    return {sha256(content).hexdigest(): f"another node's identity ({name})" if name == NODE_KEY_FILE else name}
+
+
+def _list_accounts(name: str, content: bytes) -> dict[str, str]:
+    found = {}
+    for account in wallet_format.decode(content).accounts:
+        # An address does not replace its private key, and an imported key does not replace a recovery phrase.
+        parts = {
+            "address": True,
+            "condition": bool(account.condition),
+            "private key": not account.watched,
+            "recovery phrase": not account.watched and account.path is not None,
+        }
+        for part in filter(parts.get, parts):
+            found[f"{part} {account.public_key.hex()}"] = f"the account '{account.label}' of {name}"
+    return found
+
+
+def find_damaged_keys(datadir: Path, names: Collection[str]) -> list[str]:
+    """Returns the keys, wallets and manifest among `names` that do not decode. Raises OSError if one is unreadable."""
+    wallets = Keystore(datadir / WALLETS_DIRECTORY)
+    readers: dict[str, Callable[[], object]] = {
+        NODE_KEY_FILE: partial(_check_node_key, datadir / NODE_KEY_FILE),
+        NETWORK_KEY_FILE: partial(_check_network_key, datadir),
+        MEMBER_FILE: partial(read_member, datadir),
+        MANIFEST_FILE: partial(read_manifest, datadir),
+        FAUCET_FILE: partial(read_faucet_key, datadir / FAUCET_FILE),
+        **{str(wallets.path(each).relative_to(datadir)): partial(wallets.load, each) for each in wallets.names()},
+    }
+    damaged = []
+    for name, read in readers.items():
+        if name in names:
+            try:
+                read()
+            except PychainError:
+                # A file that was just deleted, or that this user may not read, is not damaged.
+                with suppress(FileNotFoundError), (datadir / name).open("rb"):
+                    damaged.append(name)
+    return damaged
+
+
+def _check_node_key(path: Path) -> None:
+    """Any 32 bytes are a key, but only a failing disk makes them all zeros."""
+    with path.open("rb") as file:
+        seed = file.read(ED25519_BYTES + 1)
+    if len(seed) != ED25519_BYTES or not any(seed):
+        raise PychainError(f"{path} is not a node key")
+
+
+def _check_network_key(datadir: Path) -> None:
+    """The key has no checksum, so a flipped bit shows only in comparison with the certificate that it has signed."""
+    try:
+        member = read_member(datadir)
+    except PychainError:
+        read_network_key(datadir)
+    else:
+        read_own_network_key(datadir, member)

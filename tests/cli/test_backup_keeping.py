@@ -1,0 +1,187 @@
+"""`pychain backup` destroys nothing that only the earlier archive has."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import tarfile
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pychain.base.errors import PychainError
+from pychain.daemon.backup import keeping
+from pychain.daemon.backup.archive import Description, small_file, write_archive
+from pychain.daemon.backup.destination import is_on_same_disk, write_destination
+from pychain.wallet.keys import dev_key
+from tests.cli.run import EXIT_FAILURE, Shell
+from tests.cli.stopped_node import copy_stopped_node
+from tests.support.kills import read_tree, states_after_each_write
+
+FIRST, SECOND = "blocks/blk00000.dat", "blocks/blk00001.dat"
+WALLET = "wallets/default.json"
+ANNA, BEN = {"node.key": b"a" * 32}, {"node.key": b"b" * 32}
+Files = dict[str, bytes]
+
+
+@pytest.fixture
+def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
+    monkeypatch.chdir(tmp_path)
+    return Shell(capsys)
+
+
+def wallet(*numbers: int, sealed: str = "00", **fields: Any) -> bytes:
+    accounts = [{"label": f"k{each}", "public_key": dev_key(each).public_key.hex(), **fields} for each in numbers]
+    kdf = {"name": "argon2id", "operations": 3, "memory": 1 << 28, "salt": "00" * 16}
+    box = {"kdf": kdf, "sealed": sealed * 64}
+    return json.dumps({"format": "pychain-wallet", "version": 2, "accounts": accounts, "box": box}).encode()
+
+
+def save(directory: Path, files: Files, height: int = 100) -> keeping.Kept | None:
+    about = Description(network="dev", genesis="00", created=0, height=height)
+    members = [small_file(name, content, 0) for name, content in files.items()]
+    return write_destination(directory / "b.tar", lambda out: write_archive(out, about, members))[1]
+
+
+def saved(directory: Path, name: str) -> list[bytes]:
+    """Returns the contents of one file in all complete archives of a directory."""
+    found = []
+    for path in sorted(set(directory.glob("b.tar*")) - {directory / "b.tar.part"}):
+        with tarfile.open(path) as tar:
+            found += [file.read() for each in tar if each.name == name and (file := tar.extractfile(each))]
+    return found
+
+
+@pytest.mark.parametrize(
+    ("earlier", "later", "height", "loss"),
+    [
+        (ANNA, BEN, 100, "another node's identity (node.key)"),
+        ({"network.key": b'{"seed": "a"}'}, {"network.key": b'{"seed": "b"}'}, 100, "network.key"),
+        ({"network.key": b'{"seed": "a"}'}, {"network.key": b'{"seed": "a", "p2p_port": 1}'}, 100, None),
+        ({"member.key": b"?"}, {}, 100, "member.key"),
+        ({"faucet.key": b"?"}, {}, 100, "faucet.key"),
+        ({WALLET: b"of a newer release"}, {WALLET: wallet(0)}, 100, WALLET),
+        ({WALLET: wallet(0)}, {}, 100, f"the account 'k0' of {WALLET}"),
+        ({WALLET: wallet(0, 1)}, {WALLET: wallet(0)}, 100, f"the account 'k1' of {WALLET}"),
+        ({WALLET: wallet(0)}, {WALLET: wallet(0, watched=True)}, 100, f"the account 'k0' of {WALLET}"),
+        ({WALLET: wallet(0, path="m/44'/7371107'/0'")}, {WALLET: wallet(0)}, 100, f"the account 'k0' of {WALLET}"),
+        ({WALLET: wallet(0)}, {"wallets/renamed.json": wallet(0, 1, sealed="11")}, 100, None),
+        (ANNA, ANNA, 93, "the chain up to height 100"),
+        (ANNA, ANNA, 94, None),
+        ({FIRST: b"1", SECOND: b"2"}, {SECOND: b"23"}, 200, "the unpruned chain"),
+        ({SECOND: b"2"}, {"blocks/blk00002.dat": b"3"}, 200, None),
+    ],
+    ids=lambda value: "files" if isinstance(value, dict) else None,
+)
+def test_earlier_archive_is_kept_once_if_it_has_more(
+    tmp_path: Path, earlier: Files, later: Files, height: int, loss: str | None
+) -> None:
+    save(tmp_path, earlier)
+    before = (tmp_path / "b.tar").read_bytes()
+    assert save(tmp_path, later, height) == (loss and (tmp_path / "b.tar.kept-1", [loss]))
+    assert save(tmp_path, later, height) is None
+    assert [path.read_bytes() for path in tmp_path.glob("b.tar.*")] == ([before] if loss else [])
+
+
+@pytest.mark.parametrize("second", [BEN, ANNA], ids=["two nodes", "two copies of a node"])
+def test_alternating_nodes_do_not_fill_the_disk(tmp_path: Path, second: Files) -> None:
+    for night in range(1, 6):
+        save(tmp_path, ANNA | {FIRST: b"a" * night}, 100 + night)
+        save(tmp_path, second | {FIRST: b"b" * night}, night)
+        assert len(os.listdir(tmp_path)) <= 3
+        assert {b"a" * night, b"b" * night} <= set(saved(tmp_path, FIRST))
+
+
+def test_kept_archive_outlives_a_longer_chain_with_another_history(tmp_path: Path) -> None:
+    save(tmp_path, ANNA | {FIRST: b"start, lost days"}, 277)
+    save(tmp_path, ANNA | {FIRST: b"start"}, 142)
+    save(tmp_path, ANNA | {FIRST: b"start, and other days"}, 300)
+    save(tmp_path, BEN)
+    assert saved(tmp_path, FIRST) == [b"start, lost days", b"start, and other days"]
+
+
+@pytest.mark.parametrize("is_truncated", [False, True])
+def test_damaged_archive_never_replaces_a_kept_one(tmp_path: Path, is_truncated: bool) -> None:
+    for files in (ANNA, BEN, ANNA | {"notes": b"intact"}):
+        save(tmp_path, files)
+    good, content = (tmp_path / "b.tar.kept-1").read_bytes(), (tmp_path / "b.tar").read_bytes()
+    (tmp_path / "b.tar").write_bytes(content[:2100] if is_truncated else content.replace(b"intact", b"rotten"))
+    kept = save(tmp_path, BEN)
+    assert kept is not None
+    assert (kept.file.name, (tmp_path / "b.tar.kept-1").read_bytes()) == ("b.tar.kept-3", good)
+
+
+def test_backup_fails_rather_than_keep_archives_without_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(keeping, "MAX_KEPT", 2)
+    for number in range(3):
+        save(tmp_path, {"node.key": bytes([number])})
+    before = read_tree(tmp_path)
+    with pytest.raises(PychainError, match="2 earlier archives are kept"):
+        save(tmp_path, ANNA)
+    assert read_tree(tmp_path) == before
+
+
+def test_kill_after_any_write_loses_no_identity(tmp_path: Path) -> None:
+    disk = tmp_path / "disk"
+    disk.mkdir()
+    save(disk, ANNA)
+    for files in (BEN, ANNA, BEN):  # the last one replaces a kept archive
+        before = set(saved(disk, "node.key"))
+        for killed in states_after_each_write(disk, partial(save, disk, files)):
+            assert set(saved(killed, "node.key")) >= before
+            save(killed, files)
+            assert set(saved(killed, "node.key")) == {*ANNA.values(), *BEN.values()}
+        disk = disk.rename(f"{disk}x")
+
+
+def test_failed_rename_gives_the_earlier_archive_its_name_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    save(tmp_path, ANNA)
+    before, replace = read_tree(tmp_path), os.replace
+
+    def replace_or_fail(source: Path, target: Path) -> None:
+        if source.suffix == ".part":
+            raise OSError(errno.EIO, "failed")
+        replace(source, target)
+
+    monkeypatch.setattr(os, "replace", replace_or_fail)
+    with pytest.raises(OSError, match="failed"):
+        save(tmp_path, BEN)
+    assert read_tree(tmp_path) == before
+
+
+def test_command_names_the_kept_archive_and_the_same_disk(shell: Shell) -> None:
+    for name, files in {"anna": ANNA, "ben": BEN}.items():
+        Path(name).mkdir()
+        Path(name, "node.key").write_bytes(files["node.key"])
+    assert "on the same disk as the node" in shell.ok("backup", "b.tar", "--datadir", "anna").out
+    assert not is_on_same_disk(Path(os.devnull), Path("anna"))
+    code, out, warning = shell("backup", "b.tar", "--datadir", "ben", "--json")
+    assert (code, json.loads(out)["kept"]) == (0, str(Path("b.tar.kept-1").resolve()))
+    assert "b.tar.kept-1, because the new one lacks what it has: another node's identity" in warning
+
+
+@pytest.mark.parametrize("name", ["node.key", "network.key", "member.key", "manifest.json", "faucet.key", WALLET])
+def test_key_file_that_does_not_decode_counts_as_damage(shell: Shell, name: str) -> None:
+    shell.ok("network", "create", "office", "--datadir", "node")
+    Path("node/wallets").mkdir(exist_ok=True)
+    for each, content in (ANNA | {WALLET: wallet(0)}).items():
+        Path("node", each).write_bytes(content)
+    shell.ok("backup", "b.tar", "--datadir", "node")
+    good, path = Path("b.tar").read_bytes(), Path("node", name)
+    path.write_bytes(bytes(path.stat().st_size))
+    for _ in range(2):
+        assert f"{path} is damaged" in shell.fails(EXIT_FAILURE, "backup", "b.tar", "--datadir", "node")
+    assert Path("b.tar").read_bytes() == good
+    assert sorted(map(str, Path().glob("b.tar*"))) == ["b.tar", "b.tar.damaged"]
+    assert f"{name} was damaged" in shell.ok("restore", "b.tar.damaged", "--datadir", "new").out
+
+
+def test_wrong_network_is_not_blamed_on_the_earlier_backup(shell: Shell) -> None:
+    copy_stopped_node(Path("node"))
+    shell.ok("backup", "b.tar", "--datadir", "node", "--network", "dev")
+    message = shell.fails(EXIT_FAILURE, "backup", "b.tar", "--datadir", "node")
+    assert "add --network dev" in message
+    assert "delete" not in message
