@@ -231,6 +231,10 @@ def import_(context: Context, file: Path) -> None:
     Stop the node first. Known blocks are skipped, so an interrupted import can be run again. If the file is damaged or
     truncated, the blocks before the damage are imported, and the exit code is 1.
 
+    A stored block that is damaged is mended with its copy in FILE. If FILE has another history with more work, that
+    history replaces the node's own, and a warning counts the replaced blocks and transfers. --json lists the txids of
+    all undone transfers.
+
     \b
         pychain chain import chain.dat --datadir copy
         zstdcat chain.dat.zst | pychain chain import - --datadir copy
