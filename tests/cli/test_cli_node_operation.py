@@ -116,7 +116,7 @@ def test_console_completes_names_and_hides_tracebacks(node: Daemon) -> None:
     with Terminal("console", "--datadir", str(node.datadir)) as terminal:
         terminal.wait_for(">>> ")
         terminal.press("node.getblockco\t")
-        terminal.wait_for("node.getblockcount(")
+        terminal.wait_for("unt(")  # readline may move the cursor before it prints the completion
         terminal.type(")")
         terminal.wait_for(f"{node.height}\n")
         terminal.type("node.getblockhash(-5)")

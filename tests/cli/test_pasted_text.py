@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 import tomllib
 from pathlib import Path
 from pkgutil import get_data
@@ -22,6 +23,8 @@ KEY = bytes(range(32))
 ADDRESS = encode_address("dpyc", KEY)
 FULL_WIDTH_ADDRESS = "".join(chr(ord(each) + 0xFEE0) for each in ADDRESS)
 DEV_SPEC = (get_data("pychain.chain", "networks/dev.toml") or b"").decode()
+
+ONLY_TOML_1_0 = pytest.mark.skipif(sys.version_info >= (3, 15), reason="this Python reads TOML 1.1")
 
 
 @pytest.fixture
@@ -56,8 +59,8 @@ def test_address_error_names_a_foreign_character(text: str, message: str) -> Non
         ("a = \u20131", "U+2013 (en dash)"),
         ("a = \uff11", "U+FF11 (fullwidth digit one): retype"),
         ("a = Z\u00fcrich", "put the text in quotes"),
-        ("a = {\nb = 1\n}", "in TOML 1.0, a table in braces is on one line"),
-        ("a = { b = 1, }", "in TOML 1.0"),
+        pytest.param("a = {\nb = 1\n}", "in TOML 1.0, a table in braces is on one line", marks=ONLY_TOML_1_0),
+        pytest.param("a = { b = 1, }", "in TOML 1.0", marks=ONLY_TOML_1_0),
         ("b = '''\n'''\n" + "a." * 10_000 + "a = 1", "line 3 has a key of more than 16 parts"),
         ("[" + '"a" . ' * 10_000 + "a]", "line 1 has a key of more than 16 parts"),
     ],

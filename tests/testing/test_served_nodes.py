@@ -26,8 +26,12 @@ def _world() -> None:
 
 
 def get_json(url: str | urllib.request.Request) -> Any:
-    with urllib.request.urlopen(url, timeout=60) as response:
-        return json.load(response)
+    try:
+        with urllib.request.urlopen(url, timeout=60) as response:
+            return json.load(response)
+    except urllib.error.HTTPError as error:
+        error.close()  # it holds the response, and newer Pythons warn if that stays open
+        raise
 
 
 def test_node_url_serves_resources_and_the_explorer(pychain_network: MakeNetwork) -> None:
