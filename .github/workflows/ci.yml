@@ -22,7 +22,7 @@ jobs:
       matrix:
         include:
           - python: "3.11"
-            stages: "" # all of them
+            stages: packages default extras lint site lowest compiled wide foreign # the other job replaces `newest`
           - python: "3.15"
             stages: packages default extras lint compiled wide foreign # the lowest dependencies have no wheels for a new Python
     container:
