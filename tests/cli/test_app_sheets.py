@@ -84,6 +84,8 @@ def test_file_in_another_encoding_is_refused(encoding: str) -> None:
         ("int = 5", "", {}),
         ("bool", "TRUE", {"x": True}),
         ("bool | None", "False", {"x": False}),
+        ("bool", "yes", {"x": True}),
+        ("bool | None", "No", {"x": False}),
         ("tuple[Pair, ...]", '[{"a": "", "b": 1}]', {"x": [{"a": "", "b": 1}]}),
     ],
 )
@@ -96,6 +98,7 @@ def test_cell_becomes_an_argument(declared: str, cell: str, arguments: dict[str,
     [
         *[("int", cell) for cell in ("", "1.250", "1,250", "1E+18", "+1", "1_0", "1 0", "٣", str(2**63), "9" * 5000)],
         ("bool", "1"),
+        ("bool", "y"),
         ("str", "a\0"),
         ("Address", address(ALICE).upper()),
         ("tuple[int, ...]", "1,2"),
@@ -119,6 +122,21 @@ def test_record_has_a_column_for_each_field() -> None:
         == {"n": 2}
     )
     assert parse_csv("n: int, p: Pair = Pair('d')", "n,p.a\n1,x") == ["1: the column p.b is missing"]
+
+
+@pytest.mark.parametrize(
+    ("parameters", "content", "row"),
+    [
+        ("loan_days: int, from_: int", "Loan days,From\n1,2", {"loan_days": 1, "from_": 2}),
+        ("for_: Pair", "For.A,For.B\nx,2", {"for_": {"a": "x", "b": 2}}),
+        ("day: int, day_: int", "Day,DAY_\n1,2", {"day": 1, "day_": 2}),
+        ("a_b: int = 0, a__b: int = 0", "A b\n1", "1: the column 'A b' is unknown"),
+        ("loan_days: int", "loan_days,Loan days\n1,2", "1: the column loan_days is repeated"),
+    ],
+)
+def test_header_may_use_the_label_of_a_page_if_it_is_clear(parameters: str, content: str, row: Any) -> None:
+    (read,) = parse_csv(parameters, content)
+    assert read.startswith(row) if isinstance(row, str) else read == row
 
 
 def test_file_with_one_column_has_no_separator() -> None:

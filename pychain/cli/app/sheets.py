@@ -49,6 +49,7 @@ _SEPARATORS = ",;\t"
 _NO_SEPARATOR = "\x1f"
 """A file with one column does not show its separator, so each of its lines is one cell."""
 _INTEGER = re.compile(r"(-?)0*([0-9]{1,40})")
+_BOOLEANS = {"true": True, "false": False, "yes": True, "no": False}
 
 
 # --- writing
@@ -186,9 +187,11 @@ class _Header:
     def _add_column(self, title: str, position: int, known: list[str]) -> None:
         if not title:  # spreadsheets save empty columns that were once formatted
             return
-        # Two parameters may differ only in case, and then only the exact name is clear.
+        # Two parameters may differ only in case or in underscores, so the closest spelling decides.
         matches = (
-            [title] if title in known else [each for each in known if normalise_name(each) == normalise_name(title)]
+            [each for each in known if each == title]
+            or [each for each in known if normalise_name(each) == normalise_name(title)]
+            or [each for each in known if _normalise_label(each) == _normalise_label(title)]
         )
         if len(matches) != 1:
             self.mistakes.append(f"the column {quote(title)} {describe_unknown(title, known)}")
@@ -219,6 +222,11 @@ class _Header:
         return arguments
 
 
+def _normalise_label(column: str) -> list[str]:
+    """Returns the same for a name and for its label in the explorer, such as `loan_days` and `Loan days`."""
+    return [normalise_name(part.replace("_", " ")) for part in column.split(".")]
+
+
 def _read_cell(text: str, declared: ValueType, column: str, find_address: FindAddress) -> Any:
     """Returns a cell as checked data. Raises _RowError."""
     if isinstance(declared, OptionalType):
@@ -242,9 +250,9 @@ def _parse_cell(text: str, declared: ValueType) -> Any:
                 return int(number[1] + number[2])
             remedy = "write only its digits, without blanks, separators, decimals or an exponent"
         case BoolType():
-            if text.lower() in ("true", "false"):
-                return text.lower() == "true"
-            remedy = "write true or false"
+            if text.lower() in _BOOLEANS:
+                return _BOOLEANS[text.lower()]
+            remedy = "write yes or no, or true or false"
         case _:
             try:
                 return msgspec.json.decode(text)
