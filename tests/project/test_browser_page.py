@@ -35,16 +35,21 @@ def test_page_leads_from_a_class_list_to_answers_by_name(tmp_path: Path, monkeyp
     text = PAGE.read_text("utf-8")
     Path("lunch.py").write_text(re.findall(r"```python\n(.*?)```", text, re.DOTALL)[0])
     Path("class.csv").write_text('name\n"Müller, Jörg"\nAnna Lee\n', "utf-8")
+    Path("dishes.csv").write_text("Dish\nrice\n", "utf-8")
     lines = [line for _, commands, _ in STEP.findall(text) for line in commands.splitlines()]
     with internet() as lan, ExitStack() as stack:
         admin = Machine(lan.public(), tmp_path / "admin", stack)
         for line in lines:
             if line.startswith("pychain app table"):
                 lan.public().call(answer, re.findall(r'href="(.*?)"', Path("cards.html").read_text("utf-8"))[0])
-            if line.startswith("pychain network create"):
+            if line.endswith("ADDRESS"):
+                address = re.findall(r"officenet1\w+", admin.run("pychain wallet address --network office"))[0]
+                admin.run(f"{line.replace('ADDRESS', address)} --network office")
+            elif line.startswith("pychain network create"):
                 admin.run(f"{line} --block-time 1")
             elif line.startswith("pychain node"):
                 admin.start_node(line)
             elif line != "export PYCHAIN_NETWORK=office":
                 admin.run(f"{line} --network office")
-    assert Path("answers.csv").read_text("utf-8-sig").splitlines() == ["key,value", "muller-jorg,soup"]
+    header, *rows = Path("answers.csv").read_text("utf-8-sig").splitlines()
+    assert (header, sorted(rows)) == ("key,value", ["muller-jorg,soup", "organiser,rice"])

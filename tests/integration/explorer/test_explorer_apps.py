@@ -72,6 +72,20 @@ def test_form_sends_a_call_and_shows_its_receipt(node: ApiNode, browser: Browser
         browser.until(lambda: browser.texts(f"{view} .outcome .framed") == ["hello"])
 
 
+def test_each_receipt_shows_the_time_of_its_block(node: ApiNode, browser: Browser) -> None:
+    browser.open("/app/guestbook?receipts")
+    for titles in (["monday"], ["tuesday", "also tuesday"]):
+        for title in titles:
+            sign_guestbook(node, title, "")
+        node.generate(1)
+    receipts = node.call("listappreceipts", "guestbook")["receipts"]
+    times = [node.call("getblockheader", each["blockhash"])["time"] for each in receipts]
+    shown_js = "return [...document.querySelectorAll('.receipts time')].map((each) => Date.parse(each.dateTime) / 1000)"
+    browser.until(lambda: browser.js(shown_js) == times)
+    assert all(browser.texts(".receipts time"))
+    assert sum("/header/" in url for url in browser.requests()) == len({each["blockhash"] for each in receipts})
+
+
 def test_integers_keep_all_64_bits(node: ApiNode, browser: Browser) -> None:
     browser.open("/app/guestbook")
     item = fill_form(browser, "rate", dataset="big", score=str(MAX_INT64))

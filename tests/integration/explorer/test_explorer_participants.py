@@ -174,6 +174,16 @@ def test_link_is_not_taken_for_a_view_while_a_typed_card_logs_in(phone: Browser)
     assert phone.texts(".problem") == []
 
 
+def test_return_visit_leads_to_the_applications_unless_the_address_names_a_page(phone: Browser) -> None:
+    scan_card(phone, "/apps")
+    phone.driver.get("about:blank")
+    phone.driver.get(f"{phone.base}/")
+    wait_for_route(phone, "/apps")
+    phone.wait_for_text("Trip")
+    phone.open("/")
+    phone.wait_for_text("Latest transfers")
+
+
 def test_link_to_a_missing_form_says_what_is_missing(phone: Browser) -> None:
     scan_card(phone, "/app/ballot/elect?option=soup&option=rice")
     phone.wait_for_text('Ballot has no form or result "elect"')
@@ -240,6 +250,7 @@ def test_share_draws_a_link_with_only_the_changed_fields(phone: Browser, tmp_pat
 def test_typed_key_without_a_name_is_first_treated_as_a_typing_mistake(phone: Browser) -> None:
     phone.pass_warning(f"{phone.base}/#/key/{SECRET.hex()[:-1]}0")
     phone.wait_for_text("typing mistake")
+    assert "or ask the organiser" in phone.texts(".problem")[0]
     tap(phone, "Type the 12 words on your card")
     type_into(phone, "[name=secret]", "abandon " * 11 + "about\n")
     phone.wait_for_text("typing mistake")

@@ -7,7 +7,7 @@ import { get } from "./api.js";
 import { h } from "./dom.js";
 import { utf8Text } from "./format.js";
 import { parseJson } from "./json.js";
-import { badge } from "./parts.js";
+import { badge, dated } from "./parts.js";
 import { framed, inline, shape, withNames } from "./shapes.js";
 
 const NAME = "[a-z][a-z0-9_]{0,31}";
@@ -84,6 +84,32 @@ function loadStatus(app, txid) {
       cache.delete(txid); // The next update of the page tries again.
     }
   });
+}
+
+/**
+ * Returns a function that draws the time of a receipt's block, given its hash. A receipt lacks that time, so the page
+ * reads each block's header once, one at a time, and fills the date in when it arrives.
+ */
+export function blockDates(page) {
+  /** Maps block hashes to times. A time is null while it is being read. */
+  const times = new Map();
+  let reads = Promise.resolve();
+  const load = async (hash) => {
+    try {
+      const { time } = await page.get(`header/${hash}`);
+      times.set(hash, time);
+      for (const slot of document.querySelectorAll(`[data-date-of="${hash}"]`)) slot.replaceChildren(dated(time));
+    } catch {
+      times.delete(hash); // The next update of the page tries again.
+    }
+  };
+  return (hash) => {
+    if (!times.has(hash)) {
+      times.set(hash, null);
+      reads = reads.then(() => load(hash));
+    }
+    return h("span", { class: "quiet", "data-date-of": hash }, times.get(hash) !== null && dated(times.get(hash)));
+  };
 }
 
 /** Returns a receipt's reason, or else the action's return value. Returns null if it has neither. */

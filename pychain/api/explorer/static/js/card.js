@@ -59,7 +59,7 @@ export async function isStranger(phrase) {
 
 /** A link has no checksum, and one in 16 wrong phrases passes its own. A name for such a key would be a second, empty account. */
 export function strangerWarning(useAnyway) {
-  const text = "What you typed belongs to nobody here, so there is probably a typing mistake. Compare it with your card, and try again.";
+  const text = "What you typed belongs to nobody here, so there is probably a typing mistake. Compare it with your card and try again, or ask the organiser.";
   const advice = h("p", null, "If it is from a card, ask the organiser. If you go on, you cannot take part until the organiser has added you.");
   const anyway = h("details", { class: "also" }, h("summary", null, "I have found no mistake"), advice, button("Go on as an unknown person", useAnyway));
   return h("div", { class: "question" }, h("p", { class: "problem" }, text), anyway);

@@ -1,7 +1,8 @@
 /** The frame around the pages: routes, search, theme, and the node's state. */
 
+import { get } from "./api.js";
 import { appNames, forgetCalls } from "./calls.js";
-import { ownRevokedName } from "./card.js";
+import { homeOf, ownRevokedName } from "./card.js";
 import { h } from "./dom.js";
 import { number } from "./format.js";
 import { identity } from "./identity.js";
@@ -203,6 +204,12 @@ async function start() {
     identity.addEventListener("change", reload);
     await identity.load();
     document.getElementById("wallet").hidden = false;
+  }
+  // A participant who returns to the bare address goes where their card leads. `#/` is still the overview.
+  const home = identity.node?.name && !location.hash && (await homeOf(await get("status").catch(() => ({}))));
+  if (home && !location.hash) {
+    if (!home.startsWith("#")) return location.replace(home);
+    history.replaceState(null, "", home);
   }
   route();
   // The first page has chosen its kinds of event by then.

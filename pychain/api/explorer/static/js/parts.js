@@ -14,6 +14,9 @@ export function since(time) {
   return shown;
 }
 
+/** A Unix time as a date in the reader's own zone. */
+export const dated = (time) => h("time", { datetime: iso(time) }, date(time));
+
 /** Update all relative times. */
 export function tick() {
   const now = Date.now() / 1000;

@@ -7,7 +7,7 @@
  * application's digest or version has changed.
  */
 
-import { receiptOutcome, statusBadge } from "../calls.js";
+import { blockDates, receiptOutcome, statusBadge } from "../calls.js";
 import { sendingObstacle } from "../card.js";
 import { h } from "../dom.js";
 import { count, number, visible } from "../format.js";
@@ -32,6 +32,7 @@ export function app(page) {
   const [actions, views] = [new Map(), new Map()];
   /** For each resource, its last `answer` and the `state` of the application or the chain that it belongs to. */
   const answers = new Map();
+  const dateOf = blockDates(page);
   let details = null, tipHeight = 0, viewsState = null, hasFailed = false;
 
   const read = async (resource, parameters, state) => {
@@ -48,15 +49,18 @@ export function app(page) {
     const limit = isWhole ? PREVIEW : LIMIT;
     const cursor = (name) => (isWhole ? null : page.parameters.get(name));
     const table = async (name) => tableCard(details, name, await read(`tables/${name}`, { after: cursor("after"), limit }, state), isWhole, cursor("after"));
-    const receipts = async () => receiptsCard(details, await read("receipts", { before: cursor("before"), limit }, `${changes} ${details.file_sha256}`), isWhole, cursor("before"));
+    const readReceipts = () => read("receipts", { before: cursor("before"), limit }, `${changes} ${details.file_sha256}`);
+    // This card is drawn after all other reads, because a date that arrived between drawing and showing would be lost.
+    const drawReceipts = (answer) => receiptsCard(details, answer, isWhole, cursor("before"), dateOf);
     if (only !== null) return Object.hasOwn(details.tables, only) ? table(only) : empty("This application has no such table.");
-    if (!isWhole) return receipts();
+    if (!isWhole) return drawReceipts(await readReceipts());
     const refreshViews = async () => {
       if (viewsState === state) return;
       if ((await Promise.all(Object.keys(details.views).map((name) => views.get(name).refresh()))).every(Boolean)) viewsState = state;
       else hasFailed = true;
     };
-    return Promise.all([...Object.keys(details.tables).map(table), receipts(), refreshViews()]);
+    const [tables, receipts] = await Promise.all([Promise.all(Object.keys(details.tables).map(table)), readReceipts(), refreshViews()]);
+    return [...tables, drawReceipts(receipts)];
   };
 
   const refresh = page.refresher(async () => {
@@ -179,17 +183,17 @@ function columnsOf(side, schema) {
   return partsOf(schema).map((part) => ({ title: schema.properties ? part.label : null, cell: (row) => shape(row[side][part.key] ?? null, { schema: part.schema }) }));
 }
 
-function receiptsCard(details, { receipts, next, error }, isPreview, before) {
+function receiptsCard(details, { receipts, next, error }, isPreview, before, dateOf) {
   const route = `#/app/${details.name}?receipts`;
-  const list = () => h("ol", { class: "receipts" }, receipts.map((receipt) => receiptItem(receipt, details.actions)));
+  const list = () => h("ol", { class: "receipts" }, receipts.map((receipt) => receiptItem(receipt, details.actions, dateOf)));
   const content = error ? empty(visible(error.message)) : receipts.length ? list() : empty("Nothing has been recorded yet.");
   const more = isPreview && next && h("p", { class: "more-rows" }, h("a", { href: route }, "Show older ones"));
   const made = keyed("receipts", card("What was sent", jsonLink(details, "receipts"), content, more));
   return isPreview ? made : [made, pager(before && route, next && `${route}&before=${encodeURIComponent(next)}`, ["Newest", "Older"])];
 }
 
-function receiptItem(receipt, actions) {
-  const { txid, sender, action, status } = receipt;
+function receiptItem(receipt, actions, dateOf) {
+  const { txid, sender, action, status, blockhash } = receipt;
   const title = action === null ? (status === "refused" ? "Malformed call" : "Payment") : labelOf(action);
   const schema = Object.hasOwn(actions, action) ? actions[action] : null;
   // A call has its arguments in alphabetical order, and the form in the order of the file.
@@ -199,7 +203,7 @@ function receiptItem(receipt, actions) {
   return h(
     "li",
     { "data-key": txid },
-    h("p", null, h("strong", null, title), h("span", { class: "quiet" }, "by"), accountLink(sender), statusBadge(status), h("a", { class: "json", href: `#/tx/${txid}` }, "Technical details")),
+    h("p", null, h("strong", null, title), h("span", { class: "quiet" }, "by"), accountLink(sender), statusBadge(status), dateOf(blockhash), h("a", { class: "json", href: `#/tx/${txid}` }, "Technical details")),
     (values.length > 0 || outcome) && h("dl", null, values, outcome && h("div", null, h("dt", null, receipt.reason === null ? "Result" : "Reason"), h("dd", null, outcome))),
   );
 }
