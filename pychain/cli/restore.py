@@ -113,7 +113,12 @@ def _describe(about: Description, datadir: Path, copies: list[Path], *, is_chose
     if ((datadir / SPEC_FILE).exists() and not is_chosen) or about.network in PACKAGED_NETWORKS:
         options = f" --network {about.network}{options}"
     lines += [f"{name} was damaged when it was saved, so copy it from an older backup." for name in about.damaged_keys]
-    if about.damage:
+    if about.damage and all(line.startswith("block ") for line in about.damage):
+        lines.append(
+            "A block was damaged when it was saved. Unless a peer has it, mend it from an export with "
+            f"`pychain chain import FILE{options}`."
+        )
+    elif about.damage:
         lines.append(f"The chain was damaged when it was saved, so first run `pychain chain reindex{options}`.")
     return [*lines, f"Next, with the options that you used before: `pychain node{options}`"]
 

@@ -194,7 +194,8 @@ def test_damaged_chain_goes_to_another_file_and_keeps_the_last_backup(shell: She
     assert "b.tar.damaged" in message
     assert "blk00000.dat" in message if damage == "block" else "pychain chain reindex" in message
     assert Path("b.tar").read_bytes() == good
-    assert "pychain chain reindex" in shell.ok("restore", "b.tar.damaged", "--datadir", "new").out
+    remedy = "pychain chain import" if damage == "block" else "pychain chain reindex"
+    assert remedy in shell.ok("restore", "b.tar.damaged", "--datadir", "new").out
     assert read_tree(Path("new")) == without_log(read_tree(Path("node")))
 
 
