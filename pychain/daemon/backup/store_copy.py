@@ -3,7 +3,8 @@
 - **The index.** LMDB reuses no page that an open read transaction, or any later transaction, can reach. So the file's
   pages can be copied at leisure, together with the two header pages as they were when the transaction began. This is
   what LMDB's own copy does, but that function blocks the writer while it writes the headers, which a pipe can delay.
-  No row is read, so a damaged store is copied as it is.
+  No row is read, so a damaged store is copied as it is. If the node cannot know of the transaction, as on a read-only
+  mount, the copy fails unless the headers are still the same after the last page has been read.
 - **Block files and the log of own transfers** only grow, until the node deletes them. They are opened before the
   transaction begins, so that pruning cannot remove a file that the index refers to, and a checkpoint cannot remove a
   segment that the index lacks. Their sizes are taken afterwards, so they hold at least all that the index refers to.
@@ -28,6 +29,8 @@ from pychain.daemon.store.inspection import height_reader
 from pychain.ledger.store import DamagedStoreError, StoreError
 
 INDEX_FILE: Final = "state/data.mdb"
+_HEADER_BYTES: Final = 64 << 10
+"""The size of LMDB's two header pages, with its largest page size. Every commit changes one of them."""
 _GROWING: Final = re.compile(r"blocks/blk\d+\.dat|state/own-transfers-.*\.log")
 
 
@@ -57,6 +60,9 @@ class StoreCopy:
         self._is_damaged = is_damaged
         self._transaction = stack.enter_context(ExitStack())
         self._descriptors: dict[str, int] = {}
+        self._error_if_changed: StoreError | None = None
+        """Set if nothing keeps a node from reusing the pages of the index."""
+        self._headers = _read_start(datadir / INDEX_FILE)
         self.height: int | None = None
         raise_descriptor_limit()
         self._open_growing_files()
@@ -71,7 +77,10 @@ class StoreCopy:
         return sum(file.size for file in self._files.values())
 
     def members(self) -> Iterator[Member]:
-        """Yields the files, and the index first, because the node's index grows faster while its pages are held."""
+        """Yields the files, and the index first, because the node's index grows faster while its pages are held.
+
+        Reading the index raises StoreError at its end if a node may have overwritten a page of it.
+        """
         for name, file in self._files.items():
             status = os.fstat(file.descriptor)
             yield Member(name, status.st_mode, int(status.st_mtime), file.size, self._read(name, file))
@@ -101,8 +110,13 @@ class StoreCopy:
         if descriptor is None:
             return None
         size = os.fstat(descriptor).st_size
+        if not size:
+            return _OpenFile(descriptor, size)
         # Damaged headers can crash LMDB, so a damaged index is opened only if a node has opened it too.
-        if not size or (self._is_damaged and not is_in_use(self._datadir)):
+        if self._is_damaged and not is_in_use(self._datadir):
+            self._error_if_changed = StoreError(
+                f"a node has started and changed {self._datadir / INDEX_FILE} during the copy; run the command again"
+            )
             return _OpenFile(descriptor, size)
         try:
             environment = Environment(self._datadir / "state", read_only=True, map_bytes=MAP_BYTES, extends=False)
@@ -111,6 +125,8 @@ class StoreCopy:
                 raise
             return _OpenFile(descriptor, size)
         self._transaction.callback(environment.close)
+        if environment.unprotected is not None:
+            self._error_if_changed = environment.changed()
         if environment.uncertain_commit is not None:  # the headers would never match the transaction
             if not self._is_damaged:
                 raise environment.uncertain_commit
@@ -136,6 +152,17 @@ class StoreCopy:
                 chunk = _read_sectors(file.descriptor, offset, offset + count)
             # A node that starts meanwhile cuts off a torn record.
             yield chunk.ljust(count, b"\0")
+        # Later commits do no harm, because the other files only grow.
+        if name == INDEX_FILE and self._error_if_changed and _read_start(self._datadir / name) != self._headers:
+            raise self._error_if_changed
+
+
+def _read_start(path: Path) -> bytes | None:
+    """Returns the part of an index that has its headers, or None if it is not a regular file."""
+    if not path.is_file():
+        return None
+    with path.open("rb", buffering=0) as file:
+        return _read_sectors(file.fileno(), 0, _HEADER_BYTES)
 
 
 def _read_sectors(descriptor: int, start: int, end: int) -> bytes:

@@ -9,6 +9,10 @@ node has at most one commit in progress and reads through an overlay that holds 
 
 Small commits are deferred (see `deferred`). The snapshots show such rows as if they were in their tables.
 
+A reader in another process registers in LMDB's lock file, so that the writer does not reuse the pages of its snapshots.
+It cannot register if that file is read-only, or if another user of the file has the same process id, as happens in two
+containers. Such a reader is *unprotected*. It works until the next commit, and from then on every read fails.
+
 py-lmdb opens with MDB_NOTLS, so any thread that holds a snapshot's lock may use its transaction. A write transaction
 must stay on one thread, so it never outlives a call of `write`. LMDB's errors are converted to StoreError.
 """
@@ -21,7 +25,7 @@ import os
 import resource
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
@@ -61,6 +65,12 @@ _MAX_UNUSED_BYTES = 64 << 20
 _UNSUPPORTED_FILE_SYSTEM = (errno.EINVAL, errno.ENODEV, errno.ENOLCK, errno.EOPNOTSUPP)
 """The errors of file systems that lack locks or shared memory maps, such as some network drives and VM shared folders.
 """
+
+_NO_READER_TABLE = "(no reader locks)"
+"""How LMDB lists its readers if it has opened without the lock file, which it does silently on a read-only mount."""
+
+_READ_ONLY = "it may not write to the store, as on a read-only mount"
+_SAME_PROCESS_ID = "a process in another container uses the store with the same process id"
 
 _DAMAGE = (
     lmdb.CorruptedError,
@@ -198,12 +208,47 @@ class Snapshot:
         return {} if self.deferred is None else self.deferred.tables.get(table, {})
 
 
+class _UnprotectedSnapshot(Snapshot):
+    """A snapshot whose pages a writer may reuse. `require_unchanged` raises once that is possible."""
+
+    def __init__(
+        self,
+        environment: lmdb.Environment,
+        convert: Callable[[lmdb.Error], StoreError],
+        require_unchanged: Callable[[], None],
+    ) -> None:
+        super().__init__(environment, convert)
+        self._require_unchanged = require_unchanged
+
+    def get(self, table: CheckedTable, key: bytes) -> bytes | None:
+        with self._checking():
+            return super().get(table, key)
+
+    @contextmanager
+    def cursor(self, table: CheckedTable) -> Iterator[lmdb.Cursor[bytes]]:
+        with self._checking(), super().cursor(table) as cursor:
+            yield cursor
+
+    @contextmanager
+    def _reading(self) -> Iterator[lmdb.Transaction[bytes]]:
+        with self._checking(), super()._reading() as transaction:
+            yield transaction
+
+    @contextmanager
+    def _checking(self) -> Iterator[None]:
+        # Reused pages can crash LMDB, so check before the read. They can also give a wrong answer, so check after it.
+        self._require_unchanged()
+        yield
+        self._require_unchanged()
+
+
 class Environment:
     """An open LMDB directory with two snapshots.
 
     pinned: what the node reads. It moves to the newest commit on `advance`.
     newest: moves after every write.
     on_damage: called with each error that reports damage, in the thread that has found it.
+    unprotected: why a writer does not know of this reader, or None if it does or if no locks were asked for.
     """
 
     def __init__(
@@ -220,6 +265,9 @@ class Environment:
         self.truncation: DamagedStoreError | None = None
         self.uncertain_commit: DamagedStoreError | None = None
         self._locks = locks
+        self.unprotected: str | None = None
+        self._only_commit: int | None = None
+        """The id of the commit that an unprotected reader sees, while it is open."""
         self._tables: dict[str, CheckedTable] = {}
         self.directory = directory
         self.on_damage: Callable[[DamagedStoreError], None] = lambda error: None
@@ -233,13 +281,34 @@ class Environment:
             with ExitStack() as stack:
                 stack.callback(self._lmdb.close)  # on failure, or this process could not open it again
                 self._extend_short_file()
+                if locks and self._lmdb.readers().startswith(_NO_READER_TABLE):
+                    self.unprotected = self.unprotected or _READ_ONLY
+                    self._only_commit = self._lmdb.info()["last_txnid"]
                 self._lmdb.reader_check()
                 self._concurrent_read_lock = threading.Lock()
-                self.pinned = Snapshot(self._lmdb, self._convert)
-                self.newest = Snapshot(self._lmdb, self._convert)
+                self.pinned, self.newest = self._new_snapshot(), self._new_snapshot()
                 stack.pop_all()
         except lmdb.Error as error:
+            self._only_commit = None
             raise self._convert(error) from error
+
+    def _new_snapshot(self) -> Snapshot:
+        if self.unprotected is None:
+            return Snapshot(self._lmdb, self._convert)
+        return _UnprotectedSnapshot(self._lmdb, self._convert, self._require_unchanged)
+
+    def _require_unchanged(self) -> None:
+        """Raises StoreError if this reader is unprotected, and another process has committed since it was opened."""
+        if self._only_commit is not None and self._lmdb.info()["last_txnid"] != self._only_commit:
+            raise self.changed()
+
+    def changed(self) -> StoreError:
+        """Returns the error for an unprotected reader whose store has been changed."""
+        return StoreError(
+            f"the node changed {self.directory / DATA_FILE} while this command read it. The command cannot hold a "
+            f"snapshot, because {self.unprotected}. Stop the node, or run the command as the node's user with write "
+            "access, and in the node's container if it has one: `docker exec CONTAINER pychain ...`"
+        )
 
     def _check_header_pages(self) -> None:
         file = self.directory / DATA_FILE
@@ -255,16 +324,25 @@ class Environment:
                 raise self.uncertain_commit
 
     def _open(self, map_bytes: int) -> lmdb.Environment:
-        return lmdb.open(
+        """Open LMDB. A reader that cannot register in the lock file opens without it."""
+        open_lmdb = partial(
+            lmdb.open,
             os.fspath(self.directory),
             map_size=map_bytes,
             readonly=self._read_only,
             create=not self._read_only,
-            lock=self._locks,
             mode=0o700,
             max_dbs=_MAX_DATABASES,
             max_spare_txns=0,
         )
+        try:
+            return open_lmdb(lock=self._locks)
+        except lmdb.Error as error:
+            is_forbidden = os.strerror(errno.EACCES) in str(error)
+            if not (self._read_only and self._locks and (is_forbidden or _is_process_id_taken(error))):
+                raise
+            self.unprotected = _READ_ONLY if is_forbidden else _SAME_PROCESS_ID
+        return open_lmdb(lock=False)
 
     def _open_small(self, map_bytes: int) -> lmdb.Environment:
         """Open with the smallest map. LMDB raises its size to that of the pages which the file's header counts."""
@@ -298,13 +376,17 @@ class Environment:
             # Drop a partial last page first, so that it reads as zeros and not as a plausible page.
             os.truncate(path, size - size % page)
             os.truncate(path, whole)
-        elif self._extends:
+        elif self._extends and os.access(path, os.W_OK):
             # Append mode cannot overwrite pages that the writing process adds meanwhile.
-            with suppress(PermissionError), path.open("ab") as file:
+            with path.open("ab") as file:
                 file.write(bytes(whole - size))
 
     def damaged(self, fault: str) -> DamagedStoreError:
-        """Report damage to `on_damage`, and return the error to raise."""
+        """Report damage to `on_damage`, and return the error to raise.
+
+        Raises StoreError instead if the cause may be that a writer has reused the pages of an unprotected reader.
+        """
+        self._require_unchanged()
         error = DamagedStoreError(fault, self.directory / DATA_FILE)
         self.on_damage(error)
         return error
@@ -424,9 +506,11 @@ class Environment:
         """
         try:
             with self._concurrent_read_lock, self._lmdb.begin() as transaction:
-                return table.get_many(transaction, keys)
+                values = table.get_many(transaction, keys)
         except lmdb.Error as error:
             raise self._convert(error) from error
+        self._require_unchanged()
+        return values
 
     def map_bytes(self) -> int:
         try:
@@ -440,10 +524,12 @@ class Environment:
             self.pinned.end()
             self.newest.end()
             self.pinned.deferred = self.newest.deferred = None
+            self._only_commit = None
             self._lmdb.close()
 
     def _convert(self, error: lmdb.Error) -> StoreError:
         """Convert an LMDB error to the matching StoreError."""
+        self._require_unchanged()
         # py-lmdb has no class for a header with an unknown version.
         is_damage = isinstance(error, _DAMAGE) or "LMDB data format" in str(error)
         return self.damaged(str(error)) if is_damage else to_store_error(error, self.directory)
@@ -497,9 +583,16 @@ def to_store_error(error: lmdb.Error, directory: Path) -> StoreError:
         code = errno.ENOSPC
     if code in NO_ROOM:
         return StoreFullError(f"cannot write the index in {directory}: {os.strerror(code)}", code)
+    if _is_process_id_taken(error):
+        return StoreError(f"cannot open the index in {directory}, because {_SAME_PROCESS_ID}; wait until it has ended")
     if any(os.strerror(unsupported) in str(error) for unsupported in _UNSUPPORTED_FILE_SYSTEM):
         line += "; its file system may not support LMDB: choose a local disk"
     return StoreError(line, code)
+
+
+def _is_process_id_taken(error: lmdb.Error) -> bool:
+    """Returns True if LMDB could not lock the byte of its lock file whose offset is this process's id."""
+    return "mdb_txn_begin" in str(error) and os.strerror(errno.EAGAIN) in str(error)
 
 
 def _is_out_of_space(directory: Path) -> bool:
