@@ -86,6 +86,12 @@ def test_example_page_in_the_manual_casts_a_vote(phone: Browser, node: ClosedNet
     phone.until(lambda: phone.texts("output") == ['{"soup":1}'])
 
 
+def test_return_visit_leads_to_the_site(phone: Browser, node: ClosedNetworkNode) -> None:
+    for url in (f"{node.base}/#/key/{SECRET.hex()}", f"{node.base}/"):
+        phone.driver.get(url)
+        phone.until(lambda: phone.driver.current_url == f"{node.base}/site/" and phone.texts("#voter") == ["voter"])
+
+
 def test_outsider_verifies_a_certificate_by_the_link_of_the_readme(phone: Browser, node: ClosedNetworkNode) -> None:
     digest = "ab" * 32
     node.call("dev_callapp", "certificates", "issue", {"digest": digest, "title": "Diploma"})
