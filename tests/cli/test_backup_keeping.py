@@ -95,6 +95,19 @@ def test_alternating_nodes_do_not_fill_the_disk(tmp_path: Path, second: Files) -
         assert {b"a" * night, b"b" * night} <= set(saved(tmp_path, FIRST))
 
 
+@pytest.mark.parametrize("field", [b'"salt": "', b'"sealed": "'])
+def test_wallet_with_a_flipped_bit_in_its_box_does_not_destroy_the_intact_one(tmp_path: Path, field: bytes) -> None:
+    save(tmp_path, {WALLET: wallet(0)})
+    save(tmp_path, {WALLET: wallet(0).replace(field + b"0", field + b"1")})
+    assert wallet(0) in saved(tmp_path, WALLET)
+
+
+def test_kept_archive_outlives_a_chain_that_has_pruned_its_blocks(tmp_path: Path) -> None:
+    for files in (ANNA | {SECOND: b"early"}, BEN, ANNA | {"blocks/blk00002.dat": b"late"}, BEN):
+        save(tmp_path, files)
+    assert saved(tmp_path, SECOND) == [b"early"]
+
+
 def test_kept_archive_outlives_a_longer_chain_with_another_history(tmp_path: Path) -> None:
     save(tmp_path, ANNA | {FIRST: b"start, lost days"}, 277)
     save(tmp_path, ANNA | {FIRST: b"start"}, 142)

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 
 from pychain.base.errors import PychainError
 from pychain.daemon.backup.archive import LAST_MEMBER, ArchiveError, ArchiveReader, Description
-from pychain.daemon.backup.keys import MAX_KEY_FILE_BYTES, is_key_file, list_keys
+from pychain.daemon.backup.keys import MAX_KEY_FILE_BYTES, is_key_file, list_boxes, list_keys
 from pychain.system.changes import commit_rename
 from pychain.system.files import sync_directory
 from pychain.system.layout import BLOCKS_DIRECTORY
@@ -45,7 +45,7 @@ class Kept(NamedTuple):
 class _Inventory:
     """What an archive holds.
 
-    keys: as `list_keys` returns them.
+    keys, boxes: as `list_keys` and `list_boxes` return them.
     block_files: the offset in the archive and the size of each block file that is not empty, by its number.
     is_complete: False if damage hides some of the members.
     """
@@ -53,6 +53,7 @@ class _Inventory:
     path: Path
     description: Description
     keys: dict[str, str] = field(default_factory=dict)
+    boxes: dict[bytes, str] = field(default_factory=dict)
     block_files: dict[int, tuple[int, int]] = field(default_factory=dict)
     is_complete: bool = False
 
@@ -93,7 +94,9 @@ def _read_inventory(path: Path) -> _Inventory:
             for info in tar:
                 found.is_complete = info.name == LAST_MEMBER
                 if is_key_file(info.name) and info.isreg() and (content := tar.extractfile(info)):
-                    found.keys |= list_keys(info.name, content.read(MAX_KEY_FILE_BYTES + 1))
+                    data = content.read(MAX_KEY_FILE_BYTES + 1)
+                    found.keys |= list_keys(info.name, data)
+                    found.boxes |= list_boxes(data)
                 elif (match := _BLOCK_FILE.fullmatch(info.name)) and info.size:
                     found.block_files[int(match[1])] = info.offset_data, info.size
     return found
@@ -102,6 +105,8 @@ def _read_inventory(path: Path) -> _Inventory:
 def _list_losses(earlier: _Inventory, later: _Inventory) -> list[str]:
     """Describes what would be lost if `later` replaced `earlier`."""
     losses = list(dict.fromkeys(what for key, what in earlier.keys.items() if key not in later.keys))
+    if any(later.boxes.get(end, digest) != digest for end, digest in earlier.boxes.items()):
+        losses.append("another copy of a wallet's encrypted keys (one of the two is damaged)")
     if earlier.description.genesis != later.description.genesis:
         losses.append(f"the chain of '{earlier.description.network}'")
     elif earlier.height > (later.height + HEIGHT_MARGIN if later.height else 0):
@@ -140,10 +145,8 @@ def _supersedes(later: _Inventory, kept: _Inventory) -> bool:
     if not kept.block_files:
         return True
     # The height is not enough, because a restored node grows another history. Block files are only appended to, so
-    # the same history has the same bytes where the kept files end.
+    # the same history has the same bytes where the kept files end. If that file is pruned, the kept archive stays.
     last = max(kept.block_files)
-    if min(later.block_files, default=0) > last:  # a pruned node has deleted that file since
-        return True
     _, end = kept.block_files[last]
     start = max(0, end - _COMPARED_BYTES)
     return later.read_blocks(last, start, end) == kept.read_blocks(last, start, end)

@@ -29,6 +29,7 @@ from pychain.wallet.keystore.files import Keystore
 
 MAX_KEY_FILE_BYTES: Final = wallet_format.MAX_FILE_BYTES
 
+_END_BYTES: Final = 16
 _WALLET: Final = re.compile(rf"{WALLETS_DIRECTORY}/[^/.][^/]*\.json")
 
 
@@ -74,6 +75,19 @@ def _list_accounts(name: str, content: bytes) -> dict[str, str]:
         for part in filter(parts.get, parts):
             found[f"{part} {account.public_key.hex()}"] = f"the account '{account.label}' of {name}"
     return found
+
+
+def list_boxes(content: bytes) -> dict[bytes, str]:
+    """Returns the digest of a wallet's encrypted box under each of the box's two ends, or nothing for other content.
+
+    Only the password can check a box. But each encryption is random throughout, so if two boxes share an end and
+    differ elsewhere, one of them is damaged.
+    """
+    with suppress(PychainError):
+        if (box := wallet_format.decode(content).box) is not None:
+            digest = sha256(repr(box.cost).encode() + box.salt + box.sealed).hexdigest()
+            return {box.sealed[:_END_BYTES]: digest, box.sealed[-_END_BYTES:]: digest}
+    return {}
 
 
 def find_damaged_keys(datadir: Path, names: Collection[str]) -> list[str]:
