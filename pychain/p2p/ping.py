@@ -9,7 +9,7 @@ from msgspec import Struct
 from pychain.base.entropy import Entropy, Random, jitter_duration
 from pychain.base.rate import TokenBucket
 from pychain.base.time import NS, Now, earliest
-from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peer import Peer, is_progress
 from pychain.p2p.limits import PING_INTERVAL_NS, PING_PACE, PING_TIMEOUT_NS, PINGS_LEFT_OUT
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, GoodbyeCode, Ping, Pong
@@ -27,6 +27,17 @@ class _PingState(Struct):
     """The bytes received from the peer as of the last check or pong."""
     skipped: int = 0
     """The number of pings skipped in a row because the peer sent other data."""
+    block_bytes: int = 0
+    read_bytes: int = 0
+    """When the pong's timeout began: the bytes of requested blocks from the peer, and the bytes that it had read."""
+    queued_until: int = 0
+    """The number of bytes that the peer has to read before it gets the pending ping."""
+
+    def has_slow_link(self) -> bool:
+        """Whether the ping or its pong has waited behind data that kept moving during the timeout."""
+        peer = self.peer
+        read = min(peer.sent.bytes - peer.unsent(), self.queued_until) - self.read_bytes
+        return is_progress(max(read, peer.block_bytes() - self.block_bytes), PING_TIMEOUT_NS)
 
 
 class PingManager(Manager):
@@ -101,7 +112,10 @@ class PingManager(Manager):
         """Disconnect peers whose pong is overdue, and ping peers that have been silent since the last check."""
         for peer_id in [each for each, due_ns in self._pending.items() if due_ns <= now.mono_ns]:
             del self._pending[peer_id]
-            self._wire.hang_up(peer_id, GoodbyeCode.TIMEOUT, f"no pong within {PING_TIMEOUT_NS // NS} s")
+            if self._peers[peer_id].has_slow_link():
+                self._start_timeout(self._peers[peer_id], now)
+            else:
+                self._wire.hang_up(peer_id, GoodbyeCode.TIMEOUT, f"no pong within {PING_TIMEOUT_NS // NS} s")
         if self._check_ns is None or now.mono_ns < self._check_ns:
             return
         for state in self._peers.values():
@@ -129,9 +143,15 @@ class PingManager(Manager):
         state.nonce = int.from_bytes(self._entropy.bytes(8), "big")
         state.peer.round_trip.pending_since_ns = now.mono_ns
         state.skipped = 0
-        self._pending[peer_id] = due_ns = now.mono_ns + PING_TIMEOUT_NS
-        self.wake(due_ns)
+        state.queued_until = state.peer.sent.bytes
+        self._start_timeout(state, now)
         self._wire.send(peer_id, Ping(state.nonce))
+
+    def _start_timeout(self, state: _PingState, now: Now) -> None:
+        peer = state.peer
+        state.block_bytes, state.read_bytes = peer.block_bytes(), peer.sent.bytes - peer.unsent()
+        self._pending[peer.peer_id] = due_ns = now.mono_ns + PING_TIMEOUT_NS
+        self.wake(due_ns)
 
     def _schedule_check(self, now: Now) -> None:
         """Schedule the next check for silent peers, after a randomised interval."""

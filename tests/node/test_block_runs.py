@@ -21,7 +21,7 @@ from pychain.p2p.messages import Fields, Kind, Want, encode
 from pychain.testing.chainspec.forge import forge
 from tests.node.test_sync_fetching import LONG_CHAIN, TIMEOUT_S, blocks_in_flight
 from tests.p2p.recording import make_hello, make_peer
-from tests.support.puppet import BLOCK, ChainPuppet, message
+from tests.support.puppet import ChainPuppet, message
 from tests.support.vocabulary import NETWORK, Blocks, NodeWithChain
 
 RAW_BY_HASH = {block.hash: block.raw for block in LONG_CHAIN.values()}
@@ -132,9 +132,8 @@ def test_peer_that_stalls_after_its_runs_loses_the_larger_quota() -> None:
     assert node.height == 16 + 32 + 64 + 128
 
     # The timeout halves the ordinary quota, and not the larger one that the runs have earned.
-    before = len(stalling.wanted(BLOCK))
     node.wait(TIMEOUT_S + 1)
-    assert len(stalling.wanted(BLOCK)) - before == limits.SYNC_BLOCKS_A_PEER // 2
+    assert node.queries.sync().in_flight == limits.SYNC_BLOCKS_A_PEER // 2
 
     # After the next timeout, the other peer delivers the rest.
     node.wait(TIMEOUT_S)

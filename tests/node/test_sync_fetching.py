@@ -86,11 +86,11 @@ def test_request_quota_grows_with_deliveries_and_shrinks_with_timeouts() -> None
     slow = node.connect_chain_peer(LONG_CHAIN.up_to("a600"), ignores={"want"})
     assert len(blocks_in_flight(slow)) == 16
 
-    # Each timeout halves the quota.
+    # Each timeout halves the quota. The peer still owes the blocks, so it gets no second request.
     for quota in (8, 4, 2):
-        before = len(slow.wanted(BLOCK))
         node.wait(TIMEOUT_S)
-        assert len(slow.wanted(BLOCK)) == before + quota
+        assert node.queries.sync().in_flight == quota
+        assert len(slow.wanted(BLOCK)) == 16
 
 
 def test_blocks_in_flight_are_bounded() -> None:

@@ -181,6 +181,8 @@ def test_peer_that_switched_to_a_lighter_branch_is_followed() -> None:
 
     # The peer's operator invalidates the heavier branch, whose blocks the node has not fetched yet.
     peer.silent.clear()  # it answers new requests from now on
+    for block in blocks.up_to("a3"):
+        peer.serve(block.hash)
     peer.follow(blocks.up_to("light63"))
     peer.announce(*blocks.up_to("light63"))
 

@@ -51,7 +51,17 @@ from pychain.p2p.connections.peer import Peer
 from pychain.p2p.connections.peers import Peers
 from pychain.p2p.limits import PREFILLED_BYTES
 from pychain.p2p.manager import Handler, Manager
-from pychain.p2p.messages import BlockTxs, CompactBlock, Fields, GetBlockTxs, Kind, Missing, Prefilled, PushBlocks
+from pychain.p2p.messages import (
+    BlockTxs,
+    CompactBlock,
+    Fields,
+    GetBlockTxs,
+    Kind,
+    MessageType,
+    Missing,
+    Prefilled,
+    PushBlocks,
+)
 from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.timers import Timers
 
@@ -398,9 +408,17 @@ class CompactBlocks(Manager):
     def poll(self, now: Now) -> None:
         """Download in full the blocks whose missing transactions have not arrived in time."""
         for block_hash in self._timers.due(now.mono_ns):
-            stalled = list(self._incomplete[block_hash])
-            self._stop_waiting(block_hash)
+            # A peer that is sending the transactions may finish. Sync no longer waits for it, and asks other peers.
+            stalled = [peer_id for peer_id in self._incomplete[block_hash] if not self._is_sending_txs(peer_id)]
+            self._timers.set(block_hash, now.mono_ns + limits.COMPACT_TIMEOUT_NS)
+            self._ledger.bodies.no_longer_expect(block_hash)
+            for peer_id in stalled:
+                self._drop_partial(block_hash, peer_id)
             self._sync.on_rebuild_timeout(block_hash, stalled)
+
+    def _is_sending_txs(self, peer_id: int) -> bool:
+        peer = self._peers.get(peer_id)
+        return peer is not None and peer.arriving(MessageType.BLOCK_TXS) > 0
 
     def deadline(self) -> int | None:
         return self._timers.deadline()

@@ -29,6 +29,7 @@ from pychain.base.time import Now, earliest
 from pychain.p2p import limits
 from pychain.p2p.blocks.header_states import HeaderEvent, HeaderState, next_state
 from pychain.p2p.blocks.sources import Source
+from pychain.p2p.connections.peer import is_progress
 from pychain.p2p.messages import GetHeaders
 from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
@@ -74,6 +75,11 @@ class HeaderView(Protocol):
         ...
 
 
+def _start_timeout(source: Source, now: Now) -> None:
+    source.headers_due_ns = now.mono_ns + limits.HEADERS_TIMEOUT_NS
+    source.headers_bytes = source.answer_bytes()
+
+
 class HeaderSync:
     """Decides which peer to ask for headers, and tracks pending answers."""
 
@@ -113,7 +119,7 @@ class HeaderSync:
         before = source.headers
         source.headers = next_state(before, HeaderEvent.ASK)
         if before is HeaderState.IDLE:
-            source.headers_due_ns = now.mono_ns + limits.HEADERS_TIMEOUT_NS
+            _start_timeout(source, now)
             self._busy[source.peer.peer_id] = source
             self._send(source, GetHeaders((*beyond, *self._view.locator(after)), _NO_STOP), now)
 
@@ -212,6 +218,10 @@ class HeaderSync:
     def expire_request(self, source: Source, now: Now) -> None:
         """If a peer's header request has timed out, abandon it and lower the peer's claim."""
         if source.headers_due_ns is not None and now.mono_ns >= source.headers_due_ns:
+            # On a slow link the answer is on its way, and a second request would bring the same headers again.
+            if is_progress(source.answer_bytes() - source.headers_bytes, limits.HEADERS_TIMEOUT_NS):
+                _start_timeout(source, now)
+                return
             source.headers = next_state(source.headers, HeaderEvent.OVERDUE)
             source.headers_due_ns = None
             self._lower_claim(source)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from heapq import heapify, heappop, heappush
+from typing import NamedTuple
 
 from pychain.base.rate import TokenBucket
 from pychain.base.rolling import drop_oldest
 from pychain.p2p import limits
 from pychain.p2p.blocks.header_states import HeaderState
-from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.peer import Peer, is_progress
+from pychain.p2p.messages import MessageType
 
 SENDING_BYTES = 32 * 1024
 """A peer that sends this many bytes between two checks counts as sending a block.
@@ -18,6 +20,21 @@ Checks are at least half a second apart, so a link of about 0.5 Mbit/s is enough
 """
 MAX_FULL_ONLY = 64
 """How many blocks are remembered as needing a full download."""
+_PACE_TIMEOUTS = 30
+"""A peer counts as slow for this many timeouts after it was last seen to be slow. Its link may recover."""
+
+
+class Mark(NamedTuple):
+    """The time and the download counters at which a request's timeout began.
+
+    peer_bytes, peer_blocks: what the requested peer had delivered by then.
+    all_bytes: what all peers together had delivered.
+    """
+
+    mono_ns: int
+    peer_bytes: int
+    peer_blocks: int
+    all_bytes: int
 
 
 class Source:
@@ -28,21 +45,27 @@ class Source:
     """
 
     __slots__ = (
+        "_pace",
         "_received",
         "_stalled_ns",
         "asked_again_ns",
         "best",
         "claimed_weight",
+        "delivered",
         "failures",
         "full_only",
         "has_delivered",
+        "has_shared",
         "headers",
         "headers_allowance",
+        "headers_bytes",
         "headers_due_ns",
         "in_flight",
         "is_outdated",
+        "is_outpaced",
         "lacks",
         "late",
+        "oldest_renewed",
         "other",
         "peer",
         "quota",
@@ -66,10 +89,12 @@ class Source:
         self.headers_allowance = TokenBucket(limits.GET_HEADERS_PACE, 0)
         self.headers_due_ns: int | None = None
         """When the pending `get_headers` times out."""
-        self.in_flight: dict[bytes, int] = {}
-        """The blocks requested from the peer, with the time of each request, oldest first."""
+        self.headers_bytes = 0
+        """The value of `answer_bytes` when that timeout began."""
+        self.in_flight: dict[bytes, Mark] = {}
+        """The blocks requested from the peer, with the start of each request's timeout, oldest first."""
         self.late: dict[bytes, None] = {}
-        """The blocks whose requests have timed out. The peer is not penalised if they still arrive."""
+        """The blocks whose requests have ended without an answer. The peer is not penalised if they still arrive."""
         self.lacks: dict[bytes, None] = {}
         """The blocks that the peer has reported as missing, or sent a wrong body for."""
         self.asked_again_ns: int | None = None
@@ -80,9 +105,19 @@ class Source:
         """How often the peer has answered with a wrong body or with `missing` since its last valid block."""
         self.quota = limits.SYNC_BLOCKS_START
         self.has_delivered = False
+        self.delivered = 0
+        """The number of blocks that have arrived while they were in flight."""
+        self.oldest_renewed: bytes | None = None
+        """The oldest block in flight when the peer's timeouts last started again."""
+        self.has_shared = False
+        """Whether some of the peer's requests have gone to other peers, to find out if those are faster."""
+        self.is_outpaced = False
+        """Whether the peer has lost its requests to faster peers, and still has to send some of those blocks."""
         self.stalls = 0
-        """The number of consecutive timeouts without a delivery."""
+        """The number of consecutive timeouts during which the peer sent nothing of the requested blocks."""
         self._stalled_ns: int | None = None
+        self._pace: tuple[int, int] | None = None
+        """The bytes of blocks that the peer sent during its last timeout, and until when that counts as its pace."""
         self._received = 0
         """The bytes received from the peer as of the last request or `is_sending` check."""
 
@@ -120,11 +155,24 @@ class Source:
         It prefers fewer stalls and failures, then outbound peers and peers that have delivered a block, then fewer
         blocks in flight, and then the older connection.
         """
-        return self.stalls + self.failures, self.is_unproven, len(self.in_flight), self.peer.peer_id
+        setbacks = self.stalls + self.failures + self.is_outpaced
+        return setbacks, self.is_unproven, len(self.in_flight), self.peer.peer_id
 
-    def record_requests(self, hashes: Sequence[bytes], mono_ns: int) -> None:
-        """Record that blocks were requested from the peer at `mono_ns`."""
-        self.in_flight.update(dict.fromkeys(hashes, mono_ns))
+    def answer_bytes(self) -> int:
+        """Returns a count that grows while `headers` arrives, or the requested blocks behind which it may wait."""
+        return self.peer.block_bytes() + self.peer.arriving(MessageType.HEADERS)
+
+    def will_send(self, block_hash: bytes) -> bool:
+        """Whether an earlier request will still bring the whole block, so that another would only bring a copy."""
+        peer = self.peer
+        if peer.owes(block_hash, MessageType.BLOCK):
+            return True
+        is_completing = peer.arriving(MessageType.BLOCK_TXS) > 0 and block_hash not in self.full_only
+        return is_completing and peer.owes(block_hash, MessageType.BLOCK_TXS)
+
+    def record_requests(self, hashes: Sequence[bytes], mono_ns: int, all_bytes: int) -> None:
+        """Start the timeout of these blocks at `mono_ns`, when all peers together have delivered `all_bytes`."""
+        self.in_flight.update(dict.fromkeys(hashes, Mark(mono_ns, self.peer.block_bytes(), self.delivered, all_bytes)))
         self._received = self.peer.received.bytes
 
     def is_sending(self) -> bool:
@@ -135,10 +183,21 @@ class Source:
     def record_delivery(self, blocks: int = 1, *, are_small: bool = False) -> None:
         """Raise the peer's quota and reset its stall count, because it delivered requested blocks in time."""
         self.has_delivered = True
+        self.delivered += blocks
         most = limits.SYNC_SMALL_BLOCKS_A_PEER if are_small else limits.SYNC_BLOCKS_A_PEER
         self.quota = min(self.quota + blocks, most)
         self.stalls = 0
         self._stalled_ns = None
+
+    def end_request(self, block_hash: bytes) -> None:
+        """Remove a block from those in flight. It stays in `late` for as long as the peer owes an answer for it."""
+        self.in_flight.pop(block_hash, None)
+        if self.peer.owes(block_hash):
+            self.late[block_hash] = None
+            drop_oldest(self.late, keep=limits.SYNC_BLOCKS_MAX)
+        elif self.late:
+            self.late.pop(block_hash, None)
+            self.is_outpaced = self.is_outpaced and any(map(self.peer.owes, self.late))
 
     def may_have(self, block_hash: bytes) -> bool:
         """Whether the peer can be asked for a block: it is not known to lack it, and was not asked already."""
@@ -156,27 +215,44 @@ class Source:
 
     def due_ns(self, timeout_ns: int) -> int | None:
         """Returns when the oldest block request times out, or None if no block is in flight."""
-        return next(iter(self.in_flight.values())) + timeout_ns if self.in_flight else None
+        return next(iter(self.in_flight.values())).mono_ns + timeout_ns if self.in_flight else None
 
-    def expire_overdue(self, mono_ns: int, timeout_ns: int) -> list[bytes]:
-        """Returns the overdue blocks, marks them as late, and halves the quota.
-
-        The caller removes them from `in_flight`.
-        """
+    def overdue(self, mono_ns: int, timeout_ns: int) -> list[bytes]:
+        """Returns the blocks in flight whose timeout has ended, oldest first."""
         overdue = []
         # Requests are ordered by time, so the first one that is not overdue ends the search.
-        for block_hash, asked_ns in self.in_flight.items():
-            if mono_ns < asked_ns + timeout_ns:
+        for block_hash, mark in self.in_flight.items():
+            if mono_ns < mark.mono_ns + timeout_ns:
                 break
             overdue.append(block_hash)
-        self.late.update(dict.fromkeys(overdue))
-        drop_oldest(self.late, keep=limits.SYNC_BLOCKS_MAX)
-        # Blocks that were requested close together time out close together. They count as one stall per timeout period.
-        if overdue and (self._stalled_ns is None or mono_ns >= self._stalled_ns + timeout_ns):
-            self.quota = max(1, min(self.quota, limits.SYNC_BLOCKS_A_PEER) // 2)
-            self.stalls += 1
-            self._stalled_ns = mono_ns
         return overdue
+
+    def has_progressed(self, mark: Mark, timeout_ns: int) -> bool:
+        """Whether the peer has delivered a requested block since `mark`, or a fair part of one."""
+        return self.delivered > mark.peer_blocks or is_progress(self.peer.block_bytes() - mark.peer_bytes, timeout_ns)
+
+    def record_timeout(self, mono_ns: int, timeout_ns: int, *, is_stall: bool) -> None:
+        """Halve the quota, and count a stall or else end the series of stalls."""
+        # Blocks that were requested close together time out close together. They count once per timeout period.
+        if self._stalled_ns is None or mono_ns >= self._stalled_ns + timeout_ns:
+            self.quota = max(1, min(self.quota, limits.SYNC_BLOCKS_A_PEER) // 2)
+            self.stalls = self.stalls + 1 if is_stall else 0
+            self._stalled_ns = mono_ns
+
+    def record_pace(self, size: int, mono_ns: int, timeout_ns: int) -> None:
+        """Record that the peer sent only `size` bytes of blocks during a timeout, although more were requested."""
+        self._pace = size, mono_ns + _PACE_TIMEOUTS * timeout_ns
+
+    def may_outpace(self, size: int, mono_ns: int) -> bool:
+        """Whether the peer is idle, and might send more than twice `size` bytes during a timeout."""
+        if self.in_flight or self.is_outpaced:
+            return False
+        return self._pace is None or self._pace[0] > 2 * size or mono_ns >= self._pace[1]
+
+    def record_outpaced(self) -> None:
+        """Rank the peer behind others and give it the smallest quota, because it has a backlog to send."""
+        self.is_outpaced = True
+        self.quota = 1
 
 
 class Ranking:

@@ -4,8 +4,10 @@
 branch's missing blocks, and requests them from all peers in parallel, lowest first. The window moves as blocks arrive.
 Each peer has a quota that grows with timely deliveries and shrinks with timeouts (`sources`).
 
-A block that times out is requested again, and a peer that keeps stalling is disconnected. Near the tip a timeout would
-be too slow, so a late block is also requested from further peers while the first request stays open.
+A timeout does not mean that a request is lost, because TCP loses none. So a peer that is still sending blocks keeps its
+requests, unless other peers can do better. A silent peer loses them, and is disconnected if it keeps stalling. Near the
+tip a timeout would be too slow, so a late block is also requested from further peers while the first request stays
+open.
 
 Events only update the state and call `schedule_requests`. Blocks are requested in `poll` at the end of the turn, so
 that each peer gets them in batches.
@@ -15,6 +17,7 @@ Invariants:
 - `_asked` lists the peers that are asked for each block. The block is in the `in_flight` of exactly those peers.
 - No peer can delay what another peer delivers. A timeout, a `missing` or a wrong body ends only the request to that
   peer, and lowers its rank. The retry timer belongs to the block, and only the block's arrival stops it.
+- A peer gets no `want` for a block that it still has to send in full. If it is chosen again, only a timeout starts.
 - A peer is asked only for blocks on a chain whose headers it has sent.
 - `_plan` is only a cache. Each entry is checked again before it is requested, so the plan can be dropped at any time.
 """
@@ -35,7 +38,7 @@ from pychain.p2p.blocks.sources import MAX_FULL_ONLY, Ranking, Source
 from pychain.p2p.blocks.targets import Targets
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.manager import Manager
-from pychain.p2p.messages import GoodbyeCode, Kind, Want
+from pychain.p2p.messages import GoodbyeCode, Kind, MessageType, Want
 from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 
@@ -50,6 +53,8 @@ _MAX_ASKED_TOO = 8
 """The most additional peers that are asked for a late block at once. Each of them may send the whole block."""
 _MAX_SENDING = 3
 """This many peers that seem to be sending a late block hold off further requests for it."""
+_OUTPACED = 4
+"""A slow peer loses its overdue requests if the busy peers deliver this many times as much on average."""
 
 
 def _best_sources(ranked: list[Source], count: int) -> list[Source]:
@@ -119,6 +124,8 @@ class SyncManager(Manager):
         """Blocks for which a request has timed out. They are requested in full, which needs no second round trip."""
         self._average_size = max_block_bytes
         """A moving average of block sizes. It starts at the maximum, so that the first window cannot be too large."""
+        self._delivered_bytes = 0
+        """The bytes of all blocks that have arrived while they were in flight."""
 
     # --- peers
 
@@ -255,12 +262,13 @@ class SyncManager(Manager):
         if source is not None and block_hash in source.in_flight:
             # An exponential moving average, in which the new block has a weight of one eighth.
             self._average_size += (size - self._average_size) // 8
+            self._delivered_bytes += size
             # The last block of an answer is not part of its run, and must not take the larger quota away.
             source.record_delivery(are_small=size <= limits.SMALL_BLOCK_BYTES and source.has_larger_quota)
         elif source is not None:
-            source.late.pop(block_hash, None)
+            source.end_request(block_hash)
         for asked in self._asked.pop(block_hash, ()):
-            del asked.in_flight[block_hash]
+            asked.end_request(block_hash)
         self._retry_timers.cancel(block_hash)
         self.schedule_requests()
 
@@ -276,9 +284,12 @@ class SyncManager(Manager):
             return False
         for block_hash in hashes:
             del self._asked[block_hash], source.in_flight[block_hash]
+        for block_hash in hashes if source.late else ():
+            source.end_request(block_hash)
         # This is the moving average after that many blocks of the run's mean size.
         mean = size // len(hashes)
         self._average_size = mean + (self._average_size - mean) * 7 ** len(hashes) // 8 ** len(hashes)
+        self._delivered_bytes += size
         source.record_delivery(len(hashes), are_small=mean <= limits.SMALL_BLOCK_BYTES)
         self.schedule_requests()
         return True
@@ -333,7 +344,7 @@ class SyncManager(Manager):
         source = self._peers.get(peer_id)
         if source is not None:
             source.mark_full_only(block_hash)
-            if block_hash in source.in_flight:
+            if block_hash in source.in_flight and not source.will_send(block_hash):
                 self._wire.send(peer_id, Want(Kind.BLOCK, (block_hash,)))
         self.replan()
 
@@ -466,16 +477,58 @@ class SyncManager(Manager):
     def _check_overdue(self, source: Source, now: Now) -> None:
         """Expire a peer's overdue header and block requests, and disconnect the peer if it has stalled too often."""
         self._headers.expire_request(source, now)
-        overdue = source.expire_overdue(now.mono_ns, self._timeout_ns)
-        if overdue:
-            self._timed_out.update(overdue)
-            for block_hash in overdue:
-                self._cancel_request(block_hash, source)
-            self.replan()
-            if source.stalls >= limits.SYNC_STALLS_MAX:
-                seconds = limits.SYNC_STALLS_MAX * self._timeout_ns // 10**9
-                text = f"no block came within {seconds} s of being asked for"
-                self._wire.hang_up(source.peer.peer_id, GoodbyeCode.TIMEOUT, text)
+        overdue = source.overdue(now.mono_ns, self._timeout_ns)
+        if not overdue:
+            return
+        mark = source.in_flight[overdue[0]]
+        is_delivering = source.has_progressed(mark, self._timeout_ns)
+        source.record_timeout(now.mono_ns, self._timeout_ns, is_stall=not is_delivering)
+        if is_delivering:
+            overdue = self._pace_slow_peer(source, overdue, now)
+            if not overdue:
+                return
+        self._timed_out.update(overdue)
+        for block_hash in overdue:
+            self._cancel_request(block_hash, source)
+        self.replan()
+        if source.stalls >= limits.SYNC_STALLS_MAX:
+            seconds = limits.SYNC_STALLS_MAX * self._timeout_ns // 10**9
+            text = f"no block came within {seconds} s of being asked for"
+            self._wire.hang_up(source.peer.peer_id, GoodbyeCode.TIMEOUT, text)
+
+    def _pace_slow_peer(self, slow: Source, overdue: list[bytes], now: Now) -> list[bytes]:
+        """Returns the blocks to take from a peer that is late but still sending. The others get a new timeout."""
+        mark = slow.in_flight[overdue[0]]
+        slow.record_pace(slow.peer.block_bytes() - mark.peer_bytes, now.mono_ns, self._timeout_ns)
+        # A request cannot be withdrawn, so each block that moves to another peer is downloaded twice.
+        moved: list[bytes] = []
+        if self._can_others_do_better(slow, overdue[0], now):
+            if slow.has_shared or overdue[0] == slow.oldest_renewed:
+                slow.record_outpaced()
+                return overdue
+            # The other peers may be just as slow. At first they get only as many blocks as it takes to measure them.
+            slow.has_shared = True
+            moved = overdue[: 2 * (slow.delivered - mark.peer_blocks) + 1]
+        slow.oldest_renewed = overdue[0]
+        slow.record_requests(list(slow.in_flight), now.mono_ns, self._delivered_bytes)
+        return moved
+
+    def _can_others_do_better(self, slow: Source, oldest: bytes, now: Now) -> bool:
+        """Whether the overdue blocks of a peer that is still sending should be requested from other peers."""
+        mark = slow.in_flight[oldest]
+        delivered, size = slow.delivered - mark.peer_blocks, slow.peer.block_bytes() - mark.peer_bytes
+        # At its pace, the peer is done after two more timeouts, unless it keeps leaving out the oldest block.
+        if 2 * delivered >= len(slow.in_flight) and oldest != slow.oldest_renewed:
+            return False
+        others = [each for each in self._peers.values() if each is not slow and each.peer.is_open]
+        # Blocks of another branch give way to any peer, because they use up the limit on blocks in flight.
+        target = self._targets.target
+        if self._view.is_on_chain(oldest, self._view.best_header() if target is None else target.hash):
+            others = [each for each in others if self._is_on_chain_of(each, oldest) and each.may_have(oldest)]
+        if any(each.may_outpace(size, now.mono_ns) for each in others):
+            return True
+        share = (self._delivered_bytes - mark.all_bytes) // len(self._busy)
+        return bool(others) and share > _OUTPACED * size
 
     def _request_blocks(self, now: Now) -> None:
         """Send one round of block requests, within the rate limits and the limit on blocks in flight."""
@@ -625,9 +678,11 @@ class SyncManager(Manager):
 
     def _assign(self, source: Source, hashes: Sequence[bytes], batches: dict[int, list[bytes]], now: Now) -> None:
         """Record blocks as in flight from `source`, and add them to that peer's batch in `batches`."""
-        source.record_requests(hashes, now.mono_ns)
+        source.record_requests(hashes, now.mono_ns, self._delivered_bytes)
         self._busy[source.peer.peer_id] = source
-        batches.setdefault(source.peer.peer_id, []).extend(hashes)
+        may_owe = source.late or source.peer.arriving(MessageType.BLOCK_TXS)
+        if unasked := [each for each in hashes if not source.will_send(each)] if may_owe else hashes:
+            batches.setdefault(source.peer.peer_id, []).extend(unasked)
         # Duplicate requests are worth their bandwidth only near the tip, where latency matters more than throughput.
         is_near_tip = not self._view.is_behind()
         for block_hash in hashes:
@@ -637,7 +692,8 @@ class SyncManager(Manager):
 
     def _cancel_request(self, block_hash: bytes, source: Source) -> None:
         """End the request for a block to one peer, if there is one. Requests to other peers and the timer go on."""
-        if source.in_flight.pop(block_hash, None) is not None:
+        if block_hash in source.in_flight:
+            source.end_request(block_hash)
             asked = self._asked[block_hash]
             asked.remove(source)
             if not asked:

@@ -38,6 +38,10 @@ class FrameReader:
         """The number of buffered bytes of an incomplete frame."""
         return len(self._head) + len(self._body)
 
+    def pending_of(self, kind: int) -> int:
+        """Returns the buffered payload bytes of an incomplete frame with this type byte, or 0 if there is none."""
+        return len(self._body) if self._body and self._body[0] == kind else 0
+
     def feed(self, data: bytes | bytearray | memoryview) -> Iterator[bytes]:
         """Yields the payloads that `data` completes, in order.
 

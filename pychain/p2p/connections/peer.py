@@ -24,7 +24,7 @@ from msgspec import Struct
 from pychain import native
 from pychain.base.errors import DecodeError
 from pychain.base.rolling import drop_oldest
-from pychain.base.time import Now
+from pychain.base.time import NS, Now
 from pychain.chain.header import HEADER_BYTES
 from pychain.libp2p.keys import PeerId
 from pychain.p2p import limits
@@ -60,6 +60,15 @@ from pychain.p2p.netaddress import NetAddress
 FAULTS = (GoodbyeCode.PROTOCOL_ERROR, GoodbyeCode.MISBEHAVIOUR)
 """The goodbye codes that blame the peer."""
 _BLOCK: Final = int(MessageType.BLOCK)
+_COMPACT_BLOCK: Final = int(MessageType.COMPACT_BLOCK)
+_BLOCK_TXS: Final = int(MessageType.BLOCK_TXS)
+MIN_BYTES_PER_S: Final = 2048
+"""A transfer that is slower than this does not extend a timeout."""
+
+
+def is_progress(size: int, span_ns: int) -> bool:
+    """Whether `size` bytes in `span_ns` show a slow link at work, as opposed to a peer that has stalled."""
+    return size * NS >= MIN_BYTES_PER_S * span_ns
 
 
 @dataclass(slots=True)
@@ -112,6 +121,7 @@ class Peer:
 
     __slots__ = (
         "_allowed_types",
+        "_block_bytes",
         "_codec",
         "_frame_limit",
         "_handshake_bytes",
@@ -212,6 +222,7 @@ class Peer:
         self.unknown_messages = 0
         """Well-framed messages of unknown types."""
         self.round_trip = RoundTrip()
+        self._block_bytes = 0
         self._codec = codec
         self._frame_limit = frame_limit
         self._handshake_bytes = 0
@@ -244,6 +255,25 @@ class Peer:
         """Returns the number of bytes queued for this peer, in the runtime's buffer and in the channel."""
         in_runtime = self.sent.bytes - self.drained_bytes
         return in_runtime if self.is_bare else in_runtime + self.channel.held
+
+    # --- answers to our requests
+
+    def owes(self, block_hash: bytes, form: MessageType | None = None) -> bool:
+        """Whether a request for a block is unanswered. With `form`, only a request for that message type counts."""
+        forms = self._large_answers.due.get(block_hash, ())
+        return bool(forms) if form is None else form in forms
+
+    def arriving(self, kind: MessageType) -> int:
+        """Returns how many bytes of an incomplete message of this type have arrived, or 0 if there is none."""
+        return self._reader.pending_of(kind)
+
+    def block_bytes(self) -> int:
+        """Returns how many bytes of requested blocks have arrived, including those of an incomplete one."""
+        answers = self._large_answers
+        arriving = self._reader.pending_of(_BLOCK) + self._reader.pending_of(_BLOCK_TXS) if answers.due else 0
+        # An incomplete block may turn out to be unrequested. With the maximum, such blocks count only once in all.
+        self._block_bytes = max(self._block_bytes, answers.received_bytes + arriving)
+        return self._block_bytes
 
     # --- the channel
 
@@ -348,8 +378,7 @@ class Peer:
         """Count received blocks, end the requests that they answer, and return them as a run."""
         run = new_run(raws)
         self.received.count(_BLOCK, len(raws))
-        for block_hash in run.hashes:
-            self._large_answers.due.pop(block_hash, None)
+        self._large_answers.record_blocks(run.hashes, raws)
         return run
 
     def _record_received(self, message: Fields, kind: int) -> None:
@@ -450,42 +479,66 @@ class Peer:
 REQUESTS = frozenset((Want, GetBlockTxs))
 """The request types whose response may be as large as a block."""
 _TRANSACTION: Final = Kind.TRANSACTION
+_MAX_FORMS: Final = 8
+"""How many earlier requests for one block are remembered."""
 
 
 class LargeResponses:
     """Tracks the requests to one peer whose responses may be as large as a block.
 
-    An entry has no timeout, so a late response is still accepted.
+    An entry has no timeout, so a late response is still accepted. Each request has its own entry, because a peer that
+    is asked for a block in two forms rightly answers twice.
     """
 
     def __init__(self) -> None:
-        self.due: dict[bytes, Kind] = {}
-        """Maps a block hash to the form that was requested. A request for a block's transactions counts as BLOCK."""
+        self.due: dict[bytes, tuple[int, ...]] = {}
+        """Maps a block hash to the message types that were requested for it, oldest first. No tuple is empty."""
+        self.received_bytes = 0
+        """The bytes of all blocks, and transactions of blocks, that have answered a request."""
 
     def record_request(self, message: Fields) -> bool:
         """Record a `want` or `get_block_txs` that is sent to the peer. Returns True if its response may be large."""
+        due = self.due
         if isinstance(message, Want):
             if message.kind is _TRANSACTION:
                 return False
-            self.due.update(dict.fromkeys(message.hashes, message.kind))
+            form = (_BLOCK if message.kind is Kind.BLOCK else _COMPACT_BLOCK,)
+            due.update({each: due[each][-_MAX_FORMS:] + form if each in due else form for each in message.hashes})
         elif isinstance(message, GetBlockTxs):
-            self.due[message.block] = Kind.BLOCK
+            due[message.block] = (*due.get(message.block, ())[-_MAX_FORMS:], _BLOCK_TXS)
         # A peer that never responds must not make this table grow without bound.
-        drop_oldest(self.due, keep=limits.SYNC_BLOCKS_MAX)
+        drop_oldest(due, keep=limits.SYNC_BLOCKS_MAX)
         return True
+
+    def record_blocks(self, hashes: Iterable[bytes], raws: Iterable[bytes]) -> None:
+        """Remove the pending requests that these full blocks answer."""
+        for block_hash, raw in zip(hashes, raws, strict=True):
+            if self._settle(block_hash, (_BLOCK, _COMPACT_BLOCK)):
+                self.received_bytes += len(raw)
 
     def record_response(self, message: Fields) -> None:
         """Remove the pending requests that a received message answers."""
         match message:
             case Block(raw):
-                self.due.pop(native.sha256d(raw[:HEADER_BYTES]), None)
-            case BlockTxs(block):
-                self.due.pop(block, None)
+                self.record_blocks((native.sha256d(raw[:HEADER_BYTES]),), (raw,))
+            case BlockTxs(block, transactions):
+                if self._settle(block, (_BLOCK_TXS,)):
+                    self.received_bytes += sum(map(len, transactions))
             case Missing(Kind.BLOCK, hashes):
                 for block_hash in hashes:
-                    self.due.pop(block_hash, None)
+                    self._settle(block_hash, (_BLOCK, _COMPACT_BLOCK, _BLOCK_TXS))
             case CompactBlock(header):
                 # The peer may have pushed this unasked, while the full block that we requested is still in flight.
-                block_hash = native.sha256d(header)
-                if self.due.get(block_hash) is Kind.COMPACT_BLOCK:
+                self._settle(native.sha256d(header), (_COMPACT_BLOCK,))
+
+    def _settle(self, block_hash: bytes, answered: tuple[int, ...]) -> bool:
+        """Remove a block's oldest request for one of the `answered` types. Returns False if there is none."""
+        forms = self.due.get(block_hash, ())
+        for index, form in enumerate(forms):
+            if form in answered:
+                if len(forms) == 1:
                     del self.due[block_hash]
+                else:
+                    self.due[block_hash] = forms[:index] + forms[index + 1 :]
+                return True
+        return False

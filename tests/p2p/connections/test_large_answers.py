@@ -55,6 +55,25 @@ def test_block_request_allows_large_frames_until_it_is_answered(request_: Fields
     assert not accepts_large_frame(answered)
 
 
+@pytest.mark.parametrize(
+    ("request_", "answer"),
+    [
+        (Want(Kind.BLOCK, (HASH,)), messages.Block(HEADER)),
+        (Want(Kind.COMPACT_BLOCK, (HASH,)), messages.Block(HEADER)),
+        (GetBlockTxs(HASH, (1,)), BlockTxs(HASH, ())),
+        (GetBlockTxs(HASH, (1,)), Missing(Kind.BLOCK, (HASH,))),
+    ],
+)
+def test_each_request_for_one_block_allows_its_own_answer(request_: Fields, answer: Fields) -> None:
+    peer = ready_peer()
+    peer.pack(request_)
+    peer.pack(Want(Kind.BLOCK, (HASH,)))
+    list(peer.receive(frame(encode(answer))))
+    assert accepts_large_frame(peer)
+    list(peer.receive(frame(encode(messages.Block(HEADER)))))
+    assert not accepts_large_frame(peer)
+
+
 def test_pushed_compact_block_does_not_answer_a_full_block_request() -> None:
     peer = ready_peer()
     peer.pack(Want(Kind.BLOCK, (HASH,)))

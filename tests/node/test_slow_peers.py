@@ -1,0 +1,159 @@
+"""Peers on slow links: they keep their connection and send each block once, but cannot hold up a faster peer."""
+
+from __future__ import annotations
+
+from functools import cache
+
+import pytest
+
+from pychain.consensus.rulebook import Rulebook
+from pychain.node.events import PeerDown
+from pychain.node.requests import LoadBlocks
+from pychain.p2p import messages
+from pychain.p2p.connections.framing import frame
+from pychain.sim.checkers.oracle import Oracle
+from pychain.sim.host import Host
+from pychain.sim.network import LinkModel
+from pychain.sim.stage import spec_of
+from pychain.sim.swarm.forge import RECIPIENT, Draft
+from pychain.sim.world import World
+from pychain.wallet.keys import dev_key
+from pychain.wallet.payment import Payment, sign_transfer
+from tests.node.test_compact_blocks import (
+    ACCOUNTS,
+    PAYERS_NETWORK,
+    first_block,
+    independent_transfers,
+    push_compact_block,
+)
+from tests.support.puppet import BLOCK
+from tests.support.vocabulary import Blocks, NodeWithChain
+
+SPACING_S = 10
+TIMEOUT_S = 20
+SPEC = spec_of(SPACING_S)
+FAST = 10_000_000
+LARGE = (0,) * 100 + (520,) * 8 + (0,) * 20
+"""The transfers in each block. 520 make a block larger than a frame that needs no request."""
+MEDIUM = (0,) * 300 + (25,) * 160 + (0,) * 100
+
+
+@cache
+def chain(counts: tuple[int, ...]) -> tuple[bytes, ...]:
+    """Returns raw blocks with these numbers of transfers, of 667 bytes each."""
+    oracle = Oracle(Rulebook(SPEC))
+    tip, raws, sequence, payment = oracle.genesis, list[bytes](), 0, Payment(RECIPIENT, 1, 0, bytes(512))
+    for height, count in enumerate(counts, 1):
+        draft = Draft(oracle, tip, SPEC.genesis_time + SPACING_S * height, height)
+        draft.transfers = [
+            sign_transfer(dev_key(0), SPEC.genesis_hash, sequence + n, payment).raw for n in range(count)
+        ]
+        sequence += count
+        raws.append(draft.make())
+        tip = oracle.judge(raws[-1])
+    return tuple(raws)
+
+
+def sync(counts: tuple[int, ...], bytes_per_s: list[int], limit_s: int) -> Host:
+    """Sync a new node from peers with these links, check that nobody is disconnected, and return the node."""
+    world = World(Rulebook(SPEC), 1, start_wall_s=SPEC.genesis_time + SPACING_S * len(counts))
+    sources = [world.add(f"old{number}") for number in range(len(bytes_per_s))]
+    world.start()
+    for source in sources:
+        source.ask(LoadBlocks(chain(counts)))
+    world.run_until(lambda: all(each.node.queries.tip.height == len(counts) for each in sources), 600)
+    new = world.add("new", [each.name for each in sources])
+    for source, rate in zip(sources, bytes_per_s, strict=True):
+        # The slowest peer is the nearest, so it is asked first.
+        latency_ns = 100_000_000 if rate == FAST else 10_000_000
+        world.network.set_link(source.name, "new", LinkModel(latency_ns, rate))
+    new.start()
+    world.run_until(lambda: new.node.queries.tip.height == len(counts), limit_s)
+    world.run_for(300)
+    assert [event for event in new.events if isinstance(event, PeerDown)] == []
+    assert not any(new.node.queries.offences(peer.peer_id) for peer in new.node.queries.peers())
+    return new
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    ("counts", "bytes_per_s"),
+    [
+        (LARGE, [60_000]),
+        (LARGE, [4_000]),
+        (MEDIUM, [20_000]),
+        (MEDIUM, [10_000, 10_000]),
+        (LARGE, [20_000, 15_000, 18_000]),
+    ],
+    ids=["large", "slower than the ping timeout", "medium", "two peers", "three peers"],
+)
+def test_slow_sync_downloads_each_block_once(counts: tuple[int, ...], bytes_per_s: list[int]) -> None:
+    new = sync(counts, bytes_per_s, 1_000)
+    assert new.node.queries.received().bytes <= 1.05 * sum(map(len, chain(counts)))
+
+
+@pytest.mark.wide
+def test_idle_peer_that_is_just_as_slow_gets_only_a_sample_of_a_backlog() -> None:
+    # The first peer is asked for most of the larger blocks, while all blocks still seem to be small.
+    new = sync(MEDIUM, [9_000, 6_000, 7_000], 1_000)
+    assert new.node.queries.received().bytes <= 1.25 * sum(map(len, chain(MEDIUM)))
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("counts", [LARGE, MEDIUM], ids=["large", "medium"])
+def test_trickling_peers_do_not_hold_up_a_fast_one(counts: tuple[int, ...]) -> None:
+    sync(counts, [5_000, 5_000, FAST], 4 * TIMEOUT_S)
+
+
+def test_peer_that_delivers_all_but_the_oldest_block_loses_it() -> None:
+    blocks = Blocks("genesis - a1..a40")
+    node = NodeWithChain()
+    slow = node.connect_chain_peer(blocks.up_to("a40"), ignores={"want"})
+    for block in blocks.up_to("a37", after="a1"):
+        slow.serve(block.hash)
+    node.connect_chain_peer(blocks.up_to("a40"))
+    for name in ("a38", "a39"):
+        slow.serve(blocks[name].hash)
+        node.wait(TIMEOUT_S)
+    node.wait(1)
+    assert node.height >= 39
+
+
+def test_block_that_never_completes_does_not_keep_the_connection() -> None:
+    node = NodeWithChain()
+    peer = node.connect_chain_peer(Blocks("genesis - a1..a10").up_to("a10"), ignores={"want"})
+    data = frame(messages.encode(messages.Block(bytes(100_000))))
+    for second in range(4 * TIMEOUT_S + 1):
+        peer.send(data[second : second + 1])
+        node.wait(1)
+    assert peer.goodbye_code == "timeout"
+
+
+def test_headers_that_wait_behind_a_slow_block_are_not_requested_again() -> None:
+    block = first_block([ACCOUNTS[0].pay(ACCOUNTS[1], sequence=n, network=PAYERS_NETWORK) for n in range(200)])
+    node = NodeWithChain(PAYERS_NETWORK)
+    peer = node.connect_chain_peer([block], ignores={"want"})
+    peer.silent.add("get_headers")
+    peer.say("inv", BLOCK, [bytes(32)])
+    asked = len(peer.all("get_headers"))
+    data = frame(messages.encode(messages.Block(block.raw)))
+    peer.send(data[:-1])
+    node.wait(11)
+    peer.send(data[-1:] + frame(messages.encode(messages.Inv(messages.Kind.BLOCK, (bytes(32),)))))
+    assert peer.closed is None
+    assert len(peer.all("get_headers")) == asked
+
+
+def test_transactions_that_arrive_slowly_complete_their_compact_block() -> None:
+    transfers = independent_transfers(count=12)
+    block = first_block(transfers)
+    node = NodeWithChain(PAYERS_NETWORK)
+    peer = node.connect_peer()
+    push_compact_block(peer, block)
+    assert peer.all("get_block_txs")
+    data = frame(messages.encode(messages.BlockTxs(block.hash, tuple(transfers))))
+    peer.send(data[:100])
+    node.wait(5)
+    peer.send(data[100:])
+    assert node.tip == block.hash
+    assert peer.wanted(BLOCK) == []
