@@ -20,7 +20,8 @@ from pychain.cli.output import format_local_time, print_json, progress
 from pychain.daemon.closed import holds_network_key, is_closed
 from pychain.system.changes import uninterruptible
 from pychain.system.files import STANDARD, open_input
-from pychain.system.networks import SPEC_FILE, chosen_datadir, data_directory, is_spec_path
+from pychain.system.layout import SPEC_FILE
+from pychain.system.networks import chosen_datadir, data_directory, is_spec_path
 
 if TYPE_CHECKING:
     from pychain.daemon.backup.archive import Description

@@ -8,11 +8,9 @@ from __future__ import annotations
 
 from hashlib import sha256
 from pathlib import Path
-from typing import Final
 
-from pychain.daemon.closed import NETWORK_KEY_FILE, holds_network_key
-
-RECORD_FILE: Final = ".last-backup"
+from pychain.daemon.closed import holds_network_key
+from pychain.system.layout import BACKUP_RECORD_FILE, NETWORK_KEY_FILE
 
 
 def new_record(datadir: Path, created: int) -> bytes | None:
@@ -23,7 +21,7 @@ def new_record(datadir: Path, created: int) -> bytes | None:
 def last_backup_time(datadir: Path) -> int | None:
     """Returns the Unix time of the last backup that has the directory's network key, or None if none is recorded."""
     try:
-        created, digest = (datadir / RECORD_FILE).read_text("ascii").split()
+        created, digest = (datadir / BACKUP_RECORD_FILE).read_text("ascii").split()
         return int(created) if digest == _key_digest(datadir) else None
     except (OSError, ValueError):
         return None

@@ -24,14 +24,15 @@ from pychain.daemon.backup.contents import Contents, list_contents, paths_in_set
 from pychain.daemon.backup.destination import check_destination, is_on_same_disk, is_stream, write_destination
 from pychain.daemon.backup.keeping import Kept
 from pychain.daemon.backup.keys import find_damaged_keys
-from pychain.daemon.backup.record import RECORD_FILE, new_record
-from pychain.daemon.backup.store_copy import INDEX_FILE, StoreCopy, is_store_file
+from pychain.daemon.backup.record import new_record
+from pychain.daemon.backup.store_copy import StoreCopy, is_store_file
 from pychain.daemon.datadir import refuse_half_restored
 from pychain.daemon.settings import Settings
 from pychain.daemon.store import StoreRefusedError
 from pychain.daemon.store.inspection import StoreReport, check_store
 from pychain.daemon.stored_chain import require_own_chain
 from pychain.system.files import atomic_replace
+from pychain.system.layout import BACKUP_RECORD_FILE, BLOCKS_DIRECTORY, STATE_DIRECTORY, STORE_INDEX, STORE_LOCK
 from pychain.system.owners import create_for_owner, give_to_owner
 
 DAMAGED_SUFFIX: Final = ".damaged"
@@ -95,7 +96,7 @@ def save_backup(settings: Settings, config: Path | None, file: Path, progress: P
         names = [name for name in contents.names if not is_store_file(name)]
         members = chain(
             _read_files(datadir, names),
-            [] if record is None else [small_file(RECORD_FILE, record, created)],
+            [] if record is None else [small_file(BACKUP_RECORD_FILE, record, created)],
             store.members(),
         )
         with progress("saving", "bytes") as report:
@@ -109,15 +110,16 @@ def save_backup(settings: Settings, config: Path | None, file: Path, progress: P
 def _check(settings: Settings, progress: Progress) -> StoreReport:
     """Check the rows and the blocks. Raises PychainError if they are those of another network."""
     datadir = settings.datadir
-    if (datadir / INDEX_FILE).exists():
-        create_for_owner(datadir / "state" / "lock.mdb", datadir)
+    state, blocks = datadir / STATE_DIRECTORY, datadir / BLOCKS_DIRECTORY
+    if (datadir / STORE_INDEX).exists():
+        create_for_owner(datadir / STORE_LOCK, datadir)
     try:
         with progress("checking", "rows") as report:
-            checked = check_store(datadir / "state", datadir / "blocks", report=report)
+            checked = check_store(state, blocks, report=report)
     except StoreRefusedError as error:  # an unknown format may be a damaged row, so the keys must still be saved
         checked = StoreReport(damage=[str(error)])
     require_own_chain(settings, checked.genesis)
-    missing = [path for path in (datadir / "state", datadir / "blocks") if path.is_symlink() and not path.exists()]
+    missing = [path for path in (state, blocks) if path.is_symlink() and not path.exists()]
     checked.damage[:0] = [f"{path} is a link to a missing directory, so mount its disk" for path in missing]
     return checked
 
@@ -179,7 +181,7 @@ def _report_progress(members: Iterable[Member], total: int, report: Report) -> I
 def _write_record(datadir: Path, record: bytes) -> None:
     """Remember the backup for `pychain status`. The backup is complete already, so a failure is only a warning."""
     try:
-        with atomic_replace(datadir / RECORD_FILE) as file:
+        with atomic_replace(datadir / BACKUP_RECORD_FILE) as file:
             give_to_owner(file.fileno(), datadir)
             file.write(record)
     except OSError as error:

@@ -14,7 +14,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -27,16 +26,15 @@ from pychain.daemon.store.block_files import SECTOR_BYTES
 from pychain.daemon.store.environment import MAP_BYTES, Environment
 from pychain.daemon.store.inspection import height_reader
 from pychain.ledger.store import DamagedStoreError, StoreError
+from pychain.system.layout import STATE_DIRECTORY, STORE_DIRECTORIES, STORE_INDEX, Kind, kind_of
 
-INDEX_FILE: Final = "state/data.mdb"
 _HEADER_BYTES: Final = 64 << 10
 """The size of LMDB's two header pages, with its largest page size. Every commit changes one of them."""
-_GROWING: Final = re.compile(r"blocks/blk\d+\.dat|state/own-transfers-.*\.log")
 
 
 def is_store_file(name: str) -> bool:
     """Returns True if a path in the data directory is one that `StoreCopy` provides."""
-    return name == INDEX_FILE or _GROWING.fullmatch(name) is not None
+    return name == STORE_INDEX or kind_of(name) is Kind.GROWING
 
 
 class _OpenFile(NamedTuple):
@@ -62,13 +60,13 @@ class StoreCopy:
         self._descriptors: dict[str, int] = {}
         self._error_if_changed: StoreError | None = None
         """Set if nothing keeps a node from reusing the pages of the index."""
-        self._headers = _read_start(datadir / INDEX_FILE)
+        self._headers = _read_start(datadir / STORE_INDEX)
         self.height: int | None = None
         raise_descriptor_limit()
         self._open_growing_files()
         index = self._open_index()
         self._open_growing_files()
-        self._files = {} if index is None else {INDEX_FILE: index}
+        self._files = {} if index is None else {STORE_INDEX: index}
         for name, descriptor in sorted(self._descriptors.items()):
             self._files[name] = _OpenFile(descriptor, os.fstat(descriptor).st_size)
 
@@ -96,17 +94,17 @@ class StoreCopy:
 
     def _open_growing_files(self) -> None:
         """Open the block files and log segments that are not open yet."""
-        for directory in ("state", "blocks"):
+        for directory in STORE_DIRECTORIES:
             for path in (self._datadir / directory).glob("*"):
                 name = f"{directory}/{path.name}"
-                if _GROWING.fullmatch(name) and name not in self._descriptors:
+                if kind_of(name) is Kind.GROWING and name not in self._descriptors:
                     descriptor = self._open(name)
                     if descriptor is not None:
                         self._descriptors[name] = descriptor
 
     def _open_index(self) -> _OpenFile | None:
         """Begin the read transaction, and read the header pages that belong to it."""
-        descriptor = self._open(INDEX_FILE)
+        descriptor = self._open(STORE_INDEX)
         if descriptor is None:
             return None
         size = os.fstat(descriptor).st_size
@@ -115,11 +113,13 @@ class StoreCopy:
         # Damaged headers can crash LMDB, so a damaged index is opened only if a node has opened it too.
         if self._is_damaged and not is_in_use(self._datadir):
             self._error_if_changed = StoreError(
-                f"a node has started and changed {self._datadir / INDEX_FILE} during the copy; run the command again"
+                f"a node has started and changed {self._datadir / STORE_INDEX} during the copy; run the command again"
             )
             return _OpenFile(descriptor, size)
         try:
-            environment = Environment(self._datadir / "state", read_only=True, map_bytes=MAP_BYTES, extends=False)
+            environment = Environment(
+                self._datadir / STATE_DIRECTORY, read_only=True, map_bytes=MAP_BYTES, extends=False
+            )
         except DamagedStoreError:
             if not self._is_damaged:
                 raise
@@ -135,8 +135,8 @@ class StoreCopy:
         while (head := environment.read_header_pages()) is None:
             environment.advance()
         status = os.fstat(descriptor)
-        if not os.path.samestat(status, (self._datadir / INDEX_FILE).stat()):
-            raise StoreError(f"{self._datadir / INDEX_FILE} has just been replaced; run the command again")
+        if not os.path.samestat(status, (self._datadir / STORE_INDEX).stat()):
+            raise StoreError(f"{self._datadir / STORE_INDEX} has just been replaced; run the command again")
         self.height = read_height()
         return _OpenFile(descriptor, status.st_size, head)
 
@@ -153,7 +153,7 @@ class StoreCopy:
             # A node that starts meanwhile cuts off a torn record.
             yield chunk.ljust(count, b"\0")
         # Later commits do no harm, because the other files only grow.
-        if name == INDEX_FILE and self._error_if_changed and _read_start(self._datadir / name) != self._headers:
+        if name == STORE_INDEX and self._error_if_changed and _read_start(self._datadir / name) != self._headers:
             raise self._error_if_changed
 
 

@@ -38,9 +38,7 @@ from pychain.daemon.store.deferred import DeferredRows, TableRows
 from pychain.daemon.store.errors import NO_ROOM
 from pychain.daemon.store.header_pages import has_wrong_page_size, has_wrong_transaction_id
 from pychain.ledger.store import DamagedStoreError, StoreError, StoreFullError
-
-DATA_FILE = "data.mdb"
-LOCK_FILE = "lock.mdb"
+from pychain.system.layout import LMDB_DATA_FILE
 
 MAP_BYTES = 64 << 30
 """The initial map size. It holds a billion transactions, and 1,000 such maps still fit in a 47-bit address space."""
@@ -305,13 +303,13 @@ class Environment:
     def changed(self) -> StoreError:
         """Returns the error for an unprotected reader whose store has been changed."""
         return StoreError(
-            f"the node changed {self.directory / DATA_FILE} while this command read it. The command cannot hold a "
+            f"the node changed {self.directory / LMDB_DATA_FILE} while this command read it. The command cannot hold a "
             f"snapshot, because {self.unprotected}. Stop the node, or run the command as the node's user with write "
             "access, and in the node's container if it has one: `docker exec CONTAINER pychain ...`"
         )
 
     def _check_header_pages(self) -> None:
-        file = self.directory / DATA_FILE
+        file = self.directory / LMDB_DATA_FILE
         try:
             is_size_wrong, is_id_wrong = has_wrong_page_size(file), has_wrong_transaction_id(file)
         except OSError as error:
@@ -349,7 +347,7 @@ class Environment:
         try:
             return self._open(min(map_bytes, SMALL_MAP_BYTES))
         except (lmdb.MemoryError, lmdb.MapResizedError):  # the latter if that size overflows
-            path = self.directory / DATA_FILE
+            path = self.directory / LMDB_DATA_FILE
             if path.exists() and _can_map(path.stat().st_size + _MAX_UNUSED_BYTES + _SPARE_BYTES):
                 raise self.damaged("its header counts far more pages than it has") from None
             raise
@@ -361,7 +359,7 @@ class Environment:
         reading a mapped page beyond its end kills the process with SIGBUS, whereas LMDB reports a zeroed page as
         corruption. Raises DamagedStoreError if the file is clearly truncated.
         """
-        path = self.directory / DATA_FILE
+        path = self.directory / LMDB_DATA_FILE
         page = self._lmdb.stat()["psize"]
         # The header is read first, because another process may be adding pages.
         whole = (self._lmdb.info()["last_pgno"] + 1) * page
@@ -387,13 +385,13 @@ class Environment:
         Raises StoreError instead if the cause may be that a writer has reused the pages of an unprotected reader.
         """
         self._require_unchanged()
-        error = DamagedStoreError(fault, self.directory / DATA_FILE)
+        error = DamagedStoreError(fault, self.directory / LMDB_DATA_FILE)
         self.on_damage(error)
         return error
 
     def read_header_pages(self) -> bytes | None:
         """Returns LMDB's two header pages as `pinned` sees them, or None if a later commit may have changed them."""
-        with (self.directory / DATA_FILE).open("rb") as file:
+        with (self.directory / LMDB_DATA_FILE).open("rb") as file:
             pages = file.read(2 * self._lmdb.stat()["psize"])
         return pages if self._lmdb.info()["last_txnid"] == self.pinned.transaction_id else None
 

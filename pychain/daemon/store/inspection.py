@@ -23,7 +23,7 @@ from pychain.daemon.store.block_rows import INDEX_SLICE
 from pychain.daemon.store.checked_table import CheckedTable, Row
 from pychain.daemon.store.child import ReaderCrashedError, run_in_child
 from pychain.daemon.store.deferred import decode_deferred
-from pychain.daemon.store.environment import DATA_FILE, MAP_BYTES, Environment, Snapshot
+from pychain.daemon.store.environment import MAP_BYTES, Environment, Snapshot
 from pychain.daemon.store.legacy_block_rows import block_reader, header_decoder
 from pychain.daemon.store.legacy_tables import OLD_CLOSED_SCHEMA, OLD_SCHEMAS, RUNS_SCHEMA
 from pychain.daemon.store.records import decode_end, decode_number_key, number_key
@@ -43,6 +43,7 @@ from pychain.daemon.store.schema import (
     table_opener,
 )
 from pychain.ledger.store import DamagedBlockError, DamagedStoreError, IndexRecord, Status
+from pychain.system.layout import LMDB_DATA_FILE
 
 MAX_DAMAGED_BLOCKS = 20
 """The most damaged blocks that a report names."""
@@ -108,9 +109,11 @@ def check_store(
     try:
         found = run_in_child(_check, state, blocks, locks, report=report) if has_data_file(state) else StoreReport()
     except ReaderCrashedError as crash:
-        return StoreReport(damage=[str(DamagedStoreError(crash.fault, state / DATA_FILE))])
+        return StoreReport(damage=[str(DamagedStoreError(crash.fault, state / LMDB_DATA_FILE))])
     if found.format is None and not found.damage and BlockFiles(blocks).exist():
-        found.damage.append(str(DamagedStoreError("it is missing or empty, but there are blocks", state / DATA_FILE)))
+        found.damage.append(
+            str(DamagedStoreError("it is missing or empty, but there are blocks", state / LMDB_DATA_FILE))
+        )
     return found
 
 
@@ -127,7 +130,7 @@ def salvage_store(state: Path, *, locks: bool = True, headers: bool = True) -> S
         if has_data_file(state):
             run_in_child(_salvage, state, locks, headers, report=stages.append)
     except ReaderCrashedError as crash:
-        stages[-1].damage.append(str(DamagedStoreError(crash.fault, state / DATA_FILE)))
+        stages[-1].damage.append(str(DamagedStoreError(crash.fault, state / LMDB_DATA_FILE)))
     return stages[-1]
 
 
