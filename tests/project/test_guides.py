@@ -188,6 +188,11 @@ BY_HAND = {
             "sudo /opt/pychain/bin/pip install --upgrade .",
             "sudo systemctl restart pychain",
         ],
+        "a damaged block and an earlier backup": [
+            "pychain restore node.tar --datadir spare",
+            "pychain chain export chain.dat --datadir spare",
+            "pychain chain import chain.dat",
+        ],
         "containers": [
             "docker build --tag pychain .",
             (
@@ -195,6 +200,7 @@ BY_HAND = {
                 "--read-only --tmpfs /tmp pychain"
             ),
             "docker exec pychain pychain chain info",
+            '(umask 077 && docker exec pychain pychain backup - > "node-$(date +%F-%H%M).tar")',
             "docker stop -t 100 pychain",
         ],
     },
