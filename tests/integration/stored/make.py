@@ -500,6 +500,45 @@ def write_published_network(release: Release) -> dict[str, Any]:
     return answers
 
 
+CLASS_LIST = 'name,group\n"Müller, Jörg",a\nAda Okafor,b\n'
+
+
+def write_backup(release: Release) -> dict[str, Any]:
+    """Write the formats that came with 0.6, and return the release's answers.
+
+    `office.tar` is a backup of a running administrator, who has made cards and a roster from a class list. One of the
+    two accounts is revoked, and a keyed payment is pending.
+    """
+    datadir = ("--datadir", "node")
+    (release.home / "node").mkdir(mode=0o700, parents=True)
+    (release.home / "office.toml").write_text(SPEC)
+    (release.home / "class.csv").write_text(CLASS_LIST, "utf-8")
+    (release.home / "shop.py").write_text(SHOP.format(markup=0))
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "office.toml"\n', ""))
+    release.run_json("network", "close", "--network", "office.toml", *datadir)
+    release.run_json("wallet", "create", "--kdf", "interactive", *datadir)
+    own = release.run_json("wallet", "address", *datadir)["address"]
+    with release.node("node", "--published-apps") as node:
+        node.mine(5, own)
+        files = ("--from", "class.csv", "--sheet", "cards.html", "--roster", "roster.csv")
+        release.run_json("network", "link", *files, "--url", "https://shop.example", *datadir)
+        release.run_json("app", "publish", "shop.py", "--no-check", *datadir)
+        release.run_json("app", "call", "shop", "sell", "key=tea", "value=ada-okafor", *datadir)
+        node.mine(2, own)
+        release.run_json("network", "revoke", "ada-okafor", *datadir)
+        payment = release.run_json("wallet", "send", "muller-jorg", "2", "--idempotency-key", "order", *datadir)
+        release.run_json("backup", "office.tar", *datadir)
+        calls = (("listnames",), ("getapprows", "shop", "buyers"), ("getbestblockhash",), ("getrawmempool",))
+        answers = {
+            "time": START + 100,
+            "asked": [[call, node.rpc(*call)] for call in calls],
+            "digest": node.rpc("getapp", "shop")["digest"],
+            "txid": payment["txid"],
+        }
+    rmtree(release.home / "node")
+    return answers
+
+
 def store_link(release: Release, link: str) -> dict[str, str]:
     """Returns what the release's JavaScript client writes to a browser's storage for a link. This needs Node.js."""
     package = Path(release.python("import pychain; print(pychain.__path__[0])").strip())
@@ -550,6 +589,8 @@ def make(program: Path, target: Path) -> None:
             answers["closed"] = write_closed_network(Release(program, release.home / "closed"))
         if release.try_run("app", "publish", "--help") is not None:
             answers["published"] = write_published_network(Release(program, release.home / "published"))
+        if release.try_run("backup", "--help") is not None:
+            answers["backup"] = write_backup(Release(program, release.home / "backup"))
         pack(release.home, target, answers)
 
 

@@ -1,4 +1,4 @@
-"""The data directory of every release can be backed up without a migration, and reindexed without a loss."""
+"""Every release's backups can be restored, and its data directory can be backed up and reindexed without a loss."""
 
 from __future__ import annotations
 
@@ -7,8 +7,12 @@ from pathlib import Path
 import pytest
 
 from tests.cli.run import Shell
-from tests.integration.stored.test_stored_data import RELEASES, ReleaseData
+from tests.daemon.process import Daemon
+from tests.integration.stored.make import PASSWORD
+from tests.integration.stored.test_stored_data import RELEASES, ReleaseData, differences
 from tests.support.kills import read_tree
+
+SINCE_0_6 = [release for release in RELEASES if '\n "backup": {' in (release / "answers.json").read_text()]
 
 
 @pytest.mark.parametrize(
@@ -27,3 +31,27 @@ def test_older_store_is_saved_as_it_is_and_can_be_reindexed(
     result = shell.ok("chain", "reindex", "--datadir", "new").json
     assert (result["height"], result["lost"]) == (height, [])
     assert height > 0
+
+
+@pytest.mark.parametrize("release", SINCE_0_6, ids=lambda release: release.name)
+def test_stored_backup_is_restored_with_its_names_keys_and_roster(release, tmp_path, capsys, monkeypatch):
+    answers = ReleaseData(release, tmp_path).answers["backup"]
+    monkeypatch.chdir(tmp_path / "backup")
+    monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
+    shell = Shell(capsys, "--datadir", "node", "--json")
+
+    shell.ok("restore", "office.tar")
+    with Daemon(Path("node").absolute(), connect_only=True, published_apps=True).wait_ready() as node:
+        node.rpc("setmocktime", answers["time"])
+        node.wait_until(lambda: [app["digest"] for app in node.rpc("listapps")] == [answers["digest"]])
+        for (method, *params), recorded in answers["asked"]:
+            assert list(differences(recorded, node.rpc(method, *params), method)) == []
+
+        repeated = shell("wallet", "send", "muller-jorg", "2", "--idempotency-key", "order", "--yes")
+        assert repeated.json["txid"] == answers["txid"]
+
+        # The roster's two accounts are recognised, so only the added row gets a card.
+        with open("roster.csv", "a", encoding="utf-8") as roster:
+            roster.write("Late Comer,c,\n")
+        cards = ("--from", "roster.csv", "--sheet", "late.html", "--url", "https://shop.example")
+        assert [link["name"] for link in shell("network", "link", *cards).json["links"]] == ["late-comer"]

@@ -13,6 +13,7 @@ from tests.cli.run import Shell
 from tests.daemon.process import Daemon
 from tests.integration.stored.make import PASSWORD, run_client_script
 from tests.integration.stored.test_stored_data import RELEASES, ReleaseData, differences
+from tests.support.examples import cases
 
 SINCE_0_5 = [release for release in RELEASES if '\n "published": {' in (release / "answers.json").read_text()]
 READ_THE_STORED_KEY = """
@@ -25,13 +26,13 @@ console.log(JSON.stringify([stored === await keys.phraseFromText(process.argv[2]
 """
 
 
-@pytest.fixture(params=SINCE_0_5, ids=lambda release: release.name)
+@pytest.fixture(params=cases(SINCE_0_5, quick=RELEASES[-1:]), ids=lambda release: release.name)
 def answers(request, tmp_path, monkeypatch):
     """Unpacks a release's data, enters the directory of its network, and returns what the release answered."""
     stored = ReleaseData(request.param, tmp_path)
     monkeypatch.chdir(tmp_path / "published")
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
-    return stored.answers["published"]
+    return {**stored.answers["published"], "version": f"{request.param.name}.0"}
 
 
 def start_node(name, **settings):
@@ -62,7 +63,7 @@ def test_administrator_keeps_its_keys_names_reports_and_application(answers, cap
         for (method, *params), recorded in answers["asked"]:
             assert list(differences(recorded, node.rpc(method, *params), method)) == []
         members = {each["name"]: each for each in shell.ok("network", "members").json["members"]}
-        assert (members["anna"]["version"], members["anna"]["height"]) == ("0.5.0", 9)
+        assert (members["anna"]["version"], members["anna"]["height"]) == (answers["version"], 9)
 
         # The first key is in the table of keys, and the second only in the log of own transfers.
         for key, txid in answers["keyed"].items():
