@@ -520,6 +520,7 @@ def check_killed_restore(shell: Shell, killed: Path, whole: Tree) -> None:
 
 def test_backup_that_is_killed_after_any_write_leaves_a_whole_backup(shell: Shell) -> None:
     disk = prepare_kills(shell)
+    (disk / "node" / "notes.txt").write_bytes(bytes(200_000))  # more than a file's buffer, so writes are partial
     node = read_tree(disk / "node")
     states = states_after_each_write(disk, lambda: shell.ok(*backup_arguments(disk)))
     assert len(states) >= 4
