@@ -20,6 +20,7 @@ import select
 import signal
 import socket
 import sys
+import threading
 import time
 from pathlib import Path
 from types import ModuleType
@@ -105,13 +106,25 @@ def serve_commands(listener: socket.socket, owner: socket.socket) -> dict[str, A
             for descriptor in descriptors:
                 os.close(descriptor)
             connection.send(str(pid).encode())
-            if connection in select.select([connection, os.pidfd_open(pid)], [], [])[0]:
+            if connection in select.select([connection, _watch_exit(pid)], [], [])[0]:
                 os.kill(pid, signal.SIGKILL)
                 os._exit(0)
             _, status = os.waitpid(pid, 0)
             connection.send(str(os.waitstatus_to_exitcode(status)).encode())
             os._exit(0)
         connection.close()
+
+
+def _watch_exit(pid: int) -> int:
+    """Returns a descriptor that is readable once a child has exited. conda-forge's Python has no `os.pidfd_open`."""
+    readable, writable = os.pipe()
+
+    def wait() -> None:
+        os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+        os.close(writable)
+
+    threading.Thread(target=wait, daemon=True).start()
+    return readable
 
 
 def apply_job(job: dict[str, Any], descriptors: list[int]) -> dict[str, Any]:
