@@ -14,7 +14,7 @@ import pytest
 
 from pychain.base.errors import PychainError
 from pychain.daemon.backup import keeping
-from pychain.daemon.backup.archive import Description, small_file, write_archive
+from pychain.daemon.backup.archive import ArchiveReader, Description, small_file, write_archive
 from pychain.daemon.backup.destination import is_on_same_disk, write_destination
 from pychain.wallet.keys import dev_key
 from tests.cli.run import EXIT_FAILURE, Shell
@@ -49,7 +49,7 @@ def save(directory: Path, files: Files, height: int = 100) -> keeping.Kept | Non
 def saved(directory: Path, name: str) -> list[bytes]:
     """Returns the contents of one file in all complete archives of a directory."""
     found = []
-    for path in sorted(set(directory.glob("b.tar*")) - {directory / "b.tar.part"}):
+    for path in sorted(set(directory.glob("b.tar*")) - set(directory.glob("*.part"))):
         with tarfile.open(path) as tar:
             found += [file.read() for each in tar if each.name == name and (file := tar.extractfile(each))]
     return found
@@ -127,17 +127,54 @@ def test_damaged_archive_never_replaces_a_kept_one(tmp_path: Path, is_truncated:
     assert (kept.file.name, (tmp_path / "b.tar.kept-1").read_bytes()) == ("b.tar.kept-3", good)
 
 
-def test_backup_fails_rather_than_keep_archives_without_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_alternating_nodes_that_prune_quickly_do_not_fill_the_disk(tmp_path: Path) -> None:
+    for night in range(1, 9):
+        for node in (ANNA, BEN):
+            save(tmp_path, node | {f"blocks/blk{night:05}.dat": b"blocks"}, 100 * night)
+    assert len(os.listdir(tmp_path)) == 5
+
+
+def test_archives_beyond_the_limit_keep_their_keys_and_the_longest_chain(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     monkeypatch.setattr(keeping, "MAX_KEPT", 2)
+    keys = [bytes([number]) for number in range(6)]
+    for key in keys:
+        save(tmp_path, {"node.key": key, "notes": key, FIRST: key}, 500 if key == keys[0] else 100)
+    assert sorted(saved(tmp_path, "node.key")) == sorted(saved(tmp_path, "notes")) == keys
+    assert sorted(saved(tmp_path, FIRST)) == [keys[0], *keys[-2:]]
+    assert "removed the chain from" in caplog.text
+    with (tmp_path / "b.tar.kept-2").open("rb") as file:
+        reader = ArchiveReader(file)
+        assert [b"".join(each.chunks or ()) for each in reader.members()] == [keys[1]] * 2
+        assert reader.description.height == 0
+
+
+def test_backup_fails_rather_than_keep_damaged_archives_without_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(keeping, "MAX_KEPT", 2)
+    path = tmp_path / "b.tar"
     for number in range(3):
-        save(tmp_path, {"node.key": bytes([number])})
+        save(tmp_path, {"node.key": bytes([number]), FIRST: b"intact"})
+        path.write_bytes(path.read_bytes().replace(b"intact", b"rotten"))
     before = read_tree(tmp_path)
     with pytest.raises(PychainError, match="2 earlier archives are kept"):
-        save(tmp_path, ANNA)
+        save(tmp_path, ANNA | {FIRST: b"intact"})
     assert read_tree(tmp_path) == before
 
 
-def test_kill_after_any_write_loses_no_identity(tmp_path: Path) -> None:
+@pytest.fixture(params=[True, False], ids=["hard links", "FAT"])
+def has_links(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> bool:
+    def refuse(source: Path, target: Path) -> None:
+        raise OSError(errno.EPERM, "no hard links")
+
+    if not request.param:
+        monkeypatch.setattr(os, "link", refuse)
+    return bool(request.param)
+
+
+def test_kill_after_any_write_loses_no_identity(tmp_path: Path, has_links: bool) -> None:
     disk = tmp_path / "disk"
     disk.mkdir()
     save(disk, ANNA)
@@ -145,17 +182,19 @@ def test_kill_after_any_write_loses_no_identity(tmp_path: Path) -> None:
         before = set(saved(disk, "node.key"))
         for killed in states_after_each_write(disk, partial(save, disk, files)):
             assert set(saved(killed, "node.key")) >= before
+            assert (killed / "b.tar").exists() or not has_links
             save(killed, files)
             assert set(saved(killed, "node.key")) == {*ANNA.values(), *BEN.values()}
         disk = disk.rename(f"{disk}x")
 
 
+@pytest.mark.usefixtures("has_links")
 def test_failed_rename_gives_the_earlier_archive_its_name_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     save(tmp_path, ANNA)
     before, replace = read_tree(tmp_path), os.replace
 
     def replace_or_fail(source: Path, target: Path) -> None:
-        if source.suffix == ".part":
+        if source.name == "b.tar.part":
             raise OSError(errno.EIO, "failed")
         replace(source, target)
 

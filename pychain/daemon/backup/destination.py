@@ -98,9 +98,12 @@ def _write_file(path: Path, write: Callable[[BinaryIO], int]) -> tuple[int, Kept
                 except ArchiveError as error:
                     raise PychainError(f"{path} is not replaced, because {error}; {_OTHER_NAME}") from None
     except OSError:
-        if kept is not None and not path.exists():
+        if kept is not None:
             with suppress(OSError):
-                kept.file.rename(path)
+                if not path.exists():
+                    kept.file.rename(path)
+                elif path.samefile(kept.file):
+                    kept.file.unlink()
         raise
     return size, kept
 

@@ -1,31 +1,41 @@
 """Keeps the archive that a backup would replace, if it holds something that the new archive lacks.
 
-The earlier archive is renamed to `FILE.kept-N`. The new archive has none of these names, so the next backup of the
+The earlier archive gets the name `FILE.kept-N`. The new archive has none of these names, so the next backup of the
 same node replaces it as usual.
 
 Nodes that alternate on one file name would add a kept archive with every backup. So an archive takes the name of a kept
-one that it supersedes, which means that it is intact, has all its keys, and continues its block files. No other kept
-archive is ever replaced. If there are `MAX_KEPT` of them nevertheless, the backup fails.
+one that it supersedes, which means that it is intact, has all its keys, and continues its block files. A node that
+prunes quickly cannot show the last of these, so its first and its latest kept archive stay.
+
+A node that gets a new identity every day still adds an archive with every backup. So at most `MAX_KEPT` kept archives
+have a chain. Beyond that, the oldest whose chain another archive matches loses its store, and keeps all other files.
 """
 
 from __future__ import annotations
 
+import logging
+import os
 import re
 import tarfile
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import msgspec
+
 from pychain.base.errors import PychainError
-from pychain.daemon.backup.archive import LAST_MEMBER, ArchiveError, ArchiveReader, Description
+from pychain.base.text import printable
+from pychain.daemon.backup.archive import LAST_MEMBER, ArchiveError, ArchiveReader, Description, Member, write_archive
 from pychain.daemon.backup.keys import MAX_KEY_FILE_BYTES, is_key_file, list_boxes, list_keys
-from pychain.system.changes import commit_rename
-from pychain.system.files import sync_directory
+from pychain.daemon.backup.store_copy import is_store_file
+from pychain.system.changes import commit_rename, ignore_termination
+from pychain.system.files import PART_SUFFIX, atomic_replace, sync_directory
 from pychain.system.layout import BLOCKS_DIRECTORY
 
 MAX_KEPT: Final = 20
-"""The most kept archives of one file name."""
+"""The most kept archives of one file name that have a chain."""
 HEIGHT_MARGIN: Final = 6
 """A chain is clearly longer if it has more than this many additional blocks. A reorganisation can remove a few."""
 
@@ -61,6 +71,10 @@ class _Inventory:
     def height(self) -> int:
         return self.description.height or 0
 
+    @property
+    def has_chain(self) -> bool:
+        return bool(self.height or self.block_files)
+
     def read_blocks(self, number: int, start: int, end: int) -> bytes:
         """Read a range of a block file, or as much of it as the file has."""
         offset, size = self.block_files.get(number, (0, 0))
@@ -70,18 +84,29 @@ class _Inventory:
 
 
 def keep_earlier(path: Path, new: Path) -> Kept | None:
-    """Rename the archive `path` if it has something that the archive `new` lacks. Returns None if it may be replaced.
+    """Keep the archive `path` if it has something that the archive `new` lacks. Returns None if it may be replaced.
 
     Raises PychainError if too many archives are kept already.
     """
-    earlier = _read_inventory(path)
-    only_there = _list_losses(earlier, _read_inventory(new))
+    link = path.with_name(path.name + _KEPT_SUFFIX + "new" + PART_SUFFIX)
+    link.unlink(missing_ok=True)  # left behind by a killed process
+    earlier, later = _read_inventory(path), _read_inventory(new)
+    only_there = _list_losses(earlier, later)
     if not only_there:
         return None
-    kept = Kept(_choose_name(earlier, only_there), only_there)
-    # FAT has no hard links, so this is a rename. It must be durable before another file gets the name.
-    commit_rename(path, kept.file)
-    sync_directory(path.parent)
+    kept = Kept(_choose_name(earlier, later, only_there), only_there)
+    ignore_termination()
+    # With a second link, `path` exists at every moment. FAT has no hard links, so there the archive is renamed.
+    try:
+        os.link(path, link)
+    except OSError:
+        commit_rename(path, kept.file)
+    else:
+        try:
+            commit_rename(link, kept.file)
+        finally:
+            link.unlink(missing_ok=True)  # a rename does nothing if both names are links to one file
+    sync_directory(path.parent)  # the new name must be durable before another file gets the old one
     return kept
 
 
@@ -107,49 +132,102 @@ def _list_losses(earlier: _Inventory, later: _Inventory) -> list[str]:
     losses = list(dict.fromkeys(what for key, what in earlier.keys.items() if key not in later.keys))
     if any(later.boxes.get(end, digest) != digest for end, digest in earlier.boxes.items()):
         losses.append("another copy of a wallet's encrypted keys (one of the two is damaged)")
-    if earlier.description.genesis != later.description.genesis:
-        losses.append(f"the chain of '{earlier.description.network}'")
-    elif earlier.height > (later.height + HEIGHT_MARGIN if later.height else 0):
-        losses.append(f"the chain up to height {earlier.height:,}")
-    elif earlier.height and 0 in earlier.block_files and 0 not in later.block_files:
-        losses.append("the unpruned chain")
+    losses += _list_chain_losses(earlier, later)
     if not earlier.is_complete:
         losses.append("a damaged part, which may hold keys")
     return losses
 
 
-def _choose_name(earlier: _Inventory, only_there: list[str]) -> Path:
-    """Returns the name of the last kept archive that `earlier` supersedes, or else an unused name."""
+def _list_chain_losses(earlier: _Inventory, later: _Inventory) -> list[str]:
+    if earlier.description.genesis != later.description.genesis:
+        return [f"the chain of '{earlier.description.network}'"]
+    if earlier.height > (later.height + HEIGHT_MARGIN if later.height else 0):
+        return [f"the chain up to height {earlier.height:,}"]
+    if earlier.height and 0 in earlier.block_files and 0 not in later.block_files:
+        return ["the unpruned chain"]
+    return []
+
+
+def _choose_name(earlier: _Inventory, later: _Inventory, only_there: list[str]) -> Path:
+    """Returns the name of a kept archive that `earlier` supersedes. Otherwise makes room, and returns a new name."""
     directory, prefix = earlier.path.parent, earlier.path.name + _KEPT_SUFFIX
     pattern = re.compile(re.escape(prefix) + "([1-9][0-9]*)", re.IGNORECASE)  # FAT ignores the case of names
     taken = sorted((int(match[1]), path) for path in directory.iterdir() if (match := pattern.fullmatch(path.name)))
-    for _, path in reversed(taken):
+    archives = []
+    for _, path in taken:
         with suppress(ArchiveError, OSError):  # what cannot be compared stays
-            if path.is_file() and _supersedes(earlier, _read_inventory(path)):
-                _verify(earlier.path)
-                return path
-    if len(taken) >= MAX_KEPT:
+            if path.is_file():
+                archives.append(_read_inventory(path))
+    with suppress(ArchiveError, OSError):
+        if (superseded := _find_superseded(earlier, archives)) is not None:
+            _verify(earlier.path)
+            return superseded.path
+    large = len(taken) - sum(not each.has_chain for each in archives)
+    if large >= MAX_KEPT and not _remove_one_chain(archives, [earlier, *reversed(archives), later]):
         raise PychainError(
-            f"{earlier.path} is not replaced, because only it has {only_there[0]}, and {len(taken)} earlier archives "
-            f"are kept as {prefix}N already. Give each node its own file name, or move those archives elsewhere"
+            f"{earlier.path} is not replaced, because only it has {only_there[0]}, and {large} earlier archives "
+            f"are kept as {prefix}N already, which may be damaged. Check the disk, and move those archives elsewhere"
         )
     return directory / f"{prefix}{taken[-1][0] + 1 if taken else 1}"
 
 
-def _supersedes(later: _Inventory, kept: _Inventory) -> bool:
-    """Returns True if `later` has all that `kept` has, and its chain has grown from that of `kept`."""
-    if _list_losses(kept, later) or later.height < kept.height:
-        return False
-    if later.description.damage and not kept.description.damage:
-        return False
-    if not kept.block_files:
-        return True
-    # The height is not enough, because a restored node grows another history. Block files are only appended to, so
-    # the same history has the same bytes where the kept files end. If that file is pruned, the kept archive stays.
-    last = max(kept.block_files)
-    _, end = kept.block_files[last]
-    start = max(0, end - _COMPARED_BYTES)
-    return later.read_blocks(last, start, end) == kept.read_blocks(last, start, end)
+def _find_superseded(later: _Inventory, archives: list[_Inventory]) -> _Inventory | None:
+    """Returns the last of the kept `archives` that `later` may replace, or None."""
+    pruned = []
+    for kept in reversed(archives):
+        if _list_losses(kept, later) or not _has_as_much_chain(later, kept):
+            continue
+        if not kept.block_files:
+            return kept
+        # The height is not enough, because a restored node grows another history. Block files are only appended to, so
+        # the same history has the same bytes where the kept files end.
+        last = max(kept.block_files)
+        _, end = kept.block_files[last]
+        start = max(0, end - _COMPARED_BYTES)
+        if later.read_blocks(last, start, end) == kept.read_blocks(last, start, end):
+            return kept
+        if last < min(later.block_files, default=0):
+            pruned.append(kept)
+    return pruned[0] if len(pruned) > 1 else None
+
+
+def _has_as_much_chain(other: _Inventory, kept: _Inventory) -> bool:
+    """Returns True if the chain of `other` is not shorter than that of `kept`, and is not pruned or damaged instead."""
+    is_worse = bool(other.description.damage) and not kept.description.damage
+    return other.height >= kept.height and not is_worse and not _list_chain_losses(kept, other)
+
+
+def _remove_one_chain(archives: list[_Inventory], others: list[_Inventory]) -> bool:
+    """Remove the store from the first of `archives` whose chain one of `others` matches. Returns False if none has."""
+    for kept in filter(lambda each: each.has_chain and not each.path.is_symlink(), archives):
+        for other in filter(lambda each: each is not kept and _has_as_much_chain(each, kept), others):
+            with suppress(ArchiveError):
+                _verify(other.path)
+                break
+        else:
+            continue
+        # The reader checks the digests after the last member, so a damaged archive stays as it is.
+        with suppress(ArchiveError):
+            with atomic_replace(kept.path) as out, kept.path.open("rb") as file:
+                reader = ArchiveReader(file)
+                description = msgspec.structs.replace(reader.description, height=0, damage=[])
+                write_archive(out, description, _without_store(reader.members()))
+            text = (
+                f"removed the chain from {kept.path}, because {MAX_KEPT} archives are kept already, and another one "
+                "has as long a chain. It still has its keys and all other files"
+            )
+            logging.getLogger(__name__).warning("%s", printable(text))
+            return True
+    return False
+
+
+def _without_store(members: Iterable[Member]) -> Iterator[Member]:
+    for member in members:
+        if is_store_file(member.name):
+            for _ in member.chunks or ():  # the reader cannot skip
+                pass
+        else:
+            yield member
 
 
 def _verify(path: Path) -> None:
