@@ -36,5 +36,6 @@ LARGE_BLOCKS = next(seed for seed in count() if plan_of(seed, {}, len(FAULTS)).s
 """The seed of a `rules` gene with large blocks, which floods need."""
 NO_FORK = gene("upgrade", lambda plan: plan.fork is None)
 NO_ORDERS = gene("orders", lambda plan: plan.orders is None)
-PLAIN = "/".join([episodes(), NO_FORK, NO_ORDERS, gene("settings", lambda plan: not plan.is_encrypted)])
+NO_LATECOMER = gene("latecomer", lambda plan: plan.latecomer is None)
+PLAIN = "/".join([episodes(), NO_FORK, NO_ORDERS, NO_LATECOMER, gene("settings", lambda plan: not plan.is_encrypted)])
 """Only steady payments, no hard fork and no encryption: such a run takes a third of the usual time."""

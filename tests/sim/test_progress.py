@@ -16,6 +16,7 @@ from pychain.ledger.mempool.intake import TransferIntake
 from pychain.ledger.mempool.local import LocalTransfers
 from pychain.node.local_table import LocalTable
 from pychain.p2p.blocks.outage import PeerOutage
+from pychain.p2p.blocks.sources import Source
 from pychain.p2p.blocks.sync import SyncManager
 from pychain.p2p.blocks.targets import Targets
 from pychain.p2p.connections.buckets import Buckets
@@ -24,6 +25,7 @@ from pychain.p2p.transfers.announcer import TransferAnnouncer
 from pychain.p2p.transfers.inv_window import InvWindow
 from pychain.sim.play import play
 from pychain.sim.scenarios.swarm import SWARM
+from pychain.sim.swarm.latecomer import Latecomer
 from pychain.sim.swarm.plan import Plan
 from tests.sim.genes import LARGE_BLOCKS, PLAIN, episodes, gene
 from tests.sim.planted import do_nothing
@@ -32,6 +34,7 @@ from tests.support.examples import cases
 MAX_RUNS = 20
 """The number of seeds to try. Each fault shows with one of the first few seeds."""
 
+ORIGINAL_PACE_SLOW_PEER = SyncManager._pace_slow_peer
 ORIGINAL_DROP = LocalTransfers.drop
 ORIGINAL_SELECT_UNHELD = HeldTransfers.select_unheld
 ORIGINAL_ON_REMOVED = HeldTransfers.on_removed
@@ -52,6 +55,7 @@ ENCRYPTED = gene("settings", lambda plan: plan.is_encrypted and not plan.discove
 SPOILER = gene("forgeries", lambda plan: plan.has_spoiler and not plan.forged)
 LINE = gene("links", lambda plan: plan.links == [[], [0], [1], [2]] and plan.delay_ms <= 30, first_seed=496)
 LONG_FORK = gene("upgrade", lambda plan: plan.fork and plan.fork.past and plan.fork.upgrade.max_block_bytes)
+SLOW_SYNC = gene("latecomer", lambda plan: plan.latecomer == Latecomer(blocks=2, timeouts=5, peers=1))
 
 ORDERS = f"{TWO_NODES}/{NO_FAULTS}/{ENCRYPTED}"
 """A small network that is not for development, on which only the node of the programs has faults."""
@@ -65,6 +69,12 @@ def orders(*faults: str, moves: bool = False, first_seed: int) -> str:
         return found and found.batches == [1, 3] and found.faults == [*faults, None, None] and found.moves == moves
 
     return f"{gene('orders', is_wanted, first_seed=first_seed)}/{ORDERS}"
+
+
+def request_again(self: SyncManager, slow: Source, overdue: list[bytes], now: Now) -> list[bytes]:
+    if slow.oldest_renewed is None:
+        self._send_wants({slow.peer.peer_id: overdue})
+    return ORIGINAL_PACE_SLOW_PEER(self, slow, overdue, now)
 
 
 def save_submissions(self: TransferIntake) -> list[bytes]:
@@ -235,6 +245,20 @@ FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
         lambda self, now: True,
         orders(moves=True, first_seed=2593),
         "order-lost",
+    ),
+    "a block that is still arriving counts as a stall": (
+        Source,
+        "has_progressed",
+        lambda self, mark, timeout_ns: False,
+        f"{SLOW_SYNC}/rules:{LARGE_BLOCKS}/{TWO_NODES}/{NO_FAULTS}",
+        "slow-peer-dropped",
+    ),
+    "a late block is requested again": (
+        SyncManager,
+        "_pace_slow_peer",
+        request_again,
+        f"{SLOW_SYNC}/rules:{LARGE_BLOCKS}/{TWO_NODES}/{NO_FAULTS}",
+        "block-sent-twice",
     ),
     "pings count as a flood": (Buckets, "allow", refuse_pings, TWO_NODES, "honest-peer-penalised"),
 }

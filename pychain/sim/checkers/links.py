@@ -11,12 +11,15 @@ from msgspec import Struct
 
 from pychain.base.time import NS
 from pychain.node.events import Event, NewTip, PeerDown, PeerUp
+from pychain.p2p.messages import MessageType
 from pychain.p2p.misbehaviour import Offence
 from pychain.sim.checkers.violation import CheckContext, is_honest
 from pychain.sim.host import Host
 
 ACCUSATIONS = ("misbehaviour", "protocol_error")
 """The goodbye codes that blame the other side (docs/wire.md)."""
+IMPATIENCE = ("timeout", "too_slow")
+"""The goodbye codes for a peer that takes too long."""
 HARMLESS_OFFENCES = (Offence.UNCONNECTED_HEADERS, Offence.UNASKED)
 """Offences that cost few points because they happen to honest peers, in a race of blocks or after a timeout."""
 REDIAL_NS = 120 * NS
@@ -52,6 +55,8 @@ class Links:
         """When a host was last syncing, or moved by several blocks at once. Nodes ignore transfers while they sync."""
         self._cut_ns: dict[tuple[str, str], int] = {}
         """When a link was last seen cut."""
+        self._slow: set[str] = set()
+        """The hosts whose links are slow but never interrupted, so that no timeout may end a connection."""
 
     def published(self, host: Host, event: Event) -> None:
         """Track connections and sync, and report honest nodes that disconnect each other for misbehaviour."""
@@ -71,6 +76,10 @@ class Links:
             if ended is not None and accused and is_honest(host) and is_honest(ended.other):
                 text = f"it and {ended.other.name} are honest, but disconnected: {event.reason}"
                 self._case.report_violation("honest-peer-accused", host, text)
+            is_slow = ended is not None and not self._slow.isdisjoint((host.name, ended.other.name))
+            if ended is not None and is_slow and event.reason.partition(":")[0] in IMPATIENCE:
+                text = f"its link to {ended.other.name} is only slow, but it disconnected: {event.reason}"
+                self._case.report_violation("slow-peer-dropped", host, text)
 
     def links_of(self, host: Host) -> Iterator[Link]:
         """Yields the open links of a host, ignoring those from before its last start."""
@@ -96,6 +105,19 @@ class Links:
     def excuse(self, host: Host, span_ns: int) -> None:
         """Count a host as disturbed from now on, for at least `span_ns`."""
         self._disturbed_ns[host.name] = max(self._disturbed_ns.get(host.name, 0), self._case.now_ns + span_ns)
+
+    def expect_slow_sync(self, host: Host, span_ns: int) -> None:
+        """Exempt a host with slow links from deadlines for `span_ns`, and require that it keeps its connections."""
+        self.excuse(host, span_ns)
+        self._slow.add(host.name)
+
+    def check_blocks_came_once(self, host: Host) -> None:
+        """Report a new node that has received more blocks from one peer than its chain has."""
+        height = host.node.queries.tip.height
+        for peer in host.node.queries.peers():
+            if (count := peer.received.messages.get(MessageType.BLOCK, 0)) > height:
+                text = f"peer {peer.peer_id} has sent it {count} blocks for a chain of {height}"
+                self._case.report_violation("block-sent-twice", host, text)
 
     def check_penalties(self, hosts: Iterable[Host]) -> None:
         """Report honest nodes that have given an honest peer penalty points for flooding or for invalid data.

@@ -3,7 +3,8 @@
 It has three phases. Without faults, blocks and transfers must propagate in time. During faults and forged blocks, no
 node may accept anything invalid or lose committed data. After the faults, all nodes must reach the best chain of their
 rules, and every accepted payment must be mined or dropped for a true reason. Every order that a program has
-paid under an idempotency key must be in the chain exactly once.
+paid under an idempotency key must be in the chain exactly once. In some runs a new node then syncs large blocks over
+slow links, and no peer may be dropped or asked twice for a block.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from pychain.sim.stage import TRAVEL_S, Stage, one_tip, reward_key
 from pychain.sim.swarm.coverage import Coverage
 from pychain.sim.swarm.faults import FAULTS, Faults
 from pychain.sim.swarm.hostile import Forger
+from pychain.sim.swarm.latecomer import sync_latecomer
 from pychain.sim.swarm.layout import LIAR, SPOILER, Layout
 from pychain.sim.swarm.payers import EPISODES, Payers
 from pychain.sim.swarm.plan import Plan, parse_genes, plan_of
@@ -116,6 +118,8 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     stage.inspector.orders.check_final(stage.inspector.chains.tip(miners[-1]))
     if plan.rests:
         check_idle_memory(stage, hosts)
+    if plan.latecomer is not None:
+        hosts = [*hosts, sync_latecomer(stage, plan.latecomer, hosts, forger, layout.add_follower)]
     figures = stage.close(hosts)
     return SwarmFigures(
         **asdict(figures),

@@ -106,7 +106,11 @@ class Layout:
 
     def _add_leaf(self, name: str, peer: Host) -> Host:
         """Add a node that does not mine, and on which no other node depends for a connection."""
-        return self._add(name, [peer.name], self._stage.world.rulebook)
+        return self.add_follower(name, [peer])
+
+    def add_follower(self, name: str, peers: Sequence[Host]) -> Host:
+        """Add a node that dials `peers` and does not mine."""
+        return self._add(name, [peer.name for peer in peers], self._stage.world.rulebook)
 
     def _until(self, condition: Callable[[], bool], limit_s: float) -> None:
         """Run until a condition holds, or until a checker has failed, since it may then never hold."""

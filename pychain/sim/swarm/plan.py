@@ -16,10 +16,23 @@ from pychain.base.errors import ConfigError
 from pychain.chain.spec import ChainSpec
 from pychain.chain.upgrades import NO_UPGRADES, NewRetarget, Upgrade
 from pychain.sim.stage import spec_of
+from pychain.sim.swarm.latecomer import Latecomer
 from pychain.sim.swarm.orders import TILL_FAULTS, Orders
 from pychain.sim.swarm.payers import EPISODES, MAX_PENDING_PER_ACCOUNT
 
-GENES = ("rules", "links", "mining", "traffic", "faults", "forgeries", "payers", "upgrade", "settings", "orders")
+GENES = (
+    "rules",
+    "links",
+    "mining",
+    "traffic",
+    "faults",
+    "forgeries",
+    "payers",
+    "upgrade",
+    "settings",
+    "orders",
+    "latecomer",
+)
 MAX_NODES = 7
 LONG_PAST = 1_002
 """From this many blocks before an upgrade, nodes disconnect peers with the old rules.
@@ -74,6 +87,7 @@ class Plan(Struct, frozen=True):
     rests: whether the run ends with an idle period.
     orders: the programs that pay under idempotency keys, or None if there are none.
     fork: the hard fork, or None if the rules never change.
+    latecomer: the node that syncs over slow links in the end, or None if there is none.
     is_encrypted, discovers: whether nodes encrypt their connections and discover peers, as daemons do.
     """
 
@@ -93,6 +107,7 @@ class Plan(Struct, frozen=True):
     payers: Payments
     orders: Orders | None
     fork: HardFork | None
+    latecomer: Latecomer | None
     is_encrypted: bool
     discovers: bool
 
@@ -151,6 +166,7 @@ def plan_of(seed: int, genes: dict[str, int], faults: int) -> Plan:
         payers=_payments(stream("payers"), spec),
         orders=_orders(stream("orders")),
         fork=fork,
+        latecomer=_latecomer(stream("latecomer"), spec),
         is_encrypted=is_daemon,
         discovers=discovers,
     )
@@ -177,6 +193,13 @@ def _orders(random: Random) -> Orders | None:
     batches = [(1, 1, 3, 20)[random.below(4)] for _ in range(1 + random.below(2))]
     faults: list[str | None] = [name for name in TILL_FAULTS if random.below(3)]
     return Orders(batches, [*faults, None, None], moves=random.below(2) == 0, seed=random.below(2**32))
+
+
+def _latecomer(random: Random, spec: ChainSpec) -> Latecomer | None:
+    """Draw a slow sync for an eighth of the runs that allow large blocks. Returns None for the others."""
+    if random.below(8) or spec.max_block_bytes < 1_000_000:
+        return None
+    return Latecomer(2 + random.below(3), (0.6, 1.5, 5.0)[random.below(3)], (1, 1, 2, 3)[random.below(4)])
 
 
 def _fork(random: Random, spec: ChainSpec) -> HardFork | None:
