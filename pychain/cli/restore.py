@@ -20,7 +20,7 @@ from pychain.cli.output import format_local_time, print_json, progress
 from pychain.daemon.closed import holds_network_key, is_closed
 from pychain.system.changes import uninterruptible
 from pychain.system.files import STANDARD, open_input
-from pychain.system.layout import SPEC_FILE
+from pychain.system.layout import CONFIG_FILE, SPEC_FILE
 from pychain.system.networks import chosen_datadir, data_directory, is_spec_path
 
 if TYPE_CHECKING:
@@ -134,8 +134,21 @@ def _describe_later_changes(datadir: Path) -> list[str]:
         "Unless a member has the later changes, whoever was revoked since then is admitted again, and later payments, "
         "cards and versions are gone."
     )
+    if must_catch_up(datadir) and _is_set_to_mine_alone(datadir):
+        remedy = f"Remove `mine_alone = true` from {datadir / CONFIG_FILE}"
+        return [loss, f"{remedy}, or the node mines at once, and its blocks can replace those of the members."]
     if must_catch_up(datadir):
         return [loss, "The node does not mine until it has caught up with a member. Sign nothing before that."]
     if holds_network_key(datadir):
         return [loss, "The backup lists no member. If you have invited one since, add --no-mine-alone."]
     return [loss]
+
+
+def _is_set_to_mine_alone(datadir: Path) -> bool:
+    """Returns True if the restored settings override the wait for a member. Invalid settings start no node."""
+    import tomllib
+
+    try:
+        return tomllib.loads((datadir / CONFIG_FILE).read_text("utf-8-sig")).get("mine_alone") is True
+    except (OSError, ValueError, RecursionError):
+        return False

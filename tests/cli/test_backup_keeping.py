@@ -231,6 +231,16 @@ def test_key_file_that_does_not_decode_counts_as_damage(shell: Shell, name: str)
     assert f"{name} was damaged" in shell.ok("restore", "b.tar.damaged", "--datadir", "new").out
 
 
+@pytest.mark.wide
+def test_damaged_block_that_no_export_has_gets_a_remedy_that_works(shell: Shell) -> None:
+    copy_stopped_node(Path("node"))
+    blocks, node = Path("node", FIRST), ("--datadir", "node", "--network", "dev")
+    blocks.write_bytes(blocks.read_bytes()[:-8] + b"damaged!")  # the last block is on an invalidated branch
+    assert "pychain chain reindex" in shell.fails(EXIT_FAILURE, "backup", "b.tar", *node)
+    shell.ok("chain", "reindex", *node)
+    shell.ok("backup", "b.tar", *node)
+
+
 def test_wrong_network_is_not_blamed_on_the_earlier_backup(shell: Shell) -> None:
     copy_stopped_node(Path("node"))
     shell.ok("backup", "b.tar", "--datadir", "node", "--network", "dev")

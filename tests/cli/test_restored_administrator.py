@@ -51,6 +51,15 @@ def test_administrator_with_members_waits_after_each_restore_unless_told_to_mine
     assert waits("newer")
 
 
+def test_restore_names_the_saved_setting_that_overrides_the_wait(shell: Shell) -> None:
+    shell.ok(*INVITE)
+    Path("admin/pychain.toml").write_text("mine_alone = true\n")
+    shown = back_up_and_restore(shell, "admin", "new")
+    assert not waits("new")
+    assert "does not mine until" not in shown
+    assert "Remove `mine_alone = true`" in shown
+
+
 def test_network_of_one_node_does_not_wait(shell: Shell) -> None:
     assert "lists no member" in back_up_and_restore(shell, "admin", "new")
     shell.ok("network", "invite", "anna", "--host", "127.0.0.1:1", "--datadir", "new")

@@ -37,6 +37,7 @@ from pychain.system.owners import create_for_owner, give_to_owner
 
 DAMAGED_SUFFIX: Final = ".damaged"
 _KEY_ADVICE: Final = "Copy it from an earlier backup, which `tar` can unpack, or move it away if you no longer need it"
+_BRANCH_ADVICE: Final = "If the block is not in the active chain, no export has it, so run `pychain chain reindex`"
 
 Report = Callable[[int, int], None]
 Progress = Callable[[str, str], AbstractContextManager[Report]]
@@ -79,6 +80,8 @@ def save_backup(settings: Settings, config: Path | None, file: Path, progress: P
         contents = list_contents(datadir)
         damaged_keys = find_damaged_keys(datadir, contents.names)
         faults = [printable(f"{datadir / name} is damaged. {_KEY_ADVICE}") for name in damaged_keys] + damage
+        if checked.damaged_blocks and not (damaged_keys or checked.damage or checked.pruned_below):
+            faults[0] += f". {_BRANCH_ADVICE}"
         if faults and not is_stream(file):
             file = file.with_name(file.name + DAMAGED_SUFFIX)
         height = checked.height if damage else store.height or 0
