@@ -8,13 +8,13 @@ get the key. All other clients must use the password.
 from __future__ import annotations
 
 import hmac
-import re
 from collections.abc import Awaitable, Iterator
 from http import HTTPStatus
 
 import msgspec
 
 from pychain.api.context import Context
+from pychain.api.http.guard import is_local
 from pychain.api.http.message import JSON, NO_SNIFF, Outcome, Request, Response, RouteDef, text_response
 from pychain.api.jsonrpc import JsonRpc
 from pychain.api.method import method_table
@@ -25,11 +25,6 @@ HEADER = b"x-pychain-page"
 MAX_BODY_BYTES = 4096
 """Enough for any one of these calls."""
 KEY_BYTES = 16
-LOCAL_HOST = re.compile(rb"(localhost|127\.0\.0\.1|\[::1\])(:\d+)?", re.IGNORECASE)
-"""The Host of a local browser.
-
-A remote browser behind a local proxy also connects from loopback, but has another Host unless the proxy replaces it.
-"""
 
 
 class Buttons:
@@ -49,10 +44,7 @@ class Buttons:
     def _serve_key(self, request: Request) -> Response:
         """Returns the key to a same-origin request from a local browser, and 403 to any other request."""
         # A browser marks a request as same-origin only if our own page made it, and a page cannot forge that mark.
-        is_local = not (request.remote or request.is_proxied) and LOCAL_HOST.fullmatch(
-            request.headers.get(b"host", b"")
-        )
-        if not is_local or request.headers.get(b"sec-fetch-site") != b"same-origin":
+        if not is_local(request) or request.headers.get(b"sec-fetch-site") != b"same-origin":
             return text_response(
                 HTTPStatus.FORBIDDEN, "only the explorer in a browser on the node's machine can get the key"
             )

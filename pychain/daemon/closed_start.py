@@ -26,6 +26,10 @@ from pychain.system.reading import read_text
 
 _log = logging.getLogger(__name__)
 
+_CHOOSE_READS = (
+    "Add --api-open-reads (the setting api_open_reads) to allow that, or --no-api-open-reads to require a password"
+)
+
 
 def check_start(settings: Settings) -> tuple[Member, ManifestSet]:
     """Check that a closed network's node may start with these settings, and return its member and manifest.
@@ -41,8 +45,7 @@ def check_start(settings: Settings) -> tuple[Member, ManifestSet]:
     refuse_libp2p_options(options, bool(settings.connect_relayed), "this needs libp2p, which closed networks never use")
     if not is_loopback(options.api_host) and "api_open_reads" not in settings.given:
         raise ConfigError(
-            f"api_host: anyone who reaches {options.api_host} could read this closed network's chain. Add "
-            "--api-open-reads (the setting api_open_reads) to allow that, or --no-api-open-reads to require a password"
+            f"api_host: anyone who reaches {options.api_host} could read this closed network's chain. {_CHOOSE_READS}"
         )
     return member, manifest
 
@@ -77,7 +80,7 @@ def with_previous_spec(settings: Settings) -> Settings | None:
 
 
 def start_warnings(settings: Settings) -> list[str]:
-    """Returns warnings about a spec that is not used, and about a Stratum server that non-members can reach."""
+    """Returns warnings about a spec that is not used, and about an API or Stratum server that non-members can reach."""
     options, file, lines = settings.options, settings.spec_file, []
     published = read_manifest(settings.datadir).spec_text
     if published != settings.spec_text:
@@ -89,6 +92,10 @@ def start_warnings(settings: Settings) -> list[str]:
             _log.warning("%s and replaces it", line)
         else:
             lines.append(f"{line}. The administrator changes it with `pychain network publish`")
+    if (options.api_allowed_hosts or options.api_trusted_proxies) and "api_open_reads" not in settings.given:
+        lines.append(
+            f"anyone who reaches this node through a proxy can read this closed network's chain. {_CHOOSE_READS}"
+        )
     if options.stratum_port is not None and not is_loopback(options.stratum_host):
         lines.append(
             f"Stratum listens on {options.stratum_host} and does not check membership: anyone who reaches it can mine "

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import socket
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -96,6 +97,19 @@ def test_explorer_key_is_refused_behind_a_local_proxy_that_replaces_the_host(
     node: ApiNode, source: str, status: int
 ) -> None:
     assert BrowserClient(node.base, source).get("/dev/key", sec_fetch_site="same-origin").status == status
+
+
+@pytest.mark.parametrize(
+    ("version", "status"),
+    [("HTTP/1.1", b"200"), ("HTTP/1.1\r\nX-Forwarded-For: 203.0.113.7", b"403"), ("HTTP/1.0", b"403")],
+)
+def test_explorer_key_is_refused_behind_a_proxy_that_the_node_does_not_know(
+    node: ApiNode, version: str, status: bytes
+) -> None:
+    host, port = node.base.removeprefix("http://").split(":")
+    with socket.create_connection((host, int(port)), timeout=60) as connection, connection.makefile("rb") as answer:
+        connection.sendall(f"GET /dev/key {version}\r\nHost: {host}\r\nSec-Fetch-Site: same-origin\r\n\r\n".encode())
+        assert answer.readline().split()[1] == status
 
 
 @pytest.mark.parametrize(

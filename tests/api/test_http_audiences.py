@@ -132,6 +132,19 @@ def test_trusted_proxy_on_loopback_is_not_treated_as_a_local_client() -> None:
 
 
 @pytest.mark.parametrize(
+    "header",
+    ["forwarded", "via", "x_forwarded_for", "x_forwarded_host", "x_forwarded_proto", "x_real_ip", "cf_connecting_ip"],
+)
+@pytest.mark.parametrize("value", ["203.0.113.7", "127.0.0.1", ""])
+def test_forwarded_request_is_never_local(header: str, value: str) -> None:
+    router = make_router(open_reads=True, hides_peers=True)
+    caller = {**CALLERS["local"], header: value}
+    statuses = [send_request(router, request_line, **caller).status for request_line in ROUTES]
+    assert statuses == [200, 200, 200, 403, 403, 403, 401]
+    assert send_request(router, "GET /OPERATOR", authorization=OPERATOR, **caller).status == 200
+
+
+@pytest.mark.parametrize(
     ("caller", "status"),
     [
         ({"is_tls": True}, 200),

@@ -271,6 +271,17 @@ def test_closed_node_may_expose_api_and_stratum_explicitly(shell: Shell) -> None
     assert ["Stratum" in line for line in start_warnings(settings)] == [True]
 
 
+def test_closed_node_behind_a_proxy_warns_until_open_reads_are_chosen(shell: Shell) -> None:
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    assert start_warnings(load_settings({"datadir": "a"})) == []
+    for proxy in ({"api_allowed_hosts": ["club.example"]}, {"api_trusted_proxies": ["127.0.0.1"]}):
+        settings = load_settings({"datadir": "a", **proxy})
+        check_start(settings)
+        assert ["api_open_reads" in str(warning) for warning in start_warnings(settings)] == [True]
+        for choice in (True, False):
+            assert start_warnings(load_settings({"datadir": "a", "api_open_reads": choice, **proxy})) == []
+
+
 def test_failed_write_changes_no_file(tmp_path: Path) -> None:
     (tmp_path / "first").write_bytes(b"old")
     # A directory with the name of the temporary file makes the second write fail.

@@ -270,6 +270,7 @@ class Connection(asyncio.Protocol):
                 self._headers[b"host"] = host
         request = Request(method, self._target, self._headers, self._remote, self, keep_alive)
         request.local, request.source, request.is_tls = self._local, self._source, self._is_tls
+        request.is_http_1_0 = parser.get_http_version() == "1.0"
         route = self._owner.app.route(request)
         limit = route.body_limit
         request.route = route
@@ -281,7 +282,7 @@ class Connection(asyncio.Protocol):
             return
         self._incoming = request
         self._limit = limit
-        expects = self._headers.get(b"expect", b"").lower() == b"100-continue" and parser.get_http_version() != "1.0"
+        expects = self._headers.get(b"expect", b"").lower() == b"100-continue" and not request.is_http_1_0
         # While an earlier request is being served, an interim response would appear to belong to that request.
         if expects and self._current is None:
             self._transport.write(_CONTINUE)

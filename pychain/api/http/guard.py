@@ -18,9 +18,19 @@ from ipaddress import ip_address
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
+from pychain.api.http.message import Request
 from pychain.base.errors import ConfigError
 
 _LOOPBACK_NAMES = ("localhost", "localhost.localdomain", "ip6-localhost")
+_FORWARDING_HEADERS = (
+    b"forwarded",
+    b"via",
+    b"x-forwarded-for",
+    b"x-forwarded-host",
+    b"x-forwarded-proto",
+    b"x-real-ip",
+    b"cf-connecting-ip",
+)
 MAX_HOST_BYTES = 300
 """A DNS name has at most 255 characters; a port follows."""
 MAX_ACCEPTED = 64
@@ -63,9 +73,18 @@ class HostGuard:
         return name in self._allowed or name.endswith(self._wildcard_suffixes) or _is_loopback(name)
 
 
-def is_loopback_host(host: bytes) -> bool:
-    """Returns True if a Host header names this machine by a loopback name or address."""
-    name = _parse_host_header(host)
+def is_local(request: Request) -> bool:
+    """Returns True if a request is from a person or program at this machine. This is the only definition of "local".
+
+    A proxy on this machine connects from loopback too, and may replace the Host, so every sign of a proxy counts. A
+    client that forges one only loses rights.
+    """
+    if request.remote or request.is_proxied or any(name in request.headers for name in _FORWARDING_HEADERS):
+        return False
+    # With only `proxy_pass`, nginx replaces the Host and adds no header. It then uses HTTP/1.0, which no browser does.
+    if request.is_http_1_0:
+        return False
+    name = _parse_host_header(request.headers.get(b"host", b""))
     return name is not None and _is_loopback(name)
 
 

@@ -38,6 +38,7 @@ class Request(Struct, gc=False):
     local: the IP address on which the request arrived.
     source: the client's IP address, also on loopback.
     is_tls: True if the request came by TLS.
+    is_http_1_0: True if the request has the version HTTP/1.0.
     is_proxied: True if the request came from a trusted proxy. The router sets it.
     is_plain_loopback: True if a request for a secure route is from this machine, without TLS. The router sets it.
     sees_peers: False if the answer must not contain the name or address of a peer. The router sets it.
@@ -59,6 +60,7 @@ class Request(Struct, gc=False):
     is_plain_loopback: bool = False
     sees_peers: bool = True
     is_logged_in: Callable[[], bool] | None = None
+    is_http_1_0: bool = False
 
     def matches_etag(self, tag: bytes) -> bool:
         """Returns True if If-None-Match is `*` or lists the ETag `tag`, weak or strong (RFC 9110, 13.1.2)."""

@@ -8,8 +8,8 @@ A request may have three kinds of credentials, and gets whatever one of them all
 | an API user's password | everything, or only reads if the user is read-only |
 | the cookie of a browser's login | the routes for `Audience.ACCOUNTS` |
 
-A request is *local* if it comes from loopback with a loopback Host, and not through a proxy. It is *secure* if it is
-local, came by TLS, or came from a trusted proxy. Forwarding headers are never read, because any client can send them.
+A request is *secure* if it is local (see `guard.is_local`), came by TLS, or came from a trusted proxy. The values of
+forwarding headers are never read, because any client can send them.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from http import HTTPStatus
 from typing import Protocol
 
 from pychain.api.errors import Code
-from pychain.api.http.guard import MAX_HOST_BYTES, BasicAuth, HostGuard, is_loopback_host
+from pychain.api.http.guard import MAX_HOST_BYTES, BasicAuth, HostGuard, is_local
 from pychain.api.http.limiter import RateLimiter
 from pychain.api.http.message import (
     FAILED_LOGIN_DELAY_S,
@@ -113,7 +113,7 @@ class Router(Routes):
         if endpoint.secure:
             if not self._is_secure(request):
                 return _fixed_route(_NEEDS_HTTPS)
-            request.is_plain_loopback = not request.is_tls and self._is_local(request)
+            request.is_plain_loopback = not request.is_tls and is_local(request)
         route = self._authorise_call(request, endpoint) if endpoint.locked else self._authorise(request, endpoint)
         if not has_acceptable_content_type(request, route):
             return _fixed_route(NOT_JSON)
@@ -139,12 +139,12 @@ class Router(Routes):
         if is_user and not (request.method == b"POST" and self._auth.is_read_only(authorization)):
             return endpoint.route
         is_open = self._open_reads
-        request.sees_peers = is_open and (not self._hides_peers or self._is_local(request))
+        request.sees_peers = is_open and (not self._hides_peers or is_local(request))
         if audience is Audience.PUBLIC:
             return endpoint.route
         if is_open:
             is_hidden = audience is Audience.PEERS and not request.sees_peers
-            if not is_hidden and (audience is not Audience.OPERATOR or self._is_local(request)):
+            if not is_hidden and (audience is not Audience.OPERATOR or is_local(request)):
                 return endpoint.route
             # Only a wrong password gets a 401, which would make a browser interrupt an open page with its dialog.
             return self._ask_for_login(request) if _has_password(request) else _fixed_route(_HIDDEN)
@@ -163,13 +163,8 @@ class Router(Routes):
             return _REFUSE_PAGE
         return _REFUSE_PASSWORD
 
-    def _is_local(self, request: Request) -> bool:
-        """Returns True if a request is from this machine. A local proxy may have replaced the Host of a remote one."""
-        is_direct = not request.remote and not request.is_proxied
-        return is_direct and is_loopback_host(request.headers.get(b"host", b""))
-
     def _is_secure(self, request: Request) -> bool:
-        return request.is_tls or request.is_proxied or self._is_local(request)
+        return request.is_tls or request.is_proxied or is_local(request)
 
 
 def _has_password(request: Request) -> bool:
@@ -193,7 +188,8 @@ _TOO_MANY = text_response(
 _NEEDS_HTTPS = problem_response(
     HTTPStatus.FORBIDDEN,
     Code.VERIFY_REJECTED,
-    "needs-https: this route needs a secure connection. Use the node's https address, which `pychain explorer` shows",
+    "needs-https: this route needs a secure connection. Use the node's https address, which `pychain explorer` shows. "
+    "Behind a TLS proxy, the operator adds the proxy's address with --api-trusted-proxy",
 )
 _HIDDEN = problem_response(
     HTTPStatus.FORBIDDEN,
