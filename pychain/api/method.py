@@ -65,6 +65,7 @@ class Method:
     errors: the error codes specific to this method, each with its cause.
     example: arguments for the example in the documentation.
     aliases: maps Bitcoin Core's alternative parameter names to ours.
+    read_only: True if the method changes nothing, so that read-only API users may call it.
     waits: True if the call may wait for ever, so it is cancelled when the client disconnects.
     in_query: True if the parameters come from a query string, which cannot express null.
     batching: how calls in a batch are executed together, or None if each is executed by itself.
@@ -80,6 +81,7 @@ class Method:
     dev_only: bool
     waits: bool
     function: Callable[..., Any]
+    read_only: bool = False
     in_query: bool = False
     batching: Batching | None = None
 
@@ -209,6 +211,7 @@ class Group:
     def method(
         self,
         *,
+        read_only: bool,
         name: str | None = None,
         errors: Mapping[Code, str] | None = None,
         example: tuple[Any, ...] = (),
@@ -223,6 +226,7 @@ class Group:
             method = describe(
                 function,
                 self.name,
+                read_only=read_only,
                 name=name,
                 errors=errors,
                 example=example,
@@ -242,6 +246,7 @@ def describe(
     function: Callable[..., Any],
     group: str,
     *,
+    read_only: bool = False,
     name: str | None = None,
     errors: Mapping[Code, str] | None = None,
     example: tuple[Any, ...] = (),
@@ -263,6 +268,7 @@ def describe(
         example=example,
         aliases=aliases or {},
         dev_only=dev_only,
+        read_only=read_only,
         waits=waits,
         batching=batching,
         function=with_consistent_state(function) if consistent else function,

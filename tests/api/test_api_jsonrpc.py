@@ -32,14 +32,14 @@ class Context:
         self.released = asyncio.Event()
 
 
-@group.method()
+@group.method(read_only=False)
 def add(context: Context, one: int, two: Annotated[int, Meta(ge=0)] = 10) -> int:
     """Add two numbers."""
     context.calls.append("add")
     return one + two
 
 
-@group.method()
+@group.method(read_only=False)
 async def echo(context: Context, value: str, mode: Literal["up", "down"] = "up") -> str:
     """Return a text in upper or lower case."""
     context.calls.append("echo")
@@ -47,7 +47,7 @@ async def echo(context: Context, value: str, mode: Literal["up", "down"] = "up")
     return value.upper() if mode == "up" else value.lower()
 
 
-@group.method()
+@group.method(read_only=False)
 def fail(context: Context, how: str) -> None:
     """Raise the kind of error that `how` names."""
     raise {
@@ -58,7 +58,7 @@ def fail(context: Context, how: str) -> None:
     }[how]
 
 
-@group.method(waits=True)
+@group.method(read_only=False, waits=True)
 async def wait(context: Context) -> str:
     """Wait until the test sets `context.released`."""
     try:
@@ -69,7 +69,7 @@ async def wait(context: Context) -> str:
     return "released"
 
 
-@dev_group.method()
+@dev_group.method(read_only=False)
 def secret(context: Context) -> int:
     """Only on dev networks."""
     return 42

@@ -38,19 +38,19 @@ finished_calls: list[str] = []
 """The asynchronous calls that ended, in this order."""
 
 
-@group.method()
+@group.method(read_only=False)
 def size(context: object, text: str = "") -> int:
     """Length of a text."""
     return len(text)
 
 
-@group.method()
+@group.method(read_only=False)
 def echo(context: object, text: str) -> str:
     """Return a text unchanged."""
     return text
 
 
-@group.method(waits=True)
+@group.method(read_only=False, waits=True)
 async def wait(context: object) -> None:
     """Wait for ever."""
     try:
@@ -59,7 +59,7 @@ async def wait(context: object) -> None:
         finished_calls.append("wait")
 
 
-@group.method()
+@group.method(read_only=False)
 async def finish(context: object) -> None:
     """Return after about 50 ms."""
     for _ in range(50):

@@ -11,8 +11,9 @@ import pytest
 from mnemonic import Mnemonic
 
 from pychain.api.http.guard import credential
+from pychain.api.method import method_table
+from pychain.api.methods.control import GROUPS
 from pychain.api.names import METHODS
-from pychain.api.read_only import READING_METHODS
 from pychain.cli.main import run
 from pychain.client import BlockingClient, RefusedError
 from pychain.wallet.keys import dev_key
@@ -254,6 +255,8 @@ def test_node_without_web_has_none_of_its_routes(node: ApiNode) -> None:
 
 # --- users that can only read
 
+READING_METHODS = {name for name, method in method_table(GROUPS, dev=True).items() if method.read_only}
+
 
 def test_read_only_user_reads_everything_and_changes_nothing(office: ClosedNetworkNode) -> None:
     reader = BrowserClient(office.base, authorization=basic("projector", "lamp"))
@@ -276,5 +279,10 @@ def test_python_client_reports_the_refusal_of_a_read_only_user(office: ClosedNet
             client.call("stop")
 
 
-def test_reading_methods_all_exist() -> None:
-    assert set(METHODS) >= READING_METHODS
+def test_methods_are_read_only_if_their_names_say_so() -> None:
+    named_so = {name for name in METHODS if name.startswith(("get", "list", "test", "wait"))}
+    others = "decoderawtransaction estimatesmartfee help rpc.discover syncwithvalidationinterfacequeue uptime"
+
+    # A template is work for a miner, and costs the node a pass over its mempool.
+    assert named_so - READING_METHODS == {"getblocktemplate"}
+    assert READING_METHODS - named_so == {*others.split(), "validateaddress", "viewapp"}

@@ -98,7 +98,7 @@ class StateHashView(Struct, kw_only=True):
     issued: Amount
 
 
-@group.method(errors=NO_ADDRESS, consistent=True, example=("dpyc1...",))
+@group.method(read_only=True, errors=NO_ADDRESS, consistent=True, example=("dpyc1...",))
 def getaccount(context: Context, address: AddressOrCondition) -> AccountView:
     """Returns an account's balance and the sequence (nonce) for its next transfer.
 
@@ -135,7 +135,9 @@ def _account_of(context: Context, text: str) -> bytes:
         raise RpcError(Code.INVALID_ADDRESS_OR_KEY, f"Invalid condition: {error}") from None
 
 
-@group.method(errors={Code.MISC_ERROR: "the tip changed during every attempt to scan the state"}, consistent=True)
+@group.method(
+    read_only=True, errors={Code.MISC_ERROR: "the tip changed during every attempt to scan the state"}, consistent=True
+)
 async def getstatehash(context: Context) -> StateHashView:
     """Returns a hash of all accounts, for comparing nodes.
 
@@ -155,7 +157,7 @@ async def getstatehash(context: Context) -> StateHashView:
     )
 
 
-@group.method(example=("dpyc1...",))
+@group.method(read_only=True, example=("dpyc1...",))
 def validateaddress(context: Context, address: Annotated[str, Meta(max_length=1000)]) -> AddressCheck:
     """Checks whether a string is an address that can be paid on this network, and returns the reason if it is not."""
     try:
@@ -166,6 +168,7 @@ def validateaddress(context: Context, address: Annotated[str, Meta(max_length=10
 
 
 @group.method(
+    read_only=True,
     errors={
         Code.INVALID_ADDRESS_OR_KEY: "the address is not valid on this network, or `before` is not in the active chain",
     },
@@ -256,7 +259,7 @@ def _pending_transfers(queries: Queries, key: bytes) -> list[Pending]:
     return sorted(waiting, key=lambda each: (each.since, each.transfer.sequence, each.transfer.txid), reverse=True)
 
 
-@group.method(errors=NO_ADDRESS, consistent=True, example=("dpyc1...",))
+@group.method(read_only=True, errors=NO_ADDRESS, consistent=True, example=("dpyc1...",))
 async def getaccountpending(context: Context, address: Address) -> list[PendingPaymentView]:
     """Returns the pending transfers that an account has sent, in sequence order.
 

@@ -43,13 +43,13 @@ def require_app(context: Context, name: str) -> RunningApp:
     raise not_found(f"this node runs no application {name[:MAX_NAME]!r}. {advice}")
 
 
-@group.method()
+@group.method(read_only=True)
 def listapps(context: Context) -> list[AppSummary]:
     """Returns the applications that this node runs, and their states."""
     return [app.summary() for app in context.apps]
 
 
-@group.method(errors=UNKNOWN_APP, example=("ballot",))
+@group.method(read_only=True, errors=UNKNOWN_APP, example=("ballot",))
 async def getapp(context: Context, name: AppName) -> AppDetails:
     """Returns the state of an application, and the JSON Schemas of its tables, actions and views.
 
@@ -59,6 +59,7 @@ async def getapp(context: Context, name: AppName) -> AppDetails:
 
 
 @group.method(
+    read_only=True,
     errors={
         Code.INVALID_ADDRESS_OR_KEY: "the application or the view is unknown",
         Code.INVALID_PARAMETER: "an argument is unknown, missing or of the wrong type",
@@ -74,6 +75,7 @@ async def viewapp(context: Context, name: AppName, view: str, arguments: Argumen
 
 
 @group.method(
+    read_only=True,
     errors={Code.INVALID_ADDRESS_OR_KEY: "the application or the table is unknown"} | _BAD_PAGE | _NOT_READY,
     example=("ballot", "polls"),
 )
@@ -85,6 +87,7 @@ async def getapprows(
 
 
 @group.method(
+    read_only=True,
     errors={Code.INVALID_ADDRESS_OR_KEY: "the application is unknown, or has no such receipt"} | _NOT_READY,
     example=("ballot", "00" * 32),
 )
@@ -93,7 +96,7 @@ async def getappreceipt(context: Context, name: AppName, txid: HashHex) -> AppRe
     return await require_app(context, name).receipt(parse_hash_hex(txid))
 
 
-@group.method(errors=UNKNOWN_APP | _BAD_PAGE | _NOT_READY, example=("ballot",))
+@group.method(read_only=True, errors=UNKNOWN_APP | _BAD_PAGE | _NOT_READY, example=("ballot",))
 async def listappreceipts(
     context: Context, name: AppName, before: Cursor = None, limit: PageSize = DEFAULT_PAGE_SIZE
 ) -> AppReceipts:
@@ -102,6 +105,7 @@ async def listappreceipts(
 
 
 @group.method(
+    read_only=True,
     errors={
         Code.INVALID_ADDRESS_OR_KEY: "the application is unknown, or the address is not valid on this network",
         Code.MISC_ERROR: "the dry run used more than 2 seconds of CPU time, or met another error of the machine",

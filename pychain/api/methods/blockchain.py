@@ -157,7 +157,7 @@ class ChainSpecView(Struct, kw_only=True):
     upgrades: UpgradesView
 
 
-@group.method()
+@group.method(read_only=True)
 def getblockchaininfo(context: Context) -> ChainInfo:
     """Returns the state of the chain, including the tip, sync progress and pruning."""
     queries = context.queries
@@ -186,25 +186,25 @@ def getblockchaininfo(context: Context) -> ChainInfo:
     )
 
 
-@group.method()
+@group.method(read_only=True)
 def getbestblockhash(context: Context) -> HashHex:
     """Returns the hash of the tip."""
     return hash_hex(context.queries.tip.hash)
 
 
-@group.method()
+@group.method(read_only=True)
 def getblockcount(context: Context) -> Height:
     """Returns the height of the tip."""
     return context.queries.tip.height
 
 
-@group.method()
+@group.method(read_only=True)
 def getdifficulty(context: Context) -> Difficulty:
     """Returns the difficulty of the tip."""
     return difficulty(context.queries.tip.header.bits)
 
 
-@group.method(errors={Code.INVALID_PARAMETER: "the height is above the tip"}, example=(0,))
+@group.method(read_only=True, errors={Code.INVALID_PARAMETER: "the height is above the tip"}, example=(0,))
 def getblockhash(context: Context, height: Height) -> HashHex:
     """Returns the hash of the block at a height in the active chain."""
     entry = context.queries.at(height)
@@ -213,14 +213,14 @@ def getblockhash(context: Context, height: Height) -> HashHex:
     return hash_hex(entry.hash)
 
 
-@group.method(errors=BLOCK_UNKNOWN, example=("00" * 32,))
+@group.method(read_only=True, errors=BLOCK_UNKNOWN, example=("00" * 32,))
 def getblockheader(context: Context, blockhash: HashHex, verbose: bool = True) -> HeaderView | str:
     """Returns a block header and its position in the chain, or its 80 bytes in hex if `verbose` is false."""
     entry = require_block(context, blockhash)
     return header_view(context.queries, entry) if verbose else entry.header.raw.hex()
 
 
-@group.method(errors={Code.INVALID_PARAMETER: "the height is above the tip"}, example=(0, 2))
+@group.method(read_only=True, errors={Code.INVALID_PARAMETER: "the height is above the tip"}, example=(0, 2))
 def getblockheaders(
     context: Context, start: Height, count: Annotated[int, Meta(ge=1, le=MAX_HEADERS)] = MAX_HEADERS
 ) -> HeadersView:
@@ -239,6 +239,7 @@ def getblockheaders(
 
 
 @group.method(
+    read_only=True,
     errors=BLOCK_UNKNOWN | {Code.MISC_ERROR: "the block is pruned or has not been downloaded"},
     aliases={"verbose": "verbosity"},
     example=("00" * 32, 1),
@@ -261,7 +262,7 @@ async def getblock(
     )
 
 
-@group.method()
+@group.method(read_only=True)
 def getchaintips(context: Context) -> list[ChainTipView]:
     """Returns the tips of all branches, starting with the active chain.
 
@@ -278,6 +279,7 @@ def getchaintips(context: Context) -> list[ChainTipView]:
 
 
 @group.method(
+    read_only=True,
     errors=BLOCK_UNKNOWN
     | {
         Code.INVALID_PARAMETER: "the height is above the tip, or a statistic is unknown",
@@ -307,6 +309,7 @@ async def getblockstats(
 
 
 @group.method(
+    read_only=True,
     errors=BLOCK_UNKNOWN | {Code.INVALID_PARAMETER: "the block is not active, or `nblocks` is out of range"},
     waits=True,
     example=(100,),
@@ -350,7 +353,9 @@ async def getchaintxstats(
     return stats
 
 
-@group.method(errors={Code.MISC_ERROR: "the tip kept changing during the check"}, waits=True, example=(1, 10))
+@group.method(
+    read_only=False, errors={Code.MISC_ERROR: "the tip kept changing during the check"}, waits=True, example=(1, 10)
+)
 async def verifychain(
     context: Context,
     checklevel: Annotated[int, Meta(ge=0, le=MAX_LEVEL)] = 3,
@@ -366,6 +371,7 @@ async def verifychain(
 
 
 @group.method(
+    read_only=False,
     errors={
         Code.MISC_ERROR: "the node does not prune (see `prune_mb`), or it runs an application",
         Code.INVALID_PARAMETER: "the height is above the tip",
@@ -390,7 +396,7 @@ async def pruneblockchain(context: Context, height: Height) -> int:
     return (process.prune_height() or 0) - 1
 
 
-@group.method(waits=True, example=(1000,))
+@group.method(read_only=True, waits=True, example=(1000,))
 async def waitfornewblock(
     context: Context,
     timeout: Milliseconds = 0,  # noqa: ASYNC109  # Core's name
@@ -405,7 +411,7 @@ async def waitfornewblock(
     return _tip(context)
 
 
-@group.method(waits=True, example=(100, 1000))
+@group.method(read_only=True, waits=True, example=(100, 1000))
 async def waitforblockheight(
     context: Context,
     height: Height,
@@ -416,7 +422,7 @@ async def waitforblockheight(
     return _tip(context)
 
 
-@group.method(waits=True, example=("00" * 32, 1000))
+@group.method(read_only=True, waits=True, example=("00" * 32, 1000))
 async def waitforblock(
     context: Context,
     blockhash: HashHex,
@@ -429,6 +435,7 @@ async def waitforblock(
 
 
 @group.method(
+    read_only=False,
     errors=BLOCK_UNKNOWN | {Code.MISC_ERROR: "the block cannot be disconnected because it is pruned"},
     example=("00" * 32,),
 )
@@ -438,7 +445,7 @@ async def invalidateblock(context: Context, blockhash: HashHex) -> None:
     raise_if_refused(answer, {"not-found": Code.INVALID_ADDRESS_OR_KEY})
 
 
-@group.method(errors=BLOCK_UNKNOWN, example=("00" * 32,))
+@group.method(read_only=False, errors=BLOCK_UNKNOWN, example=("00" * 32,))
 async def reconsiderblock(context: Context, blockhash: HashHex) -> None:
     """Undoes `invalidateblock` for a block, its ancestors and its descendants.
 
@@ -448,14 +455,14 @@ async def reconsiderblock(context: Context, blockhash: HashHex) -> None:
     raise_if_refused(answer, {"not-found": Code.INVALID_ADDRESS_OR_KEY})
 
 
-@group.method(errors=BLOCK_UNKNOWN, example=("00" * 32,))
+@group.method(read_only=False, errors=BLOCK_UNKNOWN, example=("00" * 32,))
 async def preciousblock(context: Context, blockhash: HashHex) -> None:
     """Prefers a block over others with the same work, as if it had arrived first, until the next call or a restart."""
     answer = await context.ask(PreciousBlock(require_block(context, blockhash).hash))
     raise_if_refused(answer, {"not-found": Code.INVALID_ADDRESS_OR_KEY})
 
 
-@group.method()
+@group.method(read_only=True)
 def getchainspec(context: Context) -> ChainSpecView:
     """Returns the network's chain spec, the canonical text that genesis commits to, and the genesis block."""
     spec = context.spec

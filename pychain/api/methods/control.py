@@ -53,7 +53,7 @@ class IndexInfo(Struct, kw_only=True):
     best_block_height: Height
 
 
-@group.method(errors={Code.METHOD_NOT_FOUND: "there is no such method"}, example=("getblock",))
+@group.method(read_only=True, errors={Code.METHOD_NOT_FOUND: "there is no such method"}, example=("getblock",))
 def help(context: Context, command: str | None = None) -> str:
     """Lists all methods, or describes the parameters, result and errors of the method `command`."""
     from pychain.api.reference.describe import method_text, overview_text  # Imported late, to start faster.
@@ -67,7 +67,7 @@ def help(context: Context, command: str | None = None) -> str:
     return method_text(methods[command])
 
 
-@group.method(name="rpc.discover")
+@group.method(read_only=True, name="rpc.discover")
 async def discover(context: Context) -> dict[str, Any]:
     """Returns the OpenRPC document that describes all methods of this node."""
     return await encode_in_thread(context.backend, lambda: openrpc(context.spec.dev))
@@ -80,7 +80,7 @@ def openrpc(dev: bool) -> dict[str, Any]:
     return openrpc_document(method_table(GROUPS, dev=dev))
 
 
-@group.method()
+@group.method(read_only=True)
 def getrpcinfo(context: Context) -> RpcInfo:
     """Returns the calls that are in progress, including this one."""
     now_ns = context.clock.mono_ns()
@@ -90,7 +90,7 @@ def getrpcinfo(context: Context) -> RpcInfo:
     return RpcInfo(active_commands=[*running, ActiveCall(method="getrpcinfo", duration=0)])
 
 
-@group.method()
+@group.method(read_only=True)
 def getindexinfo(context: Context, index_name: str | None = None) -> dict[str, IndexInfo]:
     """Returns the status of the transaction index, which is always enabled and always up to date.
 
@@ -101,7 +101,7 @@ def getindexinfo(context: Context, index_name: str | None = None) -> dict[str, I
     return {"txindex": IndexInfo(synced=True, best_block_height=context.queries.tip.height)}
 
 
-@group.method()
+@group.method(read_only=True)
 async def syncwithvalidationinterfacequeue(context: Context) -> None:
     """Waits until no block is being processed and all changes are on disk.
 
@@ -110,13 +110,13 @@ async def syncwithvalidationinterfacequeue(context: Context) -> None:
     raise_if_refused(await context.ask(AwaitRest()))
 
 
-@group.method()
+@group.method(read_only=True)
 def uptime(context: Context) -> int:
     """Returns the number of seconds since the node started."""
     return context.uptime_ns() // NS
 
 
-@group.method()
+@group.method(read_only=False)
 def stop(context: Context) -> str:
     """Starts a clean shutdown of the node, and returns without waiting for it."""
     context.process.stop()

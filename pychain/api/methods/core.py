@@ -81,14 +81,14 @@ class CoreAcceptance(Acceptance, kw_only=True):
     fees: PendingFees | UnsetType = UNSET
 
 
-@group.method()
+@group.method(read_only=True)
 def getblockchaininfo(context: Context) -> CoreChainInfo:
     """Returns the state of the chain, with Bitcoin Core's field `size_on_disk`."""
     info = blockchain.getblockchaininfo(context)
     return CoreChainInfo(**structs.asdict(info), size_on_disk=context.process.block_file_bytes())
 
 
-@group.method()
+@group.method(read_only=True)
 async def getblockheader(context: Context, blockhash: HashHex, verbose: bool = True) -> CoreHeader | str:
     """Returns a block header with Bitcoin Core's field `nTx`, which requires reading the block."""
     entry = require_block(context, blockhash)
@@ -103,7 +103,7 @@ async def getblockheader(context: Context, blockhash: HashHex, verbose: bool = T
     return CoreHeader(**structs.asdict(view), tx_count=0 if raw is None else Reader(raw, HEADER_BYTES).compact_size())
 
 
-@group.method(aliases={"verbosity": "verbose"}, consistent=True)
+@group.method(read_only=True, aliases={"verbosity": "verbose"}, consistent=True)
 async def getrawtransaction(
     context: Context,
     txid: HashHex,
@@ -119,7 +119,7 @@ async def getrawtransaction(
     return kind(**structs.asdict(view), time=view.blocktime, in_active_chain=is_active)
 
 
-@group.method()
+@group.method(read_only=True)
 async def testmempoolaccept(
     context: Context,
     rawtxs: TestedTransfers,
@@ -134,13 +134,13 @@ async def testmempoolaccept(
     ]
 
 
-@group.method()
+@group.method(read_only=True)
 def getnetworkinfo(context: Context) -> NetworkInfo:
     """Returns the node's network state, with a Bitcoin Core version number in `version`."""
     return structs.replace(network.getnetworkinfo(context), version=CORE_VERSION)
 
 
-@group.method()
+@group.method(read_only=True)
 def getpeerinfo(context: Context) -> list[CorePeer]:
     """Returns all peer connections, with the fields that Bitcoin Core's clients require."""
     return [_core_peer(view, context.queries) for view in network.getpeerinfo(context)]
@@ -157,7 +157,7 @@ def _core_peer(view: PeerView, queries: Queries) -> CorePeer:
     return peer
 
 
-@group.method()
+@group.method(read_only=True)
 def help(context: Context, command: str | None = None) -> str:
     """Returns the help text. As in Bitcoin Core, an unknown command gives a message instead of an error."""
     try:

@@ -71,13 +71,15 @@ class Reorganisation(Struct, kw_only=True):
     left_out: list[HashHex]
 
 
-@group.method(errors={Code.INVALID_PARAMETER: "the time does not fit in a block header"}, example=(1795132800,))
+@group.method(
+    read_only=False, errors={Code.INVALID_PARAMETER: "the time does not fit in a block header"}, example=(1795132800,)
+)
 def setmocktime(context: Context, timestamp: ClockTime) -> None:
     """Freezes the node's clock at a Unix time. 0 lets the clock run again."""
     context.backend.mock_time(timestamp or None)
 
 
-@group.method(example=(3600,))
+@group.method(read_only=False, example=(3600,))
 def dev_shiftclock(
     context: Context,
     seconds: Annotated[int, Meta(ge=-MAX_SHIFT_S, le=MAX_SHIFT_S, description="the offset, or 0 for none")],
@@ -86,7 +88,7 @@ def dev_shiftclock(
     context.backend.shift_time(seconds)
 
 
-@group.method()
+@group.method(read_only=False)
 def dev_snapshot(context: Context) -> SnapshotId:
     """Takes a snapshot of the tip, the pending transfers and the clock. Returns its number for `dev_revert`.
 
@@ -96,7 +98,11 @@ def dev_snapshot(context: Context) -> SnapshotId:
     return context.snapshots.create()
 
 
-@group.method(errors={Code.MISC_ERROR: "new blocks keep arriving, or the required blocks are pruned"}, example=(1,))
+@group.method(
+    read_only=False,
+    errors={Code.MISC_ERROR: "new blocks keep arriving, or the required blocks are pruned"},
+    example=(1,),
+)
 async def dev_revert(context: Context, snapshot: SnapshotId) -> bool:
     """Restores the chain, pending transfers and clock from a snapshot. Returns false if the snapshot does not exist.
 
@@ -106,7 +112,7 @@ async def dev_revert(context: Context, snapshot: SnapshotId) -> bool:
     return await context.snapshots.revert(snapshot)
 
 
-@group.method(example=(0.1, 50))
+@group.method(read_only=False, example=(0.1, 50))
 def dev_misbehave(
     context: Context,
     rpc_errors: Share = 0,
@@ -132,6 +138,7 @@ def dev_misbehave(
 
 
 @group.method(
+    read_only=False,
     errors={
         Code.MISC_ERROR: "the chain is shorter than `depth`, or other blocks kept arriving",
         Code.DESERIALIZATION_ERROR: "an item of `replace` is not a valid transfer",
@@ -158,6 +165,7 @@ async def dev_reorg(
 
 
 @group.method(
+    read_only=False,
     errors={
         Code.INVALID_ADDRESS_OR_KEY: "the address is not valid on this network",
         Code.INVALID_PARAMETER: "the mode is unknown, or the interval is out of range",
@@ -196,6 +204,7 @@ def _parse_mode(mode: AutomineMode) -> Literal["off", "transaction"] | float:
 
 
 @group.method(
+    read_only=False,
     errors=BAD_ADDRESS
     | {Code.MISC_ERROR: "no development key has enough coins", Code.VERIFY_REJECTED: "the idempotency key is refused"},
     waits=True,
@@ -257,6 +266,7 @@ async def _choose_funder(context: Context, idempotency_key: str | None) -> Priva
 
 
 @group.method(
+    read_only=False,
     errors=UNKNOWN_APP
     | {
         Code.INVALID_PARAMETER: "the call does not fit in a memo",
@@ -295,7 +305,11 @@ def _available_balance(context: Context, key: PrivateKey) -> int:
     return context.queries.account(key.public_key).balance - spent
 
 
-@group.method(errors={Code.INVALID_ADDRESS_OR_KEY: "the transfer is not pending on this node"}, example=("00" * 32,))
+@group.method(
+    read_only=False,
+    errors={Code.INVALID_ADDRESS_OR_KEY: "the transfer is not pending on this node"},
+    example=("00" * 32,),
+)
 async def dev_droptransaction(context: Context, txid: HashHex) -> None:
     """Drops a pending transfer from this node. It is an alias of `droptransaction`."""
     await droptransaction(context, txid)

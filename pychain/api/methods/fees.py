@@ -25,7 +25,7 @@ class FeeEstimateView(Struct, kw_only=True):
     blocks: Target
 
 
-@group.method(example=(3,))
+@group.method(read_only=True, example=(3,))
 async def estimatesmartfee(context: Context, conf_target: Target, estimate_mode: Ignored = None) -> FeeEstimateView:
     """Estimates the fee rate that a transfer needs to be mined within `conf_target` blocks.
 

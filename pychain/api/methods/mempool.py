@@ -137,6 +137,7 @@ class TransferStatus(Struct, kw_only=True):
 
 
 @group.method(
+    read_only=True,
     errors={Code.INVALID_ADDRESS_OR_KEY: "the transaction is not in the mempool, the active chain or the given block"},
     aliases={"verbosity": "verbose"},
     consistent=True,
@@ -182,7 +183,7 @@ def _prepare_new(
     return prepare(raw, maxfeerate, is_new=True, key=key, pool=pool, refuses_dropped=refuse_dropped)
 
 
-@group.method(errors=NOT_SUBMITTED, example=("00",), batching=Batching(_prepare_raw, submit))
+@group.method(read_only=False, errors=NOT_SUBMITTED, example=("00",), batching=Batching(_prepare_raw, submit))
 async def sendrawtransaction(
     context: Context,
     hexstring: Hex,
@@ -202,7 +203,7 @@ async def sendrawtransaction(
     return await submit_one(context, _prepare_raw(hexstring, maxfeerate, None, idempotency_key, automatic_key))
 
 
-@group.method(errors=NOT_SUBMITTED, example=("00",), batching=Batching(_prepare_new, submit))
+@group.method(read_only=False, errors=NOT_SUBMITTED, example=("00",), batching=Batching(_prepare_new, submit))
 async def sendnewtransaction(
     context: Context,
     hex: Hex,
@@ -229,6 +230,7 @@ async def sendnewtransaction(
 
 
 @group.method(
+    read_only=False,
     errors={
         Code.INVALID_PARAMETER: f"`rawtxs` is empty or has over {MAX_SUBMITTED:,} items, or not as many as the keys"
     },
@@ -265,6 +267,7 @@ async def sendnewtransactions(
 
 
 @group.method(
+    read_only=True,
     errors={
         Code.INVALID_ADDRESS_OR_KEY: "an address is invalid",
         Code.VERIFY_REJECTED: "the key belongs to another payment, or may have been forgotten",
@@ -300,7 +303,7 @@ async def getkeyedtransfer(
     return KeyedTransferView(txid=txid, amount=found.amount, fee=found.fee, sequence=found.sequence, time=found.time)
 
 
-@group.method(consistent=True, example=("00" * 32,))
+@group.method(read_only=True, consistent=True, example=("00" * 32,))
 async def gettransferstatus(context: Context, txid: HashHex) -> TransferStatus:
     """Returns whether a transfer is pending, mined, dropped or unknown, and the reason if it was dropped.
 
@@ -355,7 +358,11 @@ def _block_with(context: Context, txid: bytes) -> Entry | None:
     return None if location is None else context.queries.entry(location.block_hash)
 
 
-@group.method(errors={Code.INVALID_ADDRESS_OR_KEY: "the transfer is not pending on this node"}, example=("00" * 32,))
+@group.method(
+    read_only=False,
+    errors={Code.INVALID_ADDRESS_OR_KEY: "the transfer is not pending on this node"},
+    example=("00" * 32,),
+)
 async def droptransaction(context: Context, txid: HashHex) -> None:
     """Drops a pending transfer and the sender's later transfers from this node, so their sequences can be reused.
 
@@ -373,6 +380,7 @@ async def droptransaction(context: Context, txid: HashHex) -> None:
 
 
 @group.method(
+    read_only=True,
     errors={Code.INVALID_PARAMETER: f"`rawtxs` is empty or has more than {MAX_TESTED} items"} | NOT_DECODED,
     example=(["00"],),
 )
@@ -388,7 +396,7 @@ async def testmempoolaccept(
     return [await _test_acceptance(context, from_hex(text, "TX"), maxfeerate) for text in rawtxs]
 
 
-@group.method(errors=NOT_DECODED, example=("00",))
+@group.method(read_only=True, errors=NOT_DECODED, example=("00",))
 def decoderawtransaction(context: Context, hexstring: Hex, iswitness: Ignored = None) -> TransferView | CoinbaseView:
     """Decodes a serialised transaction. Only its encoding is checked."""
     try:
@@ -398,7 +406,7 @@ def decoderawtransaction(context: Context, hexstring: Hex, iswitness: Ignored = 
     return transaction_view(context.spec.hrp, transaction)
 
 
-@group.method()
+@group.method(read_only=True)
 def getmempoolinfo(context: Context) -> MempoolInfo:
     """Returns the size, fees and limits of the mempool."""
     mempool = context.queries.mempool
@@ -418,13 +426,13 @@ def getmempoolinfo(context: Context) -> MempoolInfo:
     )
 
 
-@group.method(errors=NOT_PENDING, consistent=True, example=("00" * 32,))
+@group.method(read_only=True, errors=NOT_PENDING, consistent=True, example=("00" * 32,))
 def getmempoolentry(context: Context, txid: HashHex) -> PendingView:
     """Returns the size, fee, sender and arrival time of a pending transfer."""
     return pending_view(context.spec.hrp, _get_pending(context, txid))
 
 
-@group.method(errors=NOT_PENDING, consistent=True, example=("00" * 32,))
+@group.method(read_only=True, errors=NOT_PENDING, consistent=True, example=("00" * 32,))
 async def getmempoolancestors(
     context: Context, txid: HashHex, verbose: bool = False
 ) -> list[HashHex] | dict[HashHex, PendingView]:
@@ -434,7 +442,7 @@ async def getmempoolancestors(
     return await _list_pending(context, [each for each in queue if each.transfer.sequence < transfer.sequence], verbose)
 
 
-@group.method(errors=NOT_PENDING, consistent=True, example=("00" * 32,))
+@group.method(read_only=True, errors=NOT_PENDING, consistent=True, example=("00" * 32,))
 async def getmempooldescendants(
     context: Context, txid: HashHex, verbose: bool = False
 ) -> list[HashHex] | dict[HashHex, PendingView]:
@@ -445,7 +453,10 @@ async def getmempooldescendants(
 
 
 @group.method(
-    errors={Code.INVALID_PARAMETER: "`verbose` and `mempool_sequence` are both true"}, consistent=True, example=(True,)
+    read_only=True,
+    errors={Code.INVALID_PARAMETER: "`verbose` and `mempool_sequence` are both true"},
+    consistent=True,
+    example=(True,),
 )
 async def getrawmempool(
     context: Context, verbose: bool = False, mempool_sequence: bool = False

@@ -98,7 +98,7 @@ class GeneratedBlock(Struct, kw_only=True):
     hex: Hex | UnsetType = UNSET
 
 
-@group.method()
+@group.method(read_only=True)
 def getmininginfo(context: Context) -> MiningInfo:
     """Returns the difficulty, the estimated network hash rate and the state of this node's miner."""
     queries, miner = context.queries, context.process.miner
@@ -129,13 +129,15 @@ def getmininginfo(context: Context) -> MiningInfo:
     )
 
 
-@group.method()
+@group.method(read_only=True)
 def getstratuminfo(context: Context) -> StratumInfo:
     """Returns the accepted shares, rejected shares and estimated hash rate of each Stratum worker and connection."""
     return context.stratum_info()
 
 
-@group.method(errors={Code.INVALID_PARAMETER: "`nblocks` is 0, or the height is above the tip"}, example=(120,))
+@group.method(
+    read_only=True, errors={Code.INVALID_PARAMETER: "`nblocks` is 0, or the height is above the tip"}, example=(120,)
+)
 def getnetworkhashps(
     context: Context,
     nblocks: Annotated[
@@ -155,7 +157,7 @@ def getnetworkhashps(
     return network_hash_rate(last, nblocks)
 
 
-@group.method(errors=BAD_ADDRESS, example=(None,))
+@group.method(read_only=False, errors=BAD_ADDRESS, example=(None,))
 async def setmining(context: Context, address: Address | None) -> None:
     """Starts mining to an address, or stops mining if the address is null.
 
@@ -166,6 +168,7 @@ async def setmining(context: Context, address: Address | None) -> None:
 
 
 @group.method(
+    read_only=False,
     errors=BAD_ADDRESS
     | {
         Code.MISC_ERROR: "no address was given, and the node has no mining address",
@@ -210,7 +213,7 @@ async def getblocktemplate(
     )
 
 
-@group.method(errors={Code.DESERIALIZATION_ERROR: "the hex is not a block"}, example=("00",))
+@group.method(read_only=False, errors={Code.DESERIALIZATION_ERROR: "the hex is not a block"}, example=("00",))
 async def submitblock(context: Context, hexdata: Hex, dummy: Ignored = None) -> str | None:
     """Submits a block. Returns null once it is the tip and is on disk, and otherwise a reason as in BIP 22.
 
@@ -226,6 +229,7 @@ async def submitblock(context: Context, hexdata: Hex, dummy: Ignored = None) -> 
 
 
 @group.method(
+    read_only=False,
     errors={
         Code.DESERIALIZATION_ERROR: "the hex is not a header",
         Code.VERIFY_ERROR: "the header breaks a rule, or its parent is unknown",
@@ -246,7 +250,9 @@ async def submitheader(context: Context, hexdata: Hex) -> None:
         raise RpcError(Code.VERIFY_ERROR, f"{answer.code}: {answer.text}")
 
 
-@group.method(errors=BAD_ADDRESS | {Code.MISC_ERROR: "a block was refused"}, waits=True, example=(1, "dpyc1..."))
+@group.method(
+    read_only=False, errors=BAD_ADDRESS | {Code.MISC_ERROR: "a block was refused"}, waits=True, example=(1, "dpyc1...")
+)
 async def generatetoaddress(
     context: Context,
     nblocks: Annotated[int, Meta(ge=0, le=1_000_000)],
@@ -279,6 +285,7 @@ async def generatetoaddress(
 
 
 @group.method(
+    read_only=False,
     errors=BAD_ADDRESS
     | {
         Code.DESERIALIZATION_ERROR: "an item is neither a transaction in hex nor a txid",

@@ -140,7 +140,7 @@ class BanView(Struct, kw_only=True):
     time_remaining: Annotated[int, Meta(description="seconds")]
 
 
-@group.method()
+@group.method(read_only=True)
 def getnetworkinfo(context: Context) -> NetworkInfo:
     """Returns the node's version, addresses and connection counts. Only completed handshakes are counted."""
     queries, process = context.queries, context.process
@@ -173,26 +173,27 @@ def getnetworkinfo(context: Context) -> NetworkInfo:
     )
 
 
-@group.method()
+@group.method(read_only=True)
 def getconnectioncount(context: Context) -> Count:
     """Returns the number of peers that have completed the handshake."""
     return sum(peer.hello is not None for peer in context.queries.peers())
 
 
-@group.method(example=(True,))
+@group.method(read_only=False, example=(True,))
 async def setnetworkactive(context: Context, state: bool) -> bool:
     """Turns peer-to-peer networking on or off, and returns the new state."""
     await context.ask(SetNetworking(state))
     return context.queries.networking
 
 
-@group.method()
+@group.method(read_only=True)
 def listnames(context: Context) -> list[NamedAccount]:
     """Returns the named accounts of a closed network, sorted by name. The list is empty on other networks."""
     return context.names.accounts()
 
 
 @group.method(
+    read_only=False,
     errors={Code.INVALID_PARAMETER: "the manifest is invalid or not newer than the node's, or the network is open"},
     example=("93ce6b49d200a090", "00" * 64),
 )
@@ -209,7 +210,7 @@ async def submitmanifest(context: Context, body: Hex, signature: Hex) -> None:
     raise_if_refused(await context.ask(SubmitManifest(manifest)), {"bad-manifest": Code.INVALID_PARAMETER})
 
 
-@group.method(errors={Code.MISC_ERROR: "the file with the invited names is damaged"})
+@group.method(read_only=True, errors={Code.MISC_ERROR: "the file with the invited names is damaged"})
 def getmembers(context: Context) -> MembersView:
     """Returns each member of a closed network: when it was last seen, and whether its node agrees with this one.
 
@@ -223,7 +224,7 @@ def getmembers(context: Context) -> MembersView:
     return members_view(context.queries, invited, apps, context.clock.now())
 
 
-@group.method()
+@group.method(read_only=True)
 def getnettotals(context: Context) -> NetTotals:
     """Returns the total bytes sent to and received from peers since the node started."""
     queries = context.queries
@@ -234,20 +235,20 @@ def getnettotals(context: Context) -> NetTotals:
     )
 
 
-@group.method()
+@group.method(read_only=True)
 def getpeerinfo(context: Context) -> list[PeerView]:
     """Returns the state, traffic and latency of every peer connection."""
     queries, now = context.queries, context.clock.now()
     return [peer_view(peer, queries, now) for peer in queries.peers()]
 
 
-@group.method()
+@group.method(read_only=False)
 async def ping(context: Context) -> None:
     """Sends a ping to every peer. `getpeerinfo` shows the round-trip times in `pingtime` once the peers reply."""
     await context.ask(PingPeers())
 
 
-@group.method(errors={Code.NODE_NOT_ADDED: "the peer has not been added"}, example=())
+@group.method(read_only=True, errors={Code.NODE_NOT_ADDED: "the peer has not been added"}, example=())
 def getaddednodeinfo(context: Context, node: PeerText | None = None) -> list[AddedNode]:
     """Returns the peers added with `addnode` or in the settings, or only `node`, and whether they are connected."""
     queries = context.queries
@@ -269,7 +270,7 @@ def getaddednodeinfo(context: Context, node: PeerText | None = None) -> list[Add
     return found
 
 
-@group.method(example=(5,))
+@group.method(read_only=True, example=(5,))
 def getnodeaddresses(
     context: Context,
     count: Annotated[int, Meta(ge=0, description="the maximum number to return, or 0 for all")] = 1,
@@ -283,6 +284,7 @@ def getnodeaddresses(
 
 
 @group.method(
+    read_only=False,
     errors={
         Code.INVALID_PARAMETER: "the address is invalid or cannot be dialled with the node's settings",
         Code.NODE_ALREADY_ADDED: "the peer has already been added",
@@ -328,6 +330,7 @@ def _relayed_request(node: PeerText, command: _Command) -> Request:
 
 
 @group.method(
+    read_only=False,
     errors={
         Code.INVALID_PARAMETER: "both or neither of `address` and `nodeid` were given",
         Code.NODE_NOT_CONNECTED: "the peer is not connected",
@@ -346,6 +349,7 @@ async def disconnectnode(context: Context, address: PeerText | None = None, node
 
 
 @group.method(
+    read_only=False,
     errors={
         Code.INVALID_IP_OR_SUBNET: "the address or subnet is invalid, or has no ban to remove",
         Code.INVALID_PARAMETER: "the absolute time is in the past",
@@ -373,13 +377,13 @@ async def setban(
     raise_if_refused(await context.ask(Ban(subnet, duration_s)), codes)
 
 
-@group.method()
+@group.method(read_only=False)
 async def clearbanned(context: Context) -> None:
     """Removes all bans."""
     await context.ask(ClearBans())
 
 
-@group.method()
+@group.method(read_only=True)
 def listbanned(context: Context) -> list[BanView]:
     """Returns the banned IP addresses and subnets."""
     now = context.clock.now()

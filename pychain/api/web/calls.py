@@ -36,7 +36,7 @@ def calls_route(context: Context) -> RouteDef:
     return RouteDef("POST", PATH, serve, body_limit=MAX_BODY_BYTES, audience=Audience.ACCOUNTS, secure=True)
 
 
-@group.method()
+@group.method(read_only=False)
 async def sendnewtransaction(
     context: Context,
     hex: Hex,
@@ -58,7 +58,7 @@ async def sendnewtransaction(
     return await submit_one(context, prepared)
 
 
-@group.method()
+@group.method(read_only=True)
 async def testappcall(
     context: Context,
     name: AppName,
