@@ -24,7 +24,7 @@ def update_reference(*, write: bool) -> None:
     outdated = sorted(file for file in pages | stored if pages.get(file) != stored.get(file))
     if outdated and not write:
         names = ", ".join(str(file.relative_to(ROOT)) for file in outdated)
-        sys.exit(f"The Python reference differs from the source in {names}. Run `.ci/site --write`.")
+        sys.exit(f"The Python reference differs from the source in {names}. Run `.ci/generate`.")
     for file in outdated:
         if file in pages:
             file.write_text(pages[file], "utf-8")

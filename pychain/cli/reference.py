@@ -1,6 +1,6 @@
 """The page docs/commands.md, generated from the commands' help.
 
-Regenerate it after a change with `python -m pychain.cli > docs/commands.md`.
+Regenerate it after a change with `.ci/generate`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pychain.cli.main import cli
 PAGE_WIDTH = 100
 _INTRODUCTION = """# Commands
 
-<!-- Written by `python -m pychain.cli > docs/commands.md` from the commands' help; a test compares. -->
+<!-- Written by `.ci/generate` from the commands' help; a test compares. -->
 
 Every command takes `--network`, `--datadir`, `--config` and `--json`, before or after its name. Settings
 come from flags, then from the environment (`PYCHAIN_NETWORK`, `PYCHAIN_DATADIR`, ...), then from `pychain.toml` in the

@@ -14,11 +14,12 @@ from pychain.daemon.settings import Options
 HEAD = """\
 # Settings
 
-<!-- Written by `python -m pychain.cli settings > docs/settings.md` from the node's options; a test compares. -->
+<!-- Written by `.ci/generate` from the node's options; a test compares. -->
 
 A node takes its settings from flags, then from the environment, then from `pychain.toml` in its data directory, then
 from the network's defaults. An environment variable is `PYCHAIN_` and the name in capitals (`PYCHAIN_API_PORT`), and
-separates the items of a list with commas. An unknown name is an error.
+separates the items of a list with commas. An unknown name in the file is an error, and an unknown variable
+gives a warning.
 
 | name | flag | default | meaning |
 |---|---|---|---|

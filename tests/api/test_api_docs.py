@@ -71,7 +71,7 @@ def test_every_stable_method_exists(name: str) -> None:
 
 def test_api_page_matches_the_definitions() -> None:
     path = Path(__file__).parent.parent.parent / "docs" / "api.md"
-    assert path.read_text("utf-8") == page(GROUPS), "rewrite it: python -m pychain.api > docs/api.md"
+    assert path.read_text("utf-8") == page(GROUPS), "rewrite it: .ci/generate"
 
 
 @pytest.mark.parametrize("method", METHODS.values(), ids=METHODS)

@@ -57,12 +57,12 @@ def find_command(words: tuple[str, ...]) -> click.Command:
 def test_commands_page_matches_the_help_texts() -> None:
     path = Path(__file__).parent.parent.parent / "docs" / "commands.md"
     written = path.read_text("utf-8").split()  # line breaks depend on the version of click
-    assert written == page().split(), "rewrite it: python -m pychain.cli > docs/commands.md"
+    assert written == page().split(), "rewrite it: .ci/generate"
 
 
 def test_settings_page_matches_the_options() -> None:
     written = (Path(__file__).parent.parent.parent / "docs" / "settings.md").read_text("utf-8")
-    assert written == settings_page.page(), "rewrite it: python -m pychain.cli settings > docs/settings.md"
+    assert written == settings_page.page(), "rewrite it: .ci/generate"
 
 
 @pytest.mark.parametrize("words", all_commands(), ids=" ".join)

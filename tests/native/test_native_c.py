@@ -115,4 +115,4 @@ def test_generated_files_match_the_generator(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.syspath_prepend(CSRC / "tools")
     generate = importlib.import_module("generate")
     written = {path.name: path.read_text(encoding="ascii") for path in (CSRC / "sha256" / "generated").iterdir()}
-    assert written == generate.files()
+    assert written == generate.files(), "rewrite them: .ci/generate"

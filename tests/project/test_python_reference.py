@@ -14,7 +14,7 @@ import pytest
 
 from tests.surface import INTERNAL, ROOT, is_member, recorded
 
-ADVICE = "rewrite the reference: .ci/site --write"
+ADVICE = "rewrite the reference: .ci/generate"
 PUBLIC = {
     name: facts
     for name, facts in recorded().items()

@@ -1,6 +1,6 @@
 """Generates the text of `help` and the page docs/api.md from the definitions of the methods.
 
-After a change, regenerate the page with `python -m pychain.api > docs/api.md`.
+After a change, regenerate the page with `.ci/generate`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pychain.api.reference.type_descriptions import Row, meaning, rows, type_tex
 
 _INTRODUCTION = """# The node's API
 
-<!-- Written by `python -m pychain.api > docs/api.md` from the methods' definitions; a test checks it. -->
+<!-- Written by `.ci/generate` from the methods' definitions; a test checks it. -->
 
 A node serves JSON-RPC over HTTP on one port. It listens on loopback unless you set `api_host`. In its data directory,
 `ready.json` contains the port, and `.cookie` contains a user name and password for local programs:
