@@ -126,6 +126,7 @@ class DaemonBackend:
         self.subscribe = events.subscribe
         self.signal = LoopSignal
         self._feed = engine.driver.feed
+        self._workers = engine.workers
         self._tasks: dict[asyncio.Task[None], None] = {}
 
     @property
@@ -149,7 +150,7 @@ class DaemonBackend:
         self._feed(Tick())
 
     def run_in_thread(self, work: Callable[[], T]) -> Awaitable[T]:
-        return asyncio.to_thread(work)
+        return self._workers.run_in_thread(work)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run a coroutine as a background task. An exception that it raises is logged."""
@@ -157,6 +158,13 @@ class DaemonBackend:
         self._tasks[task] = None  # the loop itself does not keep tasks alive
         task.add_done_callback(self._on_task_done)
         return task
+
+    async def close(self) -> None:
+        """Cancel the background tasks, and wait until they have ended."""
+        while self._tasks:
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.wait(self._tasks)
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         """Release a finished background task, and log its exception if it raised one."""

@@ -1,7 +1,11 @@
 """The daemon: assembles a node with its store, sockets, threads and API, and starts and stops them in order.
 
-`run` is the entry point. Every part registers its cleanup on one exit stack, so the parts stop in reverse order:
-Stratum and the API first, then the node itself, its connections, the miner, the workers, and finally the store.
+`running_daemon` is the one sequence of start and stop. Every part registers its cleanup on one exit stack, so the parts
+stop in reverse order: Stratum and the API first, then the node itself, its connections, the miner, the workers, and
+finally the store.
+
+A `Daemon` may run in somebody else's program. So it changes nothing in the process, prints nothing, and leaves no task
+or thread behind. `run` adds what `pychain node` does to its own process: signals, limits, the log and the screen.
 """
 
 from __future__ import annotations
@@ -13,7 +17,8 @@ import os
 import signal
 import socket
 import time
-from contextlib import AsyncExitStack, ExitStack, nullcontext, suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
@@ -42,8 +47,9 @@ from pychain.daemon.reporting.event_log import EventLog, logged_kinds
 from pychain.daemon.reporting.greeting import banner, startup_lines
 from pychain.daemon.reporting.log import close_log, reopen_log, set_up_log
 from pychain.daemon.reporting.shared_identity import SharedIdentityWarning
-from pychain.daemon.rlimit import raise_descriptor_limit
+from pychain.daemon.rlimit import descriptor_limit, raise_descriptor_limit
 from pychain.daemon.settings import Settings, unknown_variables
+from pychain.daemon.stopping import CleanupStack
 from pychain.daemon.store.block_files import BlockFiles
 from pychain.daemon.supervisor import Supervisor
 from pychain.daemon.watchdog import LoopWatchdog
@@ -118,7 +124,7 @@ def run(settings: Settings) -> str | None:
     options = settings.options
     with ExitStack() as stack:
         try:
-            _require_core(settings)
+            require_core(settings)
             directory = DataDirectory(settings.datadir)
             stack.callback(directory.close)
             log = set_up_log(options.log_level, options.log_format, directory.path / LOG_FILE)
@@ -148,7 +154,7 @@ def check_membership(settings: Settings) -> None:
         )
 
 
-def _require_core(settings: Settings) -> None:
+def require_core(settings: Settings) -> None:
     """Raises ConfigError if the C core is missing, unless this is a development network or `allow_slow` is set."""
     if native.fallback_reason is None or settings.spec.dev or settings.options.allow_slow:
         return
@@ -165,18 +171,14 @@ def _run_event_loop(settings: Settings, directory: DataDirectory, supervisor: Su
     try:
         DAEMON_TUNING.apply()
         with asyncio.Runner(loop_factory=loop_factory()) as runner:
-            return runner.run(_serve(settings, directory, supervisor, None if log is None else log.stream))
+            runner.run(_serve(settings, directory, supervisor, None if log is None else log.stream))
+        return None
     except AppSetupError:
         raise
-    except PychainError as error:
-        return str(error)
-    except OSError as error:
-        return format_os_error(error)
-    except (MemoryError, RuntimeError) as error:
-        # Any RuntimeError other than the thread limit is a bug, and keeps its traceback.
-        if isinstance(error, RuntimeError) and str(error) != _NO_THREAD:
+    except Exception as error:
+        if (fault := describe_failure(error)) is None:
             raise
-        return "out of memory or threads: raise the limits of this process (see `ulimit -a`)"
+        return fault
     except KeyboardInterrupt:
         _log.info("stopped while it was starting")
         return None
@@ -185,31 +187,93 @@ def _run_event_loop(settings: Settings, directory: DataDirectory, supervisor: Su
             close_log(log)
 
 
-async def _serve(
-    settings: Settings, directory: DataDirectory, supervisor: Supervisor, console: TextIO | None
-) -> str | None:
-    """Start a daemon, wait until it must stop, and stop it. Returns None after a clean stop, or else an error message.
+def describe_failure(error: Exception) -> str | None:
+    """Returns the message for an error that has ended a daemon, or None if it is a bug, which keeps its traceback."""
+    if isinstance(error, PychainError):
+        return str(error)
+    if isinstance(error, OSError):
+        return format_os_error(error)
+    if isinstance(error, MemoryError) or (isinstance(error, RuntimeError) and str(error) == _NO_THREAD):
+        return "out of memory or threads: raise the limits of this process (see `ulimit -a`)"
+    return None
+
+
+async def _serve(settings: Settings, directory: DataDirectory, supervisor: Supervisor, console: TextIO | None) -> None:
+    """Run a daemon that owns this process, until it must stop. Raises PychainError or OSError if it fails.
 
     console: the stream that shows the log, or None to show the live view.
     """
-    async with AsyncExitStack() as stack:
+    loop = asyncio.get_running_loop()
+    loop.set_exception_handler(_log_loop_exception)
+    controls = Controls()
+    _handle_hangups(loop, controls.reload_wanted, has_tls=settings.web.tls_port is not None)
+    # Opening a long chain blocks the event loop for a while. Until then, let these signals raise KeyboardInterrupt, so
+    # that the operator can abort the start.
+    for number in unignored_signals(_STOP_SIGNALS):
+        signal.signal(number, signal.default_int_handler)
+    raise_descriptor_limit()
+
+    def on_opened() -> None:
+        on_first_signal(controls.stop_wanted.set, _STOP_SIGNALS)
+        for name in unknown_variables():
+            _log.warning("%s is set, but is not a setting of a node", name)
+        # The loaded header index lives as long as the node. Scanning it in every full collection would stall the loop.
+        gc.freeze()
+
+    async with running_daemon(settings, directory, controls, on_opened, supervisor.report_stopping) as daemon:
+        if console is not None and settings.options.log_format == "text" and _log.isEnabledFor(logging.INFO):
+            print(*banner(settings), sep="\n", end="", file=console)
+        supervisor.report_ready()
+        async with daemon.live_view() if console is None else nullcontext():
+            await daemon.wait_for_stop()
+
+
+class Controls:
+    """How its owner controls a daemon.
+
+    shares_log: True if other nodes may log to the same place, so that lines about events must name this node.
+    """
+
+    def __init__(self, *, shares_log: bool = False) -> None:
+        self.shares_log = shares_log
+        self.stop_wanted = asyncio.Event()
+        """Ends `Daemon.wait_for_stop`."""
+        self.reload_wanted = asyncio.Event()
+        """Reloads the TLS certificate."""
+
+
+@asynccontextmanager
+async def running_daemon(
+    settings: Settings,
+    directory: DataDirectory,
+    controls: Controls,
+    on_opened: Callable[[], None] = lambda: None,
+    on_stopping: Callable[[], None] = lambda: None,
+) -> AsyncIterator[Daemon]:
+    """Start a daemon on the running event loop, and stop it when the block ends. A cancellation waits for the stop.
+
+    on_opened: called when the store is open, before the node starts.
+    on_stopping: called before the first part stops, also if the start has failed.
+
+    Raises PychainError or OSError if the start fails, and PychainError at the end if a fault has stopped the node.
+    """
+    async with CleanupStack() as stack:
         try:
-            daemon = await _open(settings, directory, stack)
+            daemon = await _open(settings, directory, controls, stack)
+            on_opened()
             await daemon.start()
-            if console is not None and settings.options.log_format == "text" and _log.isEnabledFor(logging.INFO):
-                print(*banner(settings), sep="\n", end="", file=console)
-            supervisor.report_ready()
-            async with daemon.live_view() if console is None else nullcontext():
-                await daemon.wait_for_stop()
+            yield daemon
         finally:
-            supervisor.report_stopping()
-        return await daemon.stop()
+            on_stopping()
+        fault = await daemon.stop()
+    if fault is not None:
+        raise PychainError(fault)
 
 
-async def _open(settings: Settings, directory: DataDirectory, stack: AsyncExitStack) -> Daemon:
+async def _open(settings: Settings, directory: DataDirectory, controls: Controls, stack: AsyncExitStack) -> Daemon:
     """Create the daemon. On a closed network it keeps its previous spec if the published one rejects its chain."""
     try:
-        return Daemon(settings, directory, stack)
+        return Daemon(settings, directory, controls, stack)
     except MissingUpgradeError:
         from pychain.daemon.closed_start import with_previous_spec
 
@@ -217,32 +281,25 @@ async def _open(settings: Settings, directory: DataDirectory, stack: AsyncExitSt
         if previous is None:
             raise
     await stack.aclose()
-    return Daemon(previous, directory, stack)
+    return Daemon(previous, directory, controls, stack)
 
 
 class Daemon:
     """All parts of one running node. Each registers its cleanup on `stack`."""
 
-    def __init__(self, settings: Settings, directory: DataDirectory, stack: AsyncExitStack) -> None:
+    def __init__(self, settings: Settings, directory: DataDirectory, controls: Controls, stack: AsyncExitStack) -> None:
         """Bind the ports and open the store. Raises ConfigError or OSError if that fails."""
         self._settings = settings
         self._directory = directory
         self._stack = stack
         self._loop = asyncio.get_running_loop()
-        self._stop_wanted = asyncio.Event()
-        self._lookups: dict[asyncio.Task[None], None] = {}
-        self._loop.set_exception_handler(_log_loop_exception)
-        self._has_hangup = _handle_hangups(self._loop, has_tls=settings.web.tls_port is not None)
-        # Opening a long chain blocks the event loop for a while. Until then, let these signals raise
-        # KeyboardInterrupt, so that the operator can abort the start.
-        for number in unignored_signals(_STOP_SIGNALS):
-            signal.signal(number, signal.default_int_handler)
+        self._controls = controls
         check_membership(settings)  # under the directory's lock, which keeps `pychain network close` out
         warnings = _warnings(settings, directory)
         for line in warnings:  # logged first, because one may explain why the store fails to open
             _log.warning("%s", line)
         identity = load_identity(directory.path, SystemEntropy())
-        descriptors = raise_descriptor_limit()
+        descriptors = descriptor_limit()
         self._max_api_connections = descriptors // API_SHARE
         # Ports are bound before the slow opening of the store, so that a port in use is reported at once.
         self._listeners = self._bind(settings.listen, settings.p2p_port)
@@ -269,6 +326,7 @@ class Daemon:
             DAEMON_TUNING,
             self._transport.set_congested,
         )
+        stack.push_async_callback(engine.workers.close)
         for damage in engine.store.damaged:
             _log.warning("%s", damage)
         self._engine, self._driver = engine, engine.driver
@@ -288,7 +346,7 @@ class Daemon:
             stratum=self._stratum,
             meters=meters,
             transport=self._transport,
-            stop=self._stop_wanted.set,
+            stop=controls.stop_wanted.set,
             start_warnings=(*warnings, *engine.warnings),
             current_warnings=lambda: [*self._api_ports.warnings(), *self._shared_identity.warnings()],
             invited=lambda: _invited(directory.path),
@@ -296,8 +354,9 @@ class Daemon:
             block_file_bytes=BlockFiles(directory.path / BLOCKS_DIRECTORY).total_bytes,
             prune=engine.prune,
         )
-        self.context = Context(DaemonBackend(engine, self._events, machine))
-        on_first_signal(self._stop_wanted.set, _STOP_SIGNALS)
+        backend = DaemonBackend(engine, self._events, machine)
+        stack.push_async_callback(backend.close)
+        self.context = Context(backend)
 
     def _bind(self, hosts: tuple[str, ...], port: int) -> list[socket.socket]:
         """Bind a listening socket on each host, and register it to be closed with the daemon."""
@@ -323,17 +382,12 @@ class Daemon:
     async def start(self) -> None:
         """Start the node, its listeners and its API, and then write `ready.json`."""
         self._apps = await self._load_apps()
-        for name in unknown_variables():
-            _log.warning("%s is set, but is not a setting of a node", name)
         # The store has accepted the spec by now, so a spec of another chain never replaces the copy.
         if self._settings.spec_text is not None:
             self._directory.keep_spec(self._settings.spec_text)
-        # The loaded header index lives as long as the node. Scanning it in every full collection would stall the loop.
-        gc.freeze()
         self._listen_to_events()
         self._watchdog.start()
         self._stack.callback(self._watchdog.stop)
-        self._stack.push_async_callback(self._engine.workers.close)
         self._start_notifier()
         self._stack.callback(self._miner.close)
         self._stack.push_async_callback(self._transport.close, "this node is stopping")
@@ -357,7 +411,7 @@ class Daemon:
         if self._stratum is not None and self._stratum_listener is not None:
             await self._stratum.start(self._stratum_listener)
             self._stack.push_async_callback(self._stratum.close)
-        ready = self._ready_info()
+        ready = self.ready_info()
         # This comes last, because other programs take `ready.json` as the sign that every port is served.
         self._directory.write_ready_file(ready)
         for line in startup_lines(ready, self._directory.path):
@@ -367,7 +421,11 @@ class Daemon:
 
     def _listen_to_events(self) -> None:
         """Log the node's events, and handle the events that follow a restore."""
-        self._events.listen(EventLog().log, *logged_kinds())
+        prefix = ""
+        if self._controls.shares_log:
+            ready = self.ready_info()
+            prefix = f"{ready.p2p or ready.api}: "
+        self._events.listen(EventLog(prefix=prefix).log, *logged_kinds())
         self._events.listen(self._shared_identity.on_peer_up, PeerUp)
         if is_closed(self._directory.path):
             from pychain.daemon.closed_start import record_catch_up
@@ -376,15 +434,16 @@ class Daemon:
 
     async def _follow_api_ports(self, ready: Ready) -> None:
         """Reload the certificate on SIGHUP. Keep it and the URLs current in `ready.json`, which commands read."""
+        reload_wanted = self._controls.reload_wanted
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(ADDRESS_CHECK_S):
-                    await self._has_hangup.wait()
+                    await reload_wanted.wait()
             if (certificate := self._api_ports.certificate) is not None:
-                if self._has_hangup.is_set():
+                if reload_wanted.is_set():
                     certificate.reload()
                 certificate.log_new_warnings()
-            self._has_hangup.clear()
+            reload_wanted.clear()
             before, ready = ready, self._api_ports.add_to(ready)
             if (ready.api_remote, ready.api_tls_remote) != (before.api_remote, before.api_tls_remote):
                 _log.info("explorer from other machines: %s", ready.api_tls_remote or ready.api_remote or "no address")
@@ -451,13 +510,12 @@ class Daemon:
 
         log = self._directory.path / LOG_FILE
         interval_s = self.context.queries.mine_interval_s or 0
-        return LiveView(self.context, self._ready_info(), log, interval_s, self._engine.node.config.external)
+        return LiveView(self.context, self.ready_info(), log, interval_s, self._engine.node.config.external)
 
     async def wait_for_stop(self) -> None:
         """Wait until a stop is requested, or the node has stopped by itself."""
-        wanted = self._loop.create_task(self._stop_wanted.wait())
-        await asyncio.wait((wanted, self._driver.ended), return_when=asyncio.FIRST_COMPLETED)
-        wanted.cancel()
+        self._driver.ended.add_done_callback(lambda _: self._controls.stop_wanted.set())
+        await self._controls.stop_wanted.wait()
 
     async def stop(self) -> str | None:
         """Stop the node cleanly, unless it has already stopped. Returns None, or an error message if it failed."""
@@ -523,12 +581,9 @@ class Daemon:
         async def look_up() -> None:
             self._feed(await resolve(name, port))
 
-        task = self._loop.create_task(look_up())
-        # The event loop keeps only weak references to tasks, so hold the task until it is done.
-        self._lookups[task] = None
-        task.add_done_callback(self._lookups.pop)
+        self.context.backend.spawn(look_up())
 
-    def _ready_info(self) -> Ready:
+    def ready_info(self) -> Ready:
         """Returns the contents of `ready.json`."""
         machine = self.context.process
         listening = dialable_addresses(self._bound)
@@ -547,18 +602,16 @@ class Daemon:
         return self._api_ports.add_to(ready)
 
 
-def _handle_hangups(loop: asyncio.AbstractEventLoop, *, has_tls: bool) -> asyncio.Event:
-    """Let SIGHUP reopen the log. Returns an event that the signal sets."""
-    has_hangup = asyncio.Event()
+def _handle_hangups(loop: asyncio.AbstractEventLoop, reload_wanted: asyncio.Event, *, has_tls: bool) -> None:
+    """Let SIGHUP reopen the log and set `reload_wanted`."""
 
     def on_hangup() -> None:
         reopen_log()
-        has_hangup.set()
+        reload_wanted.set()
 
     # A node with TLS needs the signal under `nohup` too, to reload its certificate.
     if has_tls or unignored_signals([signal.SIGHUP]):
         loop.add_signal_handler(signal.SIGHUP, on_hangup)
-    return has_hangup
 
 
 def _warnings(settings: Settings, directory: DataDirectory) -> tuple[str, ...]:

@@ -26,4 +26,10 @@ def raise_descriptor_limit() -> int:
         except (OSError, ValueError):
             continue
         return wanted
+    return descriptor_limit()
+
+
+def descriptor_limit() -> int:
+    """Returns the limit in force, or `WANTED_DESCRIPTORS` if there is none."""
+    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return WANTED_DESCRIPTORS if soft == resource.RLIM_INFINITY else soft

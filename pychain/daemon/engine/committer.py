@@ -18,6 +18,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
+from pychain.daemon.stopping import join_pools
 from pychain.ledger.store import WritableStore
 from pychain.system.threads import set_os_thread_name
 
@@ -55,8 +56,7 @@ class Committer:
         """Cancel queued work, and wait for the running commit or maintenance step."""
         self._cancel_idle_timer()
         self.pool.shutdown(wait=False, cancel_futures=True)
-        # The wait runs on another thread, so that the event loop is not blocked by a long commit.
-        await asyncio.to_thread(self.pool.shutdown)
+        await join_pools(self.pool)
 
     def _cancel_idle_timer(self) -> None:
         if self._timer is not None:

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from concurrent.futures import ThreadPoolExecutor
 
+from pychain.daemon.stopping import join_pools
 from pychain.ledger.store import WritableStore
+from pychain.system.threads import set_os_thread_name
 
 KEPT_BLOCKS = 288
 """The number of recent blocks that are never pruned, like Bitcoin Core's MIN_BLOCKS_TO_KEEP.
@@ -26,6 +29,7 @@ class Pruner:
         self._store = store
         self._keep_bytes = keep_bytes
         self._next_height = 0
+        self._pool = ThreadPoolExecutor(1, "prune", set_os_thread_name)
         self._running: asyncio.Future[int] | None = None
 
     def on_new_tip(self, height: int) -> None:
@@ -35,15 +39,13 @@ class Pruner:
             return
         self._next_height = height + EVERY_BLOCKS
         loop = asyncio.get_running_loop()
-        self._running = loop.run_in_executor(None, self._store.prune, below, self._keep_bytes)
+        self._running = loop.run_in_executor(self._pool, self._store.prune, below, self._keep_bytes)
         self._running.add_done_callback(self._on_pruned)
 
     async def prune(self, below: int) -> None:
         """Delete the block files that hold only blocks below height `below`, regardless of the size limit."""
-        # `close` only waits for an automatic prune that is in progress. The pruner stays usable.
-        await self.close()
         if below > 0:
-            await asyncio.get_running_loop().run_in_executor(None, self._store.prune, below, 0)
+            await asyncio.get_running_loop().run_in_executor(self._pool, self._store.prune, below, 0)
 
     def _on_pruned(self, pruning: asyncio.Future[int]) -> None:
         """Log the result of a background prune."""
@@ -56,5 +58,4 @@ class Pruner:
 
     async def close(self) -> None:
         """Wait for a running prune."""
-        if self._running is not None:
-            await asyncio.wait([self._running])
+        await join_pools(self._pool)

@@ -22,6 +22,7 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
+from typing import TypeVar
 
 from pychain.api.meters import Distribution, Meters
 from pychain.base.errors import DecodeError
@@ -39,6 +40,7 @@ from pychain.consensus.semantic import (
 )
 from pychain.daemon.engine.committer import Committer
 from pychain.daemon.interpreter import ThreadTuning
+from pychain.daemon.stopping import join_pools
 from pychain.ledger.mempool.signature_cache import SignatureCache
 from pychain.ledger.store import Batch, DamagedBlockError, WritableStore
 from pychain.node.effects import ReadBlocks, VerifyBlocks
@@ -53,6 +55,8 @@ from pychain.node.inputs import (
 )
 from pychain.system.cpus import usable_cpus
 from pychain.system.threads import set_os_thread_name
+
+T = TypeVar("T")
 
 _log = logging.getLogger(__name__)
 
@@ -109,6 +113,7 @@ class Workers:
         self._python_stage_lock = threading.Lock()
         self._readers = ThreadPoolExecutor(READERS, "read", set_os_thread_name)
         self._prefetcher = ThreadPoolExecutor(1, "prefetch", set_os_thread_name)
+        self._others = ThreadPoolExecutor(None, "job", set_os_thread_name)
         self._committer = Committer(store, fail)
 
     def verify_blocks(self, effect: VerifyBlocks) -> None:
@@ -145,14 +150,20 @@ class Workers:
         """Read a raw block on a reader thread. Returns None if it is not stored. Raises OSError if it is damaged."""
         return await self._loop.run_in_executor(self._readers, self.read_body, block_hash)
 
+    async def run_in_thread(self, work: Callable[[], T]) -> T:
+        """Run any other slow work on a thread. It may use the store, because `close` waits for it."""
+        return await self._loop.run_in_executor(self._others, work)
+
     async def close(self) -> None:
-        """Cancel the jobs that have not started, and wait for the running ones."""
-        for pool in (self._verifiers, self._readers):
+        """Cancel the jobs that have not started, and wait for the running ones, even if this task is cancelled."""
+        pools = (self._verifiers, self._readers, self._others)
+        for pool in pools:
             pool.shutdown(wait=False, cancel_futures=True)
-        await self._committer.close()
-        # The prefetcher is shut down last, because a running verifier may still submit a job to it and wait.
-        for pool in (self._verifiers, self._readers, self._prefetcher):
-            await asyncio.to_thread(pool.shutdown)
+        try:
+            await self._committer.close()
+        finally:
+            # The prefetcher is shut down last, because a running verifier may still submit a job to it and wait.
+            await join_pools(*pools, self._prefetcher)
 
     # --- on the threads
 

@@ -29,8 +29,12 @@ def logged_kinds() -> list[type[Event]]:
 class EventLog:
     """Logs events, and reports how many lines the rate limit suppressed."""
 
-    def __init__(self, clock: Callable[[], int] = time.monotonic_ns) -> None:
-        """Create a log whose rate limit uses `clock`, which returns monotonic nanoseconds."""
+    def __init__(self, clock: Callable[[], int] = time.monotonic_ns, prefix: str = "") -> None:
+        """Create a log whose rate limit uses `clock`, which returns monotonic nanoseconds.
+
+        prefix: the text with which each line begins.
+        """
+        self._prefix = prefix
         self._clock = clock
         self._lines = TokenBucket(PEER_LINE_RATE, clock())
         self._suppressed = 0
@@ -46,4 +50,4 @@ class EventLog:
                     "%d lines about peers and their blocks were suppressed by the rate limit", self._suppressed
                 )
                 self._suppressed = 0
-        log_event(event)
+        log_event(event, self._prefix)

@@ -152,10 +152,10 @@ def _is_at(stream: TextIO, path: str) -> bool:
         return False
 
 
-def log_event(event: Event) -> None:
-    """Log an event. Its fields are added for the JSON format."""
+def log_event(event: Event, prefix: str = "") -> None:
+    """Log an event after `prefix`. Its fields are added for the JSON format."""
     level, text, fields = describe(event)
-    _log.log(level, "%s", text, extra={"fields": {"event": type(event).__name__, **fields}})
+    _log.log(level, "%s", prefix + text, extra={"fields": {"event": type(event).__name__, **fields}})
 
 
 def describe(event: Event) -> tuple[int, str, Fields]:
