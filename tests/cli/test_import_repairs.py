@@ -176,3 +176,12 @@ def test_store_without_any_block_file_starts_again_after_a_reindex(shell: Shell,
     assert shell.ok("chain", "reindex", "--allow-loss", "--json").json["height"] == 0
     shell.ok("chain", "import", export(datadir, blocks()[1:7]))
     assert_intact(datadir, blocks()[:7])
+
+
+def test_chain_of_another_network_leaves_a_new_directory_free_for_it(shell: Shell, datadir: Path) -> None:
+    new = datadir.with_name("new")
+    error = shell.fails(
+        EXIT_FAILURE, "chain", "import", export(datadir, blocks()[1:3]), "--datadir", str(new), "--network", "dev"
+    )
+    assert "not a chain of this network" in error
+    assert not new.exists()

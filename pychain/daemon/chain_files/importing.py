@@ -6,13 +6,13 @@ The file is read only a bounded amount ahead of the durable tip, so memory does 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO
 
 from pychain import native
 from pychain.api.meters import Meters
@@ -83,11 +83,14 @@ def import_chain(settings: Settings, path: Path, report: Callable[[Progress], No
     OSError if the directory cannot be used. The blocks before a damaged or invalid one stay imported.
     """
     with open_input(path, READ_BYTES) as source:
+        blocks = read_chain(source, settings.spec.genesis_hash, settings.spec.largest_block_bytes)
+        # The first block is read at once, so that a file of another network does not tie a new directory to this one.
+        chunks = _Chunks(itertools.chain(list(itertools.islice(blocks, 1)), blocks))
         directory = DataDirectory(settings.datadir)
         try:
             BATCH_TUNING.apply()
             with asyncio.Runner(loop_factory=loop_factory()) as runner:
-                imported = runner.run(_load(settings, source, os.fstat(source.fileno()).st_size, report))
+                imported = runner.run(_load(settings, chunks, os.fstat(source.fileno()).st_size, report))
             if settings.spec_text is not None:
                 directory.keep_spec(settings.spec_text)
             return imported
@@ -148,7 +151,7 @@ class Loader:
             raise ImportFailedError(f"the block after height {self.height} is refused: {why}")
 
 
-async def _load(settings: Settings, source: BinaryIO, file_bytes: int, report: Callable[[Progress], None]) -> Imported:
+async def _load(settings: Settings, chunks: _Chunks, file_bytes: int, report: Callable[[Progress], None]) -> Imported:
     """Start an engine, submit the file's blocks, and stop the engine.
 
     A damaged record raises ChainFileError only after the blocks before it are committed. Raises ImportFailedError if a
@@ -158,7 +161,6 @@ async def _load(settings: Settings, source: BinaryIO, file_bytes: int, report: C
         loader = Loader(settings, stack)
         driver, chain, store = loader.engine.driver, loader.engine.node.queries, loader.engine.store
         old_tip, mender = chain.tip, Mender(chain, store)
-        chunks = _Chunks(read_chain(source, settings.spec.genesis_hash, settings.spec.largest_block_bytes))
         mender.mend_genesis()
         refusal = None
         driver.feed(Start())
@@ -175,7 +177,7 @@ async def _load(settings: Settings, source: BinaryIO, file_bytes: int, report: C
         if failure := refusal or fault:
             raise ImportFailedError(failure + _describe_changes(done))
         if chunks.fault is not None:
-            before = f"; the blocks before it are imported, up to height {loader.height:,}" if chunks.read_bytes else ""
+            before = f"; the blocks before it are imported, up to height {loader.height:,}"
             raise ChainFileError(f"{chunks.fault}{before}{_describe_changes(done)}")
         report(Progress(loader.height, file_bytes, file_bytes))
         return done
