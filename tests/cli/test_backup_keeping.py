@@ -61,6 +61,9 @@ def saved(directory: Path, name: str) -> list[bytes]:
         (ANNA, BEN, 100, "another node's identity (node.key)"),
         ({"network.key": b'{"seed": "a"}'}, {"network.key": b'{"seed": "b"}'}, 100, "network.key"),
         ({"network.key": b'{"seed": "a"}'}, {"network.key": b'{"seed": "a", "p2p_port": 1}'}, 100, None),
+        ({"network.key": b'{"seed": "a"}'}, {"network.key.replaced": b'{"seed": "a"}'}, 100, None),
+        ({"network.key.replaced": b'{"seed": "a"}'}, {}, 100, "network.key.replaced"),
+        ({"api.key": b"a"}, {"api.key": b"b"}, 100, "api.key"),
         ({"member.key": b"?"}, {}, 100, "member.key"),
         ({"faucet.key": b"?"}, {}, 100, "faucet.key"),
         ({WALLET: b"of a newer release"}, {WALLET: wallet(0)}, 100, WALLET),
@@ -229,6 +232,8 @@ def test_key_file_that_does_not_decode_counts_as_damage(shell: Shell, name: str)
     assert Path("b.tar").read_bytes() == good
     assert sorted(map(str, Path().glob("b.tar*"))) == ["b.tar", "b.tar.damaged"]
     assert f"{name} was damaged" in shell.ok("restore", "b.tar.damaged", "--datadir", "new").out
+    doctor = shell("doctor", "--datadir", "node")
+    assert str(path) in doctor.out + doctor.err
 
 
 @pytest.mark.wide

@@ -1,4 +1,4 @@
-"""Checks of the data directory: permissions, signs of an unclean shutdown, and free disk space."""
+"""Checks of the data directory: permissions, keys, signs of an unclean shutdown, and free disk space."""
 
 from __future__ import annotations
 
@@ -6,10 +6,12 @@ import os
 import shutil
 import stat
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
 from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
+from pychain.daemon.backup.keys import find_damaged_keys
 from pychain.daemon.datadir import is_in_use
 from pychain.system.layout import READY_FILE, WALLETS_DIRECTORY
 
@@ -28,6 +30,7 @@ def check_files(directory: Path) -> Iterator[Finding]:
     else:
         yield _check_permissions(directory)
         yield _check_wallet_files(directory)
+        yield from _check_keys(directory)
         if (directory / READY_FILE).exists() and not is_in_use(directory):
             yield failed_finding(
                 "last run", "the node was killed, or the machine went down", "`pychain node` starts it again"
@@ -62,6 +65,15 @@ def _check_wallet_files(directory: Path) -> Finding:
         if path.stat().st_mode & _OTHERS:
             return failed_finding("wallets", f"others may read {path}", f"chmod 600 {path}")
     return ok_finding("wallets", f"{len(wallets)}, private" if wallets else "none")
+
+
+def _check_keys(directory: Path) -> Iterator[Finding]:
+    """Yields a finding for each key, wallet or manifest that does not decode."""
+    with suppress(OSError):  # `_check_permissions` reports a file that cannot be read
+        files = [*directory.iterdir(), *(directory / WALLETS_DIRECTORY).glob("*")]
+        for name in find_damaged_keys(directory, {str(path.relative_to(directory)) for path in files}):
+            advice = "copy it from a backup, which `pychain restore FILE --datadir spare` unpacks"
+            yield failed_finding("keys", f"{directory / name} is damaged", advice)
 
 
 def _check_disk_space(directory: Path) -> Finding:

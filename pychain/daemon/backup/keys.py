@@ -21,6 +21,8 @@ from pychain.system.layout import (
     MEMBER_FILE,
     NETWORK_KEY_FILE,
     NODE_KEY_FILE,
+    REPLACED_SUFFIX,
+    TLS_KEY_FILE,
     WALLETS_DIRECTORY,
 )
 from pychain.wallet.keystore import format as wallet_format
@@ -29,6 +31,7 @@ from pychain.wallet.keystore.files import Keystore
 
 MAX_KEY_FILE_BYTES: Final = wallet_format.MAX_FILE_BYTES
 
+_KEY_FILES: Final = (NODE_KEY_FILE, NETWORK_KEY_FILE, MEMBER_FILE, FAUCET_FILE, TLS_KEY_FILE)
 _END_BYTES: Final = 16
 _WALLET: Final = re.compile(rf"{WALLETS_DIRECTORY}/[^/.][^/]*\.json")
 
@@ -43,8 +46,8 @@ class _Secrets(msgspec.Struct):
 
 
 def is_key_file(name: str) -> bool:
-    """Returns True if a path in the data directory is that of a key or a wallet."""
-    return name in (NODE_KEY_FILE, NETWORK_KEY_FILE, MEMBER_FILE, FAUCET_FILE) or _WALLET.fullmatch(name) is not None
+    """Returns True if a path in the data directory is that of a key, a replaced key or a wallet."""
+    return name.removesuffix(REPLACED_SUFFIX) in _KEY_FILES or _WALLET.fullmatch(name) is not None
 
 
 def list_keys(name: str, content: bytes) -> dict[str, str]:
