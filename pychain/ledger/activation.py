@@ -24,6 +24,7 @@ from msgspec import Struct
 
 from pychain.base.errors import DecodeError
 from pychain.base.time import Now
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.consensus.accounts import ROW
@@ -42,7 +43,6 @@ from pychain.consensus.state import (
 from pychain.consensus.structure import check_rules_of_height
 from pychain.ledger.bodies import READ_BLOCKS, Bodies
 from pychain.ledger.entry import EntryBranch
-from pychain.ledger.events import Notice
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import InvalidBlock, Outcomes, TipChange
 from pychain.ledger.overlay import AccountLayer, Overlay
@@ -398,8 +398,6 @@ class Finality:
         self._tree = tree
         self._overlay = overlay
         self._outbox = outbox
-        self._warned_about: Entry | None = None
-        """The first block of the branch that the last warning was about."""
 
     def undo(self, entry: Entry) -> bytes | None:
         """Returns the account rows of an active block's undo record.
@@ -413,7 +411,7 @@ class Finality:
         except (DecodeError, DamagedStoreError):
             pass
         self._tree.finalize(entry)
-        self._publish_warning()
+        self._outbox.check_warnings()
         return None
 
     def allows(self, target: Entry) -> bool:
@@ -439,9 +437,10 @@ class Finality:
         """
         while not self.allows(self._tree.best_header):
             pass  # a refusal excludes that branch, so the tree has chosen a new best header
-        self._publish_warning()
+        if self._tree.best_excluded is not None:
+            self._outbox.check_warnings()
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[NodeWarning]:
         """Returns a warning for the operator if there is a heavier branch that the node cannot switch to."""
         missed = self._tree.best_excluded
         if missed is None:
@@ -452,16 +451,8 @@ class Finality:
             f"{fork.height}, but {why_final(fork.height + 1)}. This node stays on its own branch; to follow the other, "
             "sync again in an empty data directory"
         )
-        return [text]
-
-    def _publish_warning(self) -> None:
-        """Publish the warning about a heavier branch that cannot be followed, once for each branch."""
-        missed = self._tree.best_excluded
         # A branch is identified by its first block, so that a growing branch does not repeat the warning.
-        first = None if missed is None else missed.ancestor(self._tree.fork_point(self._tree.tip, missed).height + 1)
-        if first is not None and first is not self._warned_about:
-            self._outbox.publish(Notice("warning", *self.warnings()))
-        self._warned_about = first
+        return [NodeWarning(WarningCode.BRANCH_TOO_DEEP, text, key=missed.ancestor_hash(fork.height + 1))]
 
 
 def why_final(height: int) -> str:

@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.chain.block import Block
 from pychain.consensus.rules import Blame, RuleError
 from pychain.ledger.jobs import BlocksRead, BlocksVerified, ReadBlocks, VerifyBlocks
@@ -166,13 +167,14 @@ class Bodies:
         """Hashes of damaged bodies that have not been fetched again yet."""
         return tuple(self._in_repair)
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[NodeWarning]:
         """Returns a warning while a damaged body has not been fetched again."""
         heights = [entry.height for entry in map(self._tree.get, self._in_repair) if entry is not None]
         if not heights:
             return []
         others = ", and so are other blocks" if heights[1:] else ""
-        return [f"block {min(heights)} is damaged on the disk{others}. {NO_PEER_ADVICE}"]
+        text = f"block {min(heights)} is damaged on the disk{others}. {NO_PEER_ADVICE}"
+        return [NodeWarning(WarningCode.DAMAGED_BLOCK, text, is_logged=True)]  # `Ledger.repair` logs each block
 
     @property
     def verifying(self) -> int:

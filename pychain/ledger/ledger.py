@@ -99,8 +99,6 @@ class Ledger:
         self.overlay = overlay = Overlay(store)
         self.tree = tree = _load_tree(rulebook, store, overlay)
         self.stored_rules = StoredRules(tree, store, overlay)
-        for line in self.stored_rules.warnings():
-            outbox.publish(Notice("warning", line))
         self.suspects = SuspectBlocks(tree, outbox, self.stored_rules.broken_blocks())
         self.headers = HeaderIntake(tree, entropy, outcomes, deadlines)
         self.bodies = Bodies(tree, overlay, outbox, outcomes)

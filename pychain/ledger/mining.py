@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 from pychain.base.entropy import Random, exponential
 from pychain.base.time import NS, Now, earliest, seconds
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
 from pychain.consensus.upgrades import rules_at
@@ -113,14 +114,12 @@ class Mining:
     def start(self, now: Now) -> None:
         """Begin to mine, if a recipient is configured. Called when the node starts."""
         self._pace.on_tip_change(now)
-        if self.effort.must_catch_up:
-            self._outbox.publish(Notice("warning", WAITS_FOR_MEMBER))
-        elif self.effort.needs_peer:
+        if self.effort.needs_peer and not self.effort.must_catch_up:
             self.set_has_peer(False)
         self._wake(0)
 
-    def warnings(self) -> list[str]:
-        return [WAITS_FOR_MEMBER] if self.effort.must_catch_up else []
+    def warnings(self) -> list[NodeWarning]:
+        return [NodeWarning(WarningCode.MINING_WAITS, WAITS_FOR_MEMBER)] if self.effort.must_catch_up else []
 
     def on_first_catch_up(self) -> None:
         """End the wait of a restored node, because it now has all blocks of a peer."""

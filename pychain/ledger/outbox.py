@@ -13,12 +13,17 @@ class Outbox:
     def __init__(self) -> None:
         self.effects: list[Any] = []
         self._jobs = 0
+        self.must_check_warnings = False
 
     def emit(self, effect: object) -> None:
         self.effects.append(effect)
 
     def publish(self, event: object) -> None:
         self.effects.append(Publish(event))
+
+    def check_warnings(self) -> None:
+        """Report that a warning may have begun or ended. The node logs the new ones when it has handled its input."""
+        self.must_check_warnings = True
 
     def new_job(self) -> int:
         """Returns a new, unique job id."""

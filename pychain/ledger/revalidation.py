@@ -19,6 +19,7 @@ from typing import Final
 import msgspec
 
 from pychain.base.errors import ConfigError
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.chain.block import Block, decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import SHARED_TYPE
@@ -71,10 +72,10 @@ class StoredRules:
         self._cut = self.legacy.review_cut_branches(self._marked_invalid(self._record.cut))
         self._save()
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[NodeWarning]:
         """Returns a warning for each branch that the node has left because of its spec."""
         cut = [text for entry, text in self._cut if not self._tree.tip.descends_from(entry)]
-        return [*self._disconnected, *cut]
+        return [NodeWarning(WarningCode.BLOCKS_DISCONNECTED, text) for text in (*self._disconnected, *cut)]
 
     def broken_blocks(self) -> list[Entry]:
         """Returns the blocks with an invalid mark that neither the operator nor a change of the spec has set."""

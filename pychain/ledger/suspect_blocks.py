@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.chain.hashes import hash_hex
 from pychain.consensus.rules import Rule
-from pychain.ledger.events import Notice
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import InvalidBlock
 from pychain.ledger.store import Status
@@ -39,26 +39,24 @@ class SuspectBlocks:
         """Remember those of the blocks that failed a check of balances or sequences."""
         self._add([each.entry for each in invalid if each.error.rule in _RULES_OF_THE_STATE])
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[NodeWarning]:
         """Returns the warning about the heaviest suspect, if it has more work than the tip."""
-        return [
-            f"block {entry.height} ({hash_hex(entry.hash)}) has more work than the tip, but does not fit this node's "
-            "balances and sequences. If other nodes accept it, state/data.mdb is damaged: stop the node, and run "
-            "`pychain chain reindex`"
-            for entry in self._suspects()[:1]
-            if self._tree.weight(entry) > self._tree.weight(self._tree.tip)
-        ]
+        suspects = self._suspects()
+        if not suspects or self._tree.weight(suspects[0]) <= self._tree.weight(self._tree.tip):
+            return []
+        text = (
+            f"block {suspects[0].height} ({hash_hex(suspects[0].hash)}) has more work than the tip, but does not fit "
+            "this node's balances and sequences. If other nodes accept it, state/data.mdb is damaged: stop the node, "
+            "and run `pychain chain reindex`"
+        )
+        return [NodeWarning(WarningCode.SUSPECT_BLOCK, text, key="")]
 
     def _suspects(self) -> list[Entry]:
         """Returns the remembered blocks that are still known and invalid, the heaviest first."""
         return [entry for entry in map(self._tree.get, self._hashes) if entry is not None and entry.invalid]
 
     def _add(self, entries: list[Entry]) -> None:
-        """Remember blocks, and log the warning if it is new."""
         if entries:
-            was_warned = bool(self.warnings())
             heaviest = sorted([*self._suspects(), *entries], key=self._tree.weight, reverse=True)
             self._hashes = [entry.hash for entry in heaviest[:MAX_SUSPECTS]]
-            if not was_warned:
-                for line in self.warnings():
-                    self._outbox.publish(Notice("warning", line))
+            self._outbox.check_warnings()

@@ -12,6 +12,7 @@ from pychain.base.deadlines import Deadlines
 from pychain.base.entropy import Entropy, Random
 from pychain.base.networks import PACKAGED_NETWORKS
 from pychain.base.time import Now, seconds
+from pychain.base.warnings import NodeWarning, WarningBoard, WarningCode
 from pychain.ledger.effort import Effort
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mining import Mining, Pace
@@ -173,9 +174,6 @@ class Parts:
     def _is_mining_wanted(self, now: Now) -> bool:
         return self.mining.is_wanted(now)
 
-    def _mining_warnings(self) -> list[str]:
-        return self.mining.warnings()
-
     def _make_transfer_relay(self) -> None:
         """Create the parts that announce, request and relay transfers."""
         ledger, peers, hides = self.ledger, self.peers, not self._config.rulebook.spec.dev
@@ -220,11 +218,9 @@ class Parts:
         self.network_warnings = NetworkWarnings(
             self.ledger,
             self.peers,
-            self.upgrade_signalling,
             self.clocks,
             ask_headers=self.sync.ask_headers,
             mines=self._is_mining_wanted,
-            mining_warnings=self._mining_warnings,
             has_addresses=self._has_addresses_to_dial,
         )
 
@@ -390,7 +386,7 @@ class Parts:
         names = () if config.connect or config.connect_only else config.seeds
         self.seeds = Seeds(names, self.addresses, self.slots, peers, outbox, self.deadlines, proxied=config.proxied)
         self.commit_pace = CommitPace(ledger, self.sync)
-        self.blocks = BlockRequests(ledger, self.sync, pace)
+        self.blocks = BlockRequests(ledger, self.sync, pace, self.network_warnings.on_revert)
         self.requests = RequestHandlers(
             self.blocks,
             ledger,
@@ -405,8 +401,10 @@ class Parts:
             tables=self.tables,
             proxied=config.proxied,
         )
+        self.warnings = self._list_warnings()
         self.queries = Queries(
             ledger,
+            self.warnings,
             self.network_warnings,
             self.mining,
             self.sync,
@@ -417,9 +415,30 @@ class Parts:
             self.relays,
             peers,
             self.app_digests,
-            self.refusals,
             self.roster,
             self.clocks,
             self.attendance,
             self.tables.keys,
         )
+
+    def _list_warnings(self) -> WarningBoard:
+        """Returns the board with every source of the node's warnings."""
+        board = WarningBoard(
+            self.ledger.stored_rules.warnings,
+            self.ledger.finality.warnings,
+            self.ledger.suspects.warnings,
+            self.ledger.bodies.warnings,
+            self.tables.warnings,
+            self.sync.targets.warnings,
+            self.network_warnings.legacy_peers.warnings,
+            lambda: [
+                NodeWarning(WarningCode.OTHER_RULES, t, is_logged=True) for t in self.upgrade_signalling.warnings()
+            ],
+            self.clocks.warnings,
+            self.network_warnings.warnings,
+            self.mining.warnings,
+            self.refusals.warnings,
+        )
+        if self.roster is not None:
+            board.add(self.roster.warnings)
+        return board

@@ -6,7 +6,7 @@ who queries the node afterwards sees it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from pychain.base.errors import DecodeError
@@ -51,7 +51,10 @@ class BlockRequests:
         ledger: Ledger,
         sync: SyncManager,
         pace: Pace,
+        on_revert: Callable[[Now], None],
     ) -> None:
+        """`on_revert` is called when blocks have been forgotten."""
+        self._on_revert = on_revert
         self._ledger = ledger
         self._tree = ledger.tree
         self._sync = sync
@@ -294,6 +297,7 @@ class BlockRequests:
         self._ledger.commits.forget(request.count)
         self._ledger.headers.restart()
         self._sync.outage.forget_peers()
+        self._on_revert(now)
         self._sync.replan()
         self._awaiting_chain[request_id] = None
 

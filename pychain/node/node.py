@@ -78,6 +78,7 @@ class Node:
         self._parts = parts = Parts(config, store, entropy)
         self._ledger = parts.ledger
         self.queries = parts.queries
+        self.warning_board = parts.warnings
         # Every message needs these, so they are cached here to save an attribute lookup each.
         self._transfers = parts.ledger.transfers
         self._protocol, self._peers, self._outbox = parts.protocol, parts.peers, parts.outbox
@@ -149,7 +150,16 @@ class Node:
             self._fail(str(error))
         if self._peers.unsealed:
             self._peers.flush()
+        if self._outbox.must_check_warnings:
+            self._publish_warnings()
         return self._outbox.pop_effects()
+
+    def _publish_warnings(self) -> None:
+        """Publish a notice for each warning that has begun since the last check."""
+        self._outbox.must_check_warnings = False
+        if not self._stopped:
+            for line in self._parts.warnings.pop_log_lines():
+                self._outbox.publish(Notice("warning", line))
 
     def deadline(self) -> int | None:
         """Returns the monotonic time in ns at which the node needs a `Tick`, or None if it needs none.
@@ -186,6 +196,8 @@ class Node:
         if outcomes:
             if outcomes.tips:
                 self._update_hello()
+                if parts.warnings.seen:  # a new tip can end a warning
+                    self._outbox.check_warnings()
             parts.network_warnings.on_outcomes(outcomes, now)
             parts.upgrade_signalling.on_outcomes(outcomes, now)
             parts.gossip.on_outcomes(outcomes, now)
@@ -217,8 +229,8 @@ class Node:
     def _on_start(self, _: Start, now: Now) -> None:
         """Load the saved tables, and start sync, mining and peer discovery."""
         parts, config = self._parts, self.config
-        for notice in parts.tables.load(now):
-            parts.outbox.publish(Notice("warning", notice))
+        parts.tables.load(now)
+        parts.outbox.check_warnings()
         self._update_hello()
         self._ledger.finality.check_best_header()
         parts.sync.schedule_requests()

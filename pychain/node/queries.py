@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Literal
 from msgspec import Struct
 
 from pychain.base.time import Now
+from pychain.base.warnings import NodeWarning, WarningBoard
 from pychain.chain.spec import ChainSpec
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.state import Account
@@ -35,7 +36,6 @@ from pychain.p2p.discovery.external import ExternalAddress
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
 from pychain.p2p.health.clocks import PeerClocks
 from pychain.p2p.health.network_warnings import NetworkWarnings, SyncProblem
-from pychain.p2p.health.refusals import RefusalWarnings
 from pychain.p2p.messages import AppDigest, MemberReport
 from pychain.p2p.misbehaviour import Ban, Misbehaviour, Offence
 from pychain.p2p.netaddress import NetAddress
@@ -83,6 +83,7 @@ class Queries:
     def __init__(
         self,
         ledger: Ledger,
+        warning_board: WarningBoard,
         network_warnings: NetworkWarnings,
         mining: Mining,
         sync: SyncManager,
@@ -93,7 +94,6 @@ class Queries:
         relays: Relays | None,
         peers: Peers,
         app_digests: AppDigestManager | None,
-        refusals: RefusalWarnings,
         roster: Roster | None,
         clocks: PeerClocks,
         attendance: Attendance | None,
@@ -102,6 +102,7 @@ class Queries:
         self.idempotency_keys = idempotency_keys
         self._ledger = ledger
         self._tree = ledger.tree
+        self._warning_board = warning_board
         self._network_warnings = network_warnings
         self._mining = mining
         self._sync = sync
@@ -112,7 +113,6 @@ class Queries:
         self._relays = relays
         self._peers = peers
         self._app_digests = app_digests
-        self._refusals = refusals
         self._roster = roster
         self._clocks = clocks
         self._attendance = attendance
@@ -219,17 +219,11 @@ class Queries:
 
     def warnings(self) -> list[str]:
         """Returns the current warnings for the operator about the chain and the connections, one line each."""
-        parts = (
-            self._ledger.stored_rules,
-            self._ledger.finality,
-            self._ledger.suspects,
-            self._ledger.bodies,
-            self._sync,
-            self._network_warnings,
-            self._refusals,
-            self._roster,
-        )
-        return [line for part in parts if part is not None for line in part.warnings()]
+        return [each.text for each in self.coded_warnings()]
+
+    def coded_warnings(self) -> list[NodeWarning]:
+        """Returns the same warnings with their codes."""
+        return self._warning_board.current()
 
     def peer_outage(self) -> str | None:
         """Returns the name of the current outage (see `pychain.p2p.blocks.outage`), or None if there is none."""

@@ -11,6 +11,7 @@ import msgspec
 from pychain.base.errors import DecodeError
 from pychain.base.formats import NewerFormatError
 from pychain.base.time import NS, Now
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mempool.intake import TransferIntake
 from pychain.ledger.outcomes import Outcomes
@@ -99,16 +100,23 @@ class Tables:
         """Whether the timer has saved in this turn, which then does not count as activity."""
         self._next_full_save_ns = 0
         """When addresses and the running time are saved too."""
+        self._unreadable: list[str] = []
         self._wake = ledger.deadlines.add(self)
 
-    def load(self, now: Now) -> list[str]:
-        """Load all tables, and return warnings. A table that cannot be read starts empty."""
+    def load(self, now: Now) -> None:
+        """Load all tables. A table that cannot be read starts empty."""
         self._next_save_ns = now.mono_ns + SAVE_INTERVAL_NS
         self._next_full_save_ns = self._next_save_ns  # a new node has learned the first ones by then
         self._wake(self._next_save_ns)
         tables: dict[str, Table] = {**self._tables, _LOCAL: self.local, **self._pool}
         notices = [notice for name, table in tables.items() for notice in self._load(name, table)]
-        return notices + self._key_table.load() + self.local.recover(now)
+        self._unreadable = notices + self._key_table.load() + self.local.recover(now)
+
+    def warnings(self) -> list[NodeWarning]:
+        """Returns a warning for each table that could not be read at the start."""
+        # A decoder's error may quote what it has read, such as a peer's address.
+        public = "a stored table could not be read at the start. The log has the details"
+        return [NodeWarning(WarningCode.UNREADABLE_TABLE, text, public) for text in self._unreadable]
 
     def _load(self, name: str, table: Table) -> Iterator[str]:
         """Load a table and the backups of it that an older version made.

@@ -26,8 +26,8 @@ def test_warning_lasts_over_a_restart_until_the_tip_has_as_much_work(damaged: Ac
     # Each `connect` restarts the ledger. The first run receives the blocks, and the second only reads the store.
     for new_blocks in ([block_with_payments, empty_block], []):
         (warning,) = connect(store, new_blocks).suspects.warnings()
-        assert warning.startswith("block 1 ")
-        assert "pychain chain reindex" in warning
+        assert warning.text.startswith("block 1 ")
+        assert "pychain chain reindex" in warning.text
 
     # Another block 1 gives the tip as much work as the refused block has.
     competitor = Blocks("genesis - b1", NETWORK)["b1"]

@@ -47,8 +47,9 @@ def describe_lost_tables(old: Salvage, state: Path, rulebook: Rulebook) -> list[
     store.advance()
     for number, segment in FileLog(state).segments().items():
         store.transfer_log.append(number, segment)
-    warnings = Tables(Ledger(rulebook, store, SystemEntropy()), {}, {}).load(Now(0, 0))
-    return [_KEYS_LOST] if warnings else []
+    tables = Tables(Ledger(rulebook, store, SystemEntropy()), {}, {})
+    tables.load(Now(0, 0))
+    return [_KEYS_LOST] if tables.warnings() else []
 
 
 def needs_old_headers(old: Salvage, chain: Queries) -> bool:

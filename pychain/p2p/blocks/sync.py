@@ -104,7 +104,7 @@ class SyncManager(Manager):
         self._lacking: dict[int, Source] = {}
         """The peers that have reported a block as missing, or sent a wrong body for it."""
         self._headers = HeaderSync(wire, view, self._peers, self._busy)
-        self._targets = Targets(view, self._peers, self._timeout_ns)
+        self.targets = Targets(view, self._peers, self._timeout_ns)
         self.outage = PeerOutage(view, self._peers.values())
         view.transfers.expiry.on_wake = self._on_wake
         self._hashes_allowed = TokenBucket(limits.WANT_BLOCKS_PACE, 0)
@@ -379,15 +379,11 @@ class SyncManager(Manager):
         """Number of pending block requests."""
         return len(self._asked)
 
-    def warnings(self) -> list[str]:
-        """Returns a warning if no peer delivers the blocks of the heaviest known branch, or else an empty list."""
-        return self._targets.warnings()
-
     def replan(self) -> None:
         """Discard the download plan and schedule a new one, because the needed blocks or their sources have changed."""
         self._plan.clear()
         self._plan_is_stale = True
-        self._targets.reconsider()
+        self.targets.reconsider()
         self._headers.reconsider()
         self.schedule_requests()
 
@@ -413,12 +409,12 @@ class SyncManager(Manager):
         """Choose the branch to download, drop the plan if the branch changed, and call `on_synced` if the sync has
         ended.
         """
-        before = self._targets.target
-        self._targets.update(now)
-        if self._targets.target is not before:
+        before = self.targets.target
+        self.targets.update(now)
+        if self.targets.target is not before:
             self._plan.clear()
             self._plan_is_stale = True
-        if self._targets.is_stalled:
+        if self.targets.is_stalled:
             self._headers.ask_unknown(now)
         was_behind, self._was_behind = self._was_behind, self._view.is_behind()
         if was_behind and not self._was_behind:
@@ -429,7 +425,7 @@ class SyncManager(Manager):
 
         Returns None if nothing is due.
         """
-        due_ns = earliest(self._headers.deadline(), self._targets.deadline(), self._allowed_ns)
+        due_ns = earliest(self._headers.deadline(), self.targets.deadline(), self._allowed_ns)
         if self._retry_timers.live:
             due_ns = earliest(due_ns, self._retry_timers.deadline())
         for source in self._busy.values():
@@ -522,7 +518,7 @@ class SyncManager(Manager):
             return False
         others = [each for each in self._peers.values() if each is not slow and each.peer.is_open]
         # Blocks of another branch give way to any peer, because they use up the limit on blocks in flight.
-        target = self._targets.target
+        target = self.targets.target
         if self._view.is_on_chain(oldest, self._view.best_header() if target is None else target.hash):
             others = [each for each in others if self._is_on_chain_of(each, oldest) and each.may_have(oldest)]
         if any(each.may_outpace(size, now.mono_ns) for each in others):
@@ -537,7 +533,7 @@ class SyncManager(Manager):
             return
         # These blocks are outside the plan: competing branches, damaged stored blocks, and the first missing block of
         # each stalled branch.
-        unplanned = (*self._competing, *self._view.damaged_blocks(), *self._targets.probes)
+        unplanned = (*self._competing, *self._view.damaged_blocks(), *self.targets.probes)
         if not (unplanned or self._plan or self._plan_is_stale):  # everything is requested already
             return
         # Backpressure: while verification lags behind, more downloads would only pile up in memory.
@@ -632,7 +628,7 @@ class SyncManager(Manager):
             reach = 0
             for tip in source.tips:
                 if tip not in reaches:
-                    reaches[tip] = self._view.common_height(tip, self._targets.target)
+                    reaches[tip] = self._view.common_height(tip, self.targets.target)
                 reach = max(reach, reaches[tip])
             # While rounds are rate-limited (`_allowed_ns` is set), only idle peers get requests.
             if reach >= height and source.has_room and not (source.in_flight and self._allowed_ns is not None):
@@ -658,7 +654,7 @@ class SyncManager(Manager):
 
     def _plan_window(self) -> None:
         """Fill the plan with the next window of missing blocks on the target branch."""
-        target = self._targets.target
+        target = self.targets.target
         window = self._view.missing_blocks(_WINDOW, target)
         self._plan = list(reversed(window))
         # If the window stops short of the branch's last header, there is more to plan once it is used up.

@@ -16,9 +16,9 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from pychain.base.time import NS, Now, earliest
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.chain.hashes import hash_hex
 from pychain.ledger.entry import Entry
-from pychain.ledger.events import Notice
 from pychain.ledger.ledger import BEHIND_BLOCKS, Ledger
 from pychain.p2p.blocks.sources import Source
 
@@ -79,7 +79,9 @@ class Targets:
         self.target, self.probes, self.is_stalled, self._due_ns = None, [], False, None
         if not tree.outweighs_tip(tree.best_header):
             self._awaited.clear()
-            self._withheld, self._ledger.is_withheld = None, False
+            self._ledger.is_withheld = False
+            if self._withheld is not None:
+                self._set_withheld(None)
             return
         best = followed = self._describe_branch(tree.best_header, now)
         self.is_stalled = self._is_stalled(best, now)
@@ -109,7 +111,7 @@ class Targets:
         """
         return self._due_ns
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[NodeWarning]:
         """Returns a warning if no peer delivers the blocks of the heaviest known branch, or else an empty list."""
         if self._withheld is None or self._withheld.first_missing is None:
             return []
@@ -119,13 +121,13 @@ class Targets:
             f"block {first.height} ({hash_hex(first.hash)}). The peers that sent them may have left, follow other "
             "rules, or have pruned the block. This node follows the best chain that it can get"
         )
-        return [text]
+        return [NodeWarning(WarningCode.BLOCKS_WITHHELD, text, key=first.hash)]
 
     def _set_withheld(self, branch: _Branch | None) -> None:
-        """Record the branch whose blocks are withheld, or None, and log a warning once for each missing block."""
+        """Record the branch whose blocks are withheld, or None."""
         before, self._withheld = self._withheld, branch
-        if branch is not None and (before is None or before.first_missing is not branch.first_missing):
-            self._ledger.outbox.publish(Notice("warning", *self.warnings()))
+        if (before and before.first_missing) is not (branch and branch.first_missing):
+            self._ledger.outbox.check_warnings()
 
     def _describe_branch(self, last: Entry, now: Now) -> _Branch:
         """Describe the branch that ends at `last`, and start the clock of its first missing block if that is new."""

@@ -18,6 +18,7 @@ from msgspec import Struct
 
 from pychain.base.text import format_offset
 from pychain.base.time import NS, Now, seconds, wall_time
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.ledger.events import Notice
 from pychain.p2p.connections.peer import Peer, name_peer
 from pychain.p2p.connections.peers import Peers
@@ -85,9 +86,14 @@ class PeerClocks(Manager):
     def handlers(self) -> Mapping[type[Fields], Handler]:
         return {Clock: self._on_clock}
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[NodeWarning]:
         """Returns a warning if at least half of the votes are against our clock."""
-        return [] if self._verdict is None else [self._verdict.describe()]
+        verdict = self._verdict
+        return [] if verdict is None else [NodeWarning(WarningCode.CLOCK, verdict.describe(), key=verdict.is_tie)]
+
+    def forget_verdict(self) -> None:
+        """End the warning without waiting for the next vote. Call this only if no peer is left."""
+        self._verdict = None
 
     def offset_s(self, peer_id: int, now: Now) -> int | None:
         """Returns the seconds by which a peer's clock is ahead of ours, or None if either clock is frozen."""
@@ -149,6 +155,7 @@ class PeerClocks(Manager):
             self._own_epoch, self._must_announce = epoch, True
             if epoch is None:
                 self._verdict = None
+                self._peers.outbox.check_warnings()
             if self._vote_ns is None:
                 self._announce(now)
             self.on_change(None, now)
@@ -205,8 +212,8 @@ class PeerClocks(Manager):
         self._verdict = verdict
         if verdict is None and before is not None and self._epochs:
             publish(Notice("info", "this machine's clock now agrees with most of its peers' clocks"))
-        elif verdict is not None and (before is None or before.is_tie != verdict.is_tie):
-            publish(Notice("warning", verdict.describe()))
+        if verdict != before:
+            self._peers.outbox.check_warnings()
         if verdict is None or verdict.is_tie:
             self._log_members(now)
 

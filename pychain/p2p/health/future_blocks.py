@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 
 from pychain.base.text import format_offset
 from pychain.base.time import NS, Now
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.chain.spec import ChainSpec
 from pychain.consensus.rules import Rule
-from pychain.ledger.events import Notice
 from pychain.ledger.outcomes import HeaderList, Outcomes
 from pychain.p2p.connections.peer import name_peer
 from pychain.p2p.connections.peers import Peers
@@ -46,9 +46,11 @@ class FutureBlocks:
         self._clocks = clocks
         self._ask_headers = ask_headers
         self._refusals: dict[int, _Refusal] = {}
+        self._first = ("", 0)
+        """The peer whose block has begun the present warning, and the monotonic time of that refusal."""
         clocks.on_change = self._on_clock_change
 
-    def warnings(self, now: Now) -> list[str]:
+    def warnings(self, now: Now) -> list[NodeWarning]:
         """Returns a warning if blocks are refused, which says whose clock to check."""
         refused = self._refused(now)
         if not refused:
@@ -59,7 +61,9 @@ class FutureBlocks:
         else:
             remedy = "Most peers agree with this machine, so the sender's clock is wrong. See `pychain peers list`"
         reason = f"because they are dated {ahead} this machine's clock"
-        return [f"blocks from peers are refused as too new, {reason}. {remedy}"]
+        text = f"blocks from peers are refused as too new, {reason}. {remedy}"
+        sender, key = self._first
+        return [NodeWarning(WarningCode.BLOCKS_TOO_NEW, text, log_text=f"{sender}: {text}", key=key)]
 
     def is_stuck(self, now: Now) -> bool:
         """Whether blocks are refused that may be the network's, and not only those of peers with wrong clocks."""
@@ -89,11 +93,10 @@ class FutureBlocks:
         refused = headers.headers[-1 if headers.is_presync else headers.checked]
         if peer is None or refused.time <= now.wall_s + self._max_future_s + MARGIN_S:
             return
-        was_reported = bool(self._refused(now))
+        if not self._refused(now):
+            self._first = (name_peer(peer.peer_id, peer.member), now.mono_ns)
+            self._peers.outbox.check_warnings()
         self._refusals[peer.peer_id] = _Refusal(refused.time, now.mono_ns)
-        if not was_reported:
-            for line in self.warnings(now):
-                self._peers.outbox.publish(Notice("warning", f"{name_peer(peer.peer_id, peer.member)}: {line}"))
 
     def forget_peer(self, peer_id: int) -> None:
         self._refusals.pop(peer_id, None)

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from pychain.base.time import Now, seconds
-from pychain.ledger.events import Notice
+from pychain.base.warnings import HIDDEN, NodeWarning, WarningCode
 from pychain.ledger.ledger import Ledger
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.connections.peers import Peers
@@ -46,12 +46,18 @@ class LegacyPeers:
         self._wake = wake
         self._older: dict[str, _OldPeer] = {}
         """The peers with old versions, by host."""
+        self._hosts_seen = 0
         self._expiry: Timers[str] = Timers()
         self._goodbye_dials: dict[NetAddress, None] = {}
         """The addresses that are being dialled only to deliver a goodbye."""
 
-    def warnings(self) -> list[str]:
-        return [self._old_peers_warning()] if self._older else []
+    def warnings(self) -> list[NodeWarning]:
+        """Returns the warning that lists the peers with old versions. Each further host makes it a new warning."""
+        if not self._older:
+            return []
+        text = "peers run an older version, which cannot connect to this one: {}. Update them"
+        named = ", ".join([f"{older.where} ({older.agent})" for older in self._older.values()])
+        return [NodeWarning(WarningCode.OLD_PEERS, text.format(named), text.format(HIDDEN), key=self._hosts_seen)]
 
     def on_hello_refused(self, peer: Peer, hello: Hello, now: Now) -> None:
         """Remember and warn about a peer whose hello was refused, if the reason was its old version."""
@@ -63,14 +69,10 @@ class LegacyPeers:
                 self._forget(next(iter(self._older)))
             where = host if peer.inbound else peer.address.host_port
             self._older[host] = _OldPeer(where, printable(hello.agent, SHOWN_AGENT))
-            self._outbox.publish(Notice("warning", self._old_peers_warning()))
+            self._hosts_seen += 1
+            self._outbox.check_warnings()
         self._expiry.set(host, now.mono_ns + OLDER_NS)
         self._wake(now.mono_ns + OLDER_NS)
-
-    def _old_peers_warning(self) -> str:
-        """Returns the warning that lists the peers with old versions."""
-        named = ", ".join([f"{older.where} ({older.agent})" for older in self._older.values()])
-        return f"peers run an older version, which cannot connect to this one: {named}. Update them"
 
     def pop_goodbye_dial(self, address: NetAddress) -> bool:
         """Returns True if `address` was dialled only to deliver a goodbye, and forgets that dial."""

@@ -1,8 +1,6 @@
-"""Warnings that this node is cut off from others: the best chain needs a newer pychain version, peers run an older
-version, or the node has no peer. It also collects the warnings about clocks, blocks from the future and deep
+"""Warnings that this node is cut off from others: the best chain needs a newer pychain version, or the node has no
+peer. The manager also passes events to the owners of the warnings about old peers, blocks from the future and deep
 reorganisations.
-
-The API may show warnings to anyone, so those of a closed network name no member and no address. The log does.
 """
 
 from __future__ import annotations
@@ -13,18 +11,16 @@ from typing import Final, Literal
 from msgspec import Struct
 
 from pychain.base.time import Now, earliest, seconds
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.chain.hashes import hash_hex
-from pychain.ledger.events import Notice
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.outcomes import Outcomes
-from pychain.ledger.tree import Entry
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.connections.peers import Peers
 from pychain.p2p.health.clocks import PeerClocks
 from pychain.p2p.health.deep_reorganisations import DeepReorganisations
 from pychain.p2p.health.future_blocks import FutureBlocks
 from pychain.p2p.health.legacy_peers import LegacyPeers
-from pychain.p2p.health.upgrade_signalling import UpgradeSignalling
 from pychain.p2p.manager import Manager
 from pychain.p2p.netaddress import NetAddress
 
@@ -47,14 +43,6 @@ MINES_ALONE: Final = (
 )
 
 
-def _needs_update_warning(first: Entry) -> str:
-    """Returns the warning that the best chain needs a newer pychain version, starting at block `first`."""
-    return (
-        f"the chain with most work needs a newer pychain, from block {first.height} ({hash_hex(first.hash)}) on: "
-        "update this node, and the network's chain spec. Until then it stays on the chain that it can check"
-    )
-
-
 class _Interruption(Struct, frozen=True):
     """The time at which a node that was alone got a peer, with its next check and its warning until then."""
 
@@ -64,25 +52,22 @@ class _Interruption(Struct, frozen=True):
 
 
 class NetworkWarnings(Manager):
-    """Keeps the warnings and logs each one once."""
+    """Tracks whether this node is alone, and names the most fundamental reason to doubt its chain."""
 
     def __init__(
         self,
         ledger: Ledger,
         peers: Peers,
-        upgrade_signalling: UpgradeSignalling,
         clocks: PeerClocks,
         *,
         ask_headers: Callable[[int, Now], None],
         mines: Callable[[Now], bool],
-        mining_warnings: Callable[[], list[str]],
         has_addresses: Callable[[], bool],
     ) -> None:
         """Create the manager.
 
         ask_headers: requests the headers of a peer again.
         mines: returns whether this node or an external miner is mining on this node's chain.
-        mining_warnings: returns a warning while the miner of a restored node waits for a member.
         has_addresses: returns whether this node has any address to dial.
         """
         self._tree = ledger.tree
@@ -94,32 +79,30 @@ class NetworkWarnings(Manager):
         self._now = Now(0, 0)
         """The time of the latest tick or block, because queries do not pass a time."""
         self._has_addresses = has_addresses
-        self._upgrade_signalling = upgrade_signalling
         self._mines = mines
-        self._mining_warnings = mining_warnings
         self._has_had_peer = False
         self._failed_dial = ""
         """The latest dial that failed since this node had a peer, as text for the log."""
-        self._warned_block: Entry | None = None
-        """The first block that needs a newer pychain version, as of the last such warning."""
         self.legacy_peers = LegacyPeers(ledger, peers, self.wake)
         self._alone_ns: int | None = None
         """When to check whether this node is alone, or None while it has peers."""
         self._alone_warning: str | None = None
+        self._alone_since_ns = 0
         self._interrupted: _Interruption | None = None
 
-    def warnings(self) -> list[str]:
-        """Returns one line for each current warning, including those about upgrades."""
-        lines = (
-            [] if self._tree.first_needing_newer is None else [_needs_update_warning(self._tree.first_needing_newer)]
-        )
-        lines += self.legacy_peers.warnings()
-        lines += self._upgrade_signalling.warnings()
-        lines += self._clocks.warnings()
-        lines += self._future_blocks.warnings(self._now)
-        lines += self._reorganisations.warnings(self._now)
-        lines += self._mining_warnings()
-        return lines if self._alone_warning is None else [*lines, self._alone_warning]
+    def warnings(self) -> list[NodeWarning]:
+        """Returns the warnings of this manager, and those of its parts that depend on the time."""
+        warnings = [*self._future_blocks.warnings(self._now), *self._reorganisations.warnings(self._now)]
+        if (first := self._tree.first_needing_newer) is not None:
+            text = (
+                f"the chain with most work needs a newer pychain, from block {first.height} ({hash_hex(first.hash)}) "
+                "on: update this node, and the network's chain spec. Until then it stays on the chain that it can check"
+            )
+            warnings.insert(0, NodeWarning(WarningCode.NEEDS_UPDATE, text))
+        if (alone := self._alone_warning) is not None:
+            key = (alone, self._alone_since_ns)
+            warnings.append(NodeWarning(WarningCode.NO_PEERS, alone, log_text=alone + self._failed_dial, key=key))
+        return warnings
 
     def sync_problem(self) -> SyncProblem | None:
         """Returns the most fundamental reason to doubt this node's chain, or None."""
@@ -138,16 +121,22 @@ class NetworkWarnings(Manager):
     # --- the chain
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
-        """Log refused blocks, deep reorganisations, and a best chain that needs a newer pychain version."""
+        """Notice refused blocks, deep reorganisations, and a best chain that needs a newer pychain version."""
         if not (outcomes.headers or outcomes.invalid or outcomes.tips):
             return
         self._now = now
         self._future_blocks.on_outcomes(outcomes, now)
         self._reorganisations.on_outcomes(outcomes, now)
-        beyond = self._tree.first_needing_newer
-        if beyond is not None and beyond is not self._warned_block:
-            self._warned_block = beyond
-            self._outbox.publish(Notice("warning", _needs_update_warning(beyond)))
+        if self._tree.first_needing_newer is not None:
+            self._outbox.check_warnings()
+
+    def on_revert(self, now: Now) -> None:
+        """End the warnings that `dev_revert` makes untrue. It has forgotten blocks, and turned networking off."""
+        self._reorganisations.on_revert()
+        self._clocks.forget_verdict()
+        self._has_had_peer, self._alone_warning, self._interrupted = False, None, None
+        self._schedule_check(now)
+        self._outbox.check_warnings()
 
     # --- peers
 
@@ -192,7 +181,8 @@ class NetworkWarnings(Manager):
             self._schedule_check(now)
             before, self._alone_warning = self._alone_warning, self._choose_alone_warning(now)
             if self._alone_warning not in (None, before):
-                self._outbox.publish(Notice("warning", f"{self._alone_warning}{self._failed_dial}"))
+                self._alone_since_ns = now.mono_ns
+                self._outbox.check_warnings()
 
     def _choose_alone_warning(self, now: Now) -> str | None:
         """Returns the warning for a node without peers, or None if it may be the whole network."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from pychain.base.time import Now, seconds
-from pychain.ledger.events import Notice
+from pychain.base.warnings import HIDDEN, NodeWarning, WarningCode
 from pychain.ledger.outbox import Outbox
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.manager import Manager
@@ -35,12 +35,17 @@ class RefusalWarnings(Manager):
         """The peer that last sent each code."""
         self._expiry: Timers[str] = Timers()
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[NodeWarning]:
         """Returns one line for each kind of refusal."""
-        return [self._warning(code) for code in self._refused_by]
-
-    def _warning(self, code: str) -> str:
-        return _WARNINGS[code].format(self._refused_by[code].host_port)
+        return [
+            NodeWarning(
+                WarningCode.MEMBERSHIP_REFUSED,
+                _WARNINGS[code].format(address.host_port),
+                _WARNINGS[code].format(HIDDEN),
+                key=code,
+            )
+            for code, address in self._refused_by.items()
+        ]
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         """Withdraw a warning if the node that caused it accepts us now."""
@@ -49,22 +54,22 @@ class RefusalWarnings(Manager):
             for code in [code for code, address in self._refused_by.items() if address == peer.address]:
                 del self._refused_by[code]
                 self._expiry.cancel(code)
+                self._outbox.check_warnings()
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         """Record a refusal, unless it comes from an unknown peer that has dialled us only to send it."""
         goodbye = peer.goodbye_received
         if goodbye is None or goodbye.code not in _WARNINGS or (peer.inbound and peer.hello is None):
             return
-        is_new = goodbye.code not in self._refused_by
         self._refused_by[goodbye.code] = peer.listen_address or peer.address
         self._expiry.set(goodbye.code, now.mono_ns + REMEMBERED_NS)
         self.wake(now.mono_ns + REMEMBERED_NS)
-        if is_new:
-            self._outbox.publish(Notice("warning", self._warning(goodbye.code)))
+        self._outbox.check_warnings()
 
     def poll(self, now: Now) -> None:
         for code in self._expiry.due(now.mono_ns):
             del self._refused_by[code]
+            self._outbox.check_warnings()
 
     def deadline(self) -> int | None:
         return self._expiry.deadline()

@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from pychain.base.errors import ConfigError
 from pychain.base.time import Now, seconds
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.ledger.events import Notice
 from pychain.p2p.connections.peer import Peer
@@ -85,16 +86,17 @@ class Roster(Manager):
     def handlers(self) -> Mapping[type[Fields], Handler]:
         return {Manifest: self._on_manifest}
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[NodeWarning]:
         """Returns the current warnings for the operator."""
-        lines = [] if self.manifest.spec_text == self._running_spec_text else [SPEC_AWAITS_RESTART]
+        is_running = self.manifest.spec_text == self._running_spec_text
+        warnings = [] if is_running else [NodeWarning(WarningCode.SPEC_AWAITS_RESTART, SPEC_AWAITS_RESTART)]
         if self.manifest.has_conflict:
-            lines.append(CONFLICT)
-        problems = {problem: None for each in self.manifest.all for problem in each.parts.problems}
-        return lines + [
-            f"in the manifest, {problem} and counts as empty: update pychain, or ask the administrator to sign it again"
-            for problem in problems
-        ]
+            warnings.append(NodeWarning(WarningCode.MANIFEST, CONFLICT))
+        # The description of a malformed part may quote a member's name.
+        text = "in the manifest, {} and counts as empty: update pychain, or ask the administrator to sign it again"
+        for problem in {problem: None for each in self.manifest.all for problem in each.parts.problems}:
+            warnings.append(NodeWarning(WarningCode.MANIFEST, text.format(problem), text.format("a part is malformed")))
+        return warnings
 
     # --- peers
 
@@ -184,14 +186,12 @@ class Roster(Manager):
 
     def _adopt(self, manifest: ManifestSet) -> None:
         """Save the changed manifests, disconnect revoked members, and send the others what they lack."""
-        outbox, previous, warned = self._peers.outbox, self.manifest, self.warnings()
+        outbox, previous = self._peers.outbox, self.manifest
         self.manifest = manifest
         outbox.emit(SaveManifest(manifest))
         self._ours.named |= encode_ids(manifest.by_id)
         outbox.publish(Notice("info", _describe_change(previous, manifest)))
-        for line in self.warnings():
-            if line not in warned:
-                outbox.publish(Notice("warning", line))
+        outbox.check_warnings()
         for peer_id, name in list(self.members.items()):
             if name in manifest.revoked:
                 self._remove_member(peer_id)

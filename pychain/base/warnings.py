@@ -1,0 +1,106 @@
+"""Warnings: conditions of a node that need its operator, and that last until they are mended.
+
+The part that knows a condition owns its code, and has a method `warnings` that describes the present state. It does
+not log. A `WarningBoard` lists these methods, and the log, the API and the metrics all read it. The node has a board
+for its chain and its peers (`node/assembly.py`), and the process has one for everything else.
+
+A new code needs a row in docs/operations/README.md and a case in tests/api/test_warning_codes.py.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from enum import StrEnum
+from typing import Final
+
+from msgspec import Struct
+
+HIDDEN: Final = "(hidden)"
+"""What a public text has in place of an address, a member's name, a path, or a text that may contain one."""
+
+
+class WarningCode(StrEnum):
+    """The kinds of warnings. Programs and alert rules depend on the values, so a value never changes."""
+
+    # the chain
+    REORGANISATION = "reorganisation"
+    BLOCKS_WITHHELD = "blocks-withheld"
+    BRANCH_TOO_DEEP = "branch-too-deep"
+    BLOCKS_DISCONNECTED = "blocks-disconnected"
+    NEEDS_UPDATE = "needs-update"
+    # mining
+    NO_BLOCKS = "no-blocks"
+    BLOCKS_TOO_FAST = "blocks-too-fast"
+    MINING_WAITS = "mining-waits"
+    # peers
+    NO_PEERS = "no-peers"
+    CLOCK = "clock"
+    BLOCKS_TOO_NEW = "blocks-too-new"
+    OLD_PEERS = "old-peers"
+    OTHER_RULES = "other-rules"
+    SHARED_IDENTITY = "shared-identity"
+    # closed networks
+    MEMBERSHIP_REFUSED = "membership-refused"
+    MANIFEST = "manifest"
+    SPEC_AWAITS_RESTART = "spec-awaits-restart"
+    SPEC_UNUSED = "spec-unused"
+    STRATUM_OPEN = "stratum-open"
+    # damage
+    DAMAGED_BLOCK = "damaged-block"
+    SUSPECT_BLOCK = "suspect-block"
+    WRONG_BALANCES = "wrong-balances"
+    UNREADABLE_TABLE = "unreadable-table"
+    # the machine
+    CORE_MISSING = "core-missing"
+    CORE_FAULT = "core-fault"
+    UNSAFE_DATADIR = "unsafe-datadir"
+    ADDRESS_LOST = "address-lost"
+    CERTIFICATE = "certificate"
+    # applications
+    APP_STALLED = "app-stalled"
+    APP_NOT_LOADED = "app-not-loaded"
+    APP_CHANGED = "app-changed"
+    APP_DIFFERS = "app-differs"
+
+
+class NodeWarning(Struct, frozen=True):
+    """One warning.
+
+    text: one line for the operator, with the remedy.
+    public_text: the line for readers who may not see who is connected, or None if `text` gives nothing away.
+    log_text: the line for the log, if that says more than `text`.
+    key: identifies the warning among those of its code, if its text changes while it lasts. The default is the text.
+    is_logged: whether the event that caused the warning has its own line in the log, so that no other is needed.
+    """
+
+    code: WarningCode
+    text: str
+    public_text: str | None = None
+    log_text: str | None = None
+    key: object = None
+    is_logged: bool = False
+
+
+WarningSource = Callable[[], Iterable[NodeWarning]]
+
+
+class WarningBoard:
+    """A list of sources of warnings, and the record of which warnings have been logged."""
+
+    def __init__(self, *sources: WarningSource) -> None:
+        self._sources = list(sources)
+        self.seen: dict[tuple[WarningCode, object], NodeWarning] = {}
+        """The warnings at the last call of `pop_log_lines`."""
+
+    def add(self, *sources: WarningSource) -> None:
+        self._sources += sources
+
+    def current(self) -> list[NodeWarning]:
+        """Returns the present warnings of all sources."""
+        return [warning for source in self._sources for warning in source()]
+
+    def pop_log_lines(self) -> list[str]:
+        """Returns a line for each warning that was absent at the previous call. The caller must log them."""
+        before = self.seen
+        self.seen = {(each.code, each.text if each.key is None else each.key): each for each in self.current()}
+        return [each.log_text or each.text for key, each in self.seen.items() if not (key in before or each.is_logged)]
