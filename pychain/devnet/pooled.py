@@ -2,11 +2,14 @@
 
 Each node takes a snapshot of its empty chain before its first test, and reverts to it after every test. A node that
 cannot revert, because it was killed or has lost the snapshot, is restarted with an empty data directory.
+
+The relay cannot remove a link, so it still has the links of earlier tests. They stay cut, and `links` hides them.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -16,7 +19,7 @@ import msgspec
 
 from pychain.client import Call, ClientError, RefusedError
 from pychain.devnet.errors import DevnetError
-from pychain.devnet.links import Link, Quality, heal
+from pychain.devnet.links import Link, Quality
 from pychain.devnet.network import KILL_TIMEOUT_S, Devnet, DevnetNode, Plan
 from pychain.devnet.record import NodeRecord, change_record
 from pychain.devnet.stores import remove_stores
@@ -39,8 +42,10 @@ class PooledDevnet(Devnet):
         super().__init__(plan)
         self._snapshots: dict[int, int] = {}
         """The id of each node's snapshot of its empty chain."""
-        self._dialled: dict[tuple[int, int], Link] = {}
-        """The links that their dialling node currently has as a manual peer."""
+        self._log_sizes: dict[int, int] = {}
+        """The size of each node's log before its first test."""
+        self.pairs: set[tuple[int, int]] = set()
+        """The topology of the current test, with the lower index first in each pair."""
         self._known: dict[tuple[int, int], Link] = {}
         """A copy of the relay's links. It stays accurate because no other process changes them."""
 
@@ -62,35 +67,57 @@ class PooledDevnet(Devnet):
         self._known = {link.nodes: link for link in after}
         return after
 
+    async def links(self) -> list[Link]:
+        """Returns the links of the current test, so that `heal`, `partition` and `restart` affect no others."""
+        return [link for link in self._known.values() if link.nodes in self.pairs]
+
     async def shape(self, quality: Quality, pairs: Sequence[tuple[int, int]] | None = None) -> None:
         """Like `Devnet.shape`, but ignore pairs without a link, because a random topology has different links for each
         seed.
         """
         if pairs is not None:
-            pairs = [pair for pair in pairs if (min(pair), max(pair)) in self._known]
+            pairs = [pair for pair in pairs if (min(pair), max(pair)) in self.pairs]
         await super().shape(quality, pairs)
 
     async def connect(self, pairs: Links, count: int) -> None:
-        """Connect exactly these pairs of the first `count` nodes over healthy links, and wait until the connections are
-        up.
+        """Begin a test: connect exactly these pairs of the first `count` nodes over healthy links, and wait until the
+        connections are up.
         """
-        for node in self.nodes:
-            if node.index not in self._snapshots:
-                self._snapshots[node.index] = await node.client.call("dev_snapshot", result=int)
-        healthy = heal(self._known.values())
-        new = [Link(*pair, target=self.nodes[pair[0]].p2p) for pair in pairs if pair not in self._known]
-        if new or healthy != list(self._known.values()):
-            await self._set_and_record_links([*healthy, *new])
-        for pair in [pair for pair in self._dialled if pair not in pairs]:
-            link = self._dialled.pop(pair)
-            await self.nodes[link.other].client.call("addnode", link.dialled, "remove")
-        added = [self._known[pair] for pair in pairs if pair not in self._dialled]
-        await self._dial(added)
-        self._dialled.update((link.nodes, link) for link in added)
-        degrees = Counter(index for pair in pairs for index in pair)
+        self.pairs = set(pairs)
+        wanted = [self._planned_link(pair) for pair in dict.fromkeys([*self._known, *pairs])]
+        if wanted != list(self._known.values()):
+            async with self._locked():
+                await self._revive_relay()
+                await self._set_and_record_links(wanted)
         for index in range(count):  # in ascending order, because the lower node of each pair must be listening
-            await self.nodes[index].client.call("setnetworkactive", True)
-        await self._until_connected(degrees)
+            await self._lend(self.nodes[index])
+        await self._until_connected(Counter(index for pair in pairs for index in pair))
+
+    def _planned_link(self, pair: tuple[int, int]) -> Link:
+        """Returns the relay's settings for a pair. The link is cut unless the pair is in the topology."""
+        port = self._known[pair].port if pair in self._known else 0
+        return Link(*pair, target=self.nodes[pair[0]].p2p, port=port, cut=pair not in self.pairs)
+
+    async def _lend(self, node: DevnetNode) -> None:
+        """Prepare a clean node for a test: drop the log lines and manual peers of earlier tests, and let it dial."""
+        log = node.process.log.path
+        if node.index not in self._snapshots:
+            self._snapshots[node.index] = await node.client.call("dev_snapshot", result=int)
+        # The node appends to the file, so it continues at the new end.
+        if node.index in self._log_sizes:
+            os.truncate(log, self._log_sizes[node.index])
+        else:
+            self._log_sizes[node.index] = log.stat().st_size
+        wanted = [link.dialled for link in await self.links() if link.other == node.index]
+        # The node is asked, because an earlier test may have called `addnode` itself.
+        present = [each["addednode"] for each in await node.client.call("getaddednodeinfo")]
+        for address in present:
+            if address not in wanted:
+                await node.client.call("addnode", address, "remove")
+        for address in wanted:
+            if address not in present:
+                await node.client.call("addnode", address, "add")
+        await node.client.call("setnetworkactive", True)
 
     async def _until_connected(self, degrees: Counter[int]) -> None:
         """Wait until each node has at least `degrees[index]` peers. Raises DevnetError on timeout."""
@@ -149,8 +176,6 @@ class PooledDevnet(Devnet):
         """Delete the data directory of a stopped node and start the node again."""
         async with self._locked():
             self._snapshots.pop(node.index, None)
+            self._log_sizes.pop(node.index, None)
             remove_stores(node.process.datadir)
             await self._start_again(node)
-        # The new process has no manual peers, so `connect` must add them again.
-        for pair in [pair for pair in self._dialled if pair[1] == node.index]:
-            del self._dialled[pair]
