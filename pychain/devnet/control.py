@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import tempfile
-import time
 from collections.abc import Collection, Iterable
 from pathlib import Path
 
@@ -43,13 +42,13 @@ class RelayProcess(Process):
 
     async def ready(self, directory: Path) -> None:
         """Wait until the relay accepts commands. Raises DevnetError if it exits or the start times out."""
-        give_up = time.monotonic() + START_TIMEOUT_S
+        give_up = asyncio.get_running_loop().time() + START_TIMEOUT_S
         while True:
             try:
                 await set_links(directory)
                 return
             except DevnetError:
-                if not self.is_running or time.monotonic() > give_up:
+                if not self.is_running or asyncio.get_running_loop().time() > give_up:
                     raise DevnetError(f"the relay of {directory} does not run: {self.describe_exit()}") from None
             await asyncio.sleep(_POLL_S)
 

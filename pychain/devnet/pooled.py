@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
@@ -121,10 +120,10 @@ class PooledDevnet(Devnet):
 
     async def _until_connected(self, degrees: Counter[int]) -> None:
         """Wait until each node has at least `degrees[index]` peers. Raises DevnetError on timeout."""
-        give_up = time.monotonic() + CONNECT_TIMEOUT_S
+        give_up = asyncio.get_running_loop().time() + CONNECT_TIMEOUT_S
         for index, degree in degrees.items():
             while await self.nodes[index].client.call("getconnectioncount", result=int) < degree:
-                if time.monotonic() > give_up:
+                if asyncio.get_running_loop().time() > give_up:
                     raise DevnetError(f"node{index} is not connected after {CONNECT_TIMEOUT_S:g} s")
                 await asyncio.sleep(_POLL_S)
 

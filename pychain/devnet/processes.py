@@ -10,7 +10,6 @@ import asyncio
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -116,9 +115,9 @@ class Process:
     async def pause(self) -> None:
         """Send SIGSTOP and wait until the process is paused or has exited. Raises DevnetError on timeout."""
         self.identity.send(signal.SIGSTOP)
-        give_up = time.monotonic() + PAUSE_TIMEOUT_S
+        give_up = asyncio.get_running_loop().time() + PAUSE_TIMEOUT_S
         while self.is_running and not self.identity.is_paused:
-            if time.monotonic() > give_up:
+            if asyncio.get_running_loop().time() > give_up:
                 raise DevnetError(f"process {self.identity.pid} does not pause")
             await asyncio.sleep(_POLL_S)
 
@@ -128,9 +127,9 @@ class Process:
 
     async def wait(self, timeout_s: float) -> bool:
         """Wait until the process has exited. Returns False on timeout."""
-        give_up = time.monotonic() + timeout_s
+        give_up = asyncio.get_running_loop().time() + timeout_s
         while self.is_running:
-            if time.monotonic() > give_up:
+            if asyncio.get_running_loop().time() > give_up:
                 return False
             await asyncio.sleep(_POLL_S)
         return True
@@ -198,8 +197,8 @@ class NodeProcess(Process):
 
         Raises DevnetError with its last log line if it exits or times out.
         """
-        give_up = time.monotonic() + timeout_s
-        while time.monotonic() < give_up:
+        give_up = asyncio.get_running_loop().time() + timeout_s
+        while asyncio.get_running_loop().time() < give_up:
             is_running = self.is_running  # read first, so a node that got ready and then exited counts as ready
             ready = self.read_ready_file()
             if ready is not None:

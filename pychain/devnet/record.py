@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import os
-import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -144,9 +143,9 @@ async def exclusive(directory: Path) -> AsyncIterator[None]:
     """
     lock = open_internal(directory / EXCLUSIVE_LOCK_FILE, os.O_RDWR)
     try:
-        give_up = time.monotonic() + EXCLUSIVE_TIMEOUT_S
+        give_up = asyncio.get_running_loop().time() + EXCLUSIVE_TIMEOUT_S
         while not _try_lock(lock):
-            if time.monotonic() > give_up:
+            if asyncio.get_running_loop().time() > give_up:
                 raise DevnetError(f"another command is still changing the devnet in {directory}")
             await asyncio.sleep(_POLL_S)
         yield

@@ -3,23 +3,56 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import threading
+import time
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
 T = TypeVar("T")
 
 
+def steady_s() -> float:
+    """Returns the seconds of a monotonic clock that keeps running when freezegun stops `time.monotonic`."""
+    return time.clock_gettime(time.CLOCK_MONOTONIC)
+
+
+def check_not_forked(owner_pid: int) -> None:
+    """Raises RuntimeError in a forked child of the process that owns some nodes, because a fork copies no threads."""
+    if os.getpid() != owner_pid:
+        raise RuntimeError(
+            f"these nodes belong to process {owner_pid}, and cannot be used in its forked child: give the child "
+            "node.url and node.login, or start its own nodes with pychain.testing.network()"
+        )
+
+
+class _SteadyLoop(asyncio.SelectorEventLoop):
+    """An event loop whose timers also fire while a test has frozen the time."""
+
+    def time(self) -> float:
+        return steady_s()
+
+
 class LoopThread:
     """Runs an asyncio event loop in a daemon thread until `close` is called."""
 
     def __init__(self) -> None:
-        self._loop = asyncio.new_event_loop()
+        self.owner_pid = os.getpid()
+        """The process in which the thread runs."""
+        self._loop = _SteadyLoop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="pychain-testing", daemon=True)
         self._thread.start()
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        """Run `coroutine` on the loop and block until it returns. It is cancelled if the caller is interrupted."""
+        """Run `coroutine` on the loop and block until it returns. It is cancelled if the caller is interrupted.
+
+        Raises RuntimeError in a forked child.
+        """
+        try:
+            check_not_forked(self.owner_pid)
+        except RuntimeError:
+            coroutine.close()
+            raise
         future = asyncio.run_coroutine_threadsafe(coroutine, self._loop)
         try:
             return future.result()

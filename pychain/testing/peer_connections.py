@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import socket
-import time
 from collections.abc import Callable
 from typing import Protocol
 
@@ -17,6 +16,7 @@ from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.system.entropy import SystemEntropy
 from pychain.system.sockets import disable_delay
+from pychain.testing.loop import steady_s
 from pychain.testing.sim_server.world_lock import WorldLock
 
 HANDSHAKE_S = 30.0
@@ -72,9 +72,9 @@ class SocketConnection:
 
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         """Receive and decrypt bytes until `condition()` is true. Returns False on timeout or if the connection ends."""
-        give_up = time.monotonic() + timeout_s
+        give_up = steady_s() + timeout_s
         while not condition():
-            if time.monotonic() > give_up or not self._is_open:
+            if steady_s() > give_up or not self._is_open:
                 return False
             self._socket.settimeout(POLL_S)
             try:

@@ -13,7 +13,7 @@ from pychain.devnet.links import Quality
 from pychain.devnet.pooled import PooledDevnet
 from pychain.testing.errors import UnansweredError
 from pychain.testing.listening import listen
-from pychain.testing.loop import LoopThread
+from pychain.testing.loop import LoopThread, check_not_forked, steady_s
 from pychain.testing.runtime import CALL_TIMEOUT_S, Runtime, Tip
 
 if TYPE_CHECKING:
@@ -85,22 +85,23 @@ class RealNetwork(Runtime):
         return self._devnet.nodes[node].process.log.last_lines(lines)
 
     def is_awake(self, node: int) -> bool:
+        check_not_forked(self._loop.owner_pid)  # in a child, the parent's processes would seem to have ended
         return self._devnet.nodes[node].is_awake
 
     # --- time
 
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         """Poll `condition` at growing intervals until it is true. Returns False on timeout."""
-        give_up, pause_s = time.monotonic() + timeout_s, FIRST_POLL_S
+        give_up, pause_s = steady_s() + timeout_s, FIRST_POLL_S
         while not condition():
-            if time.monotonic() > give_up:
+            if steady_s() > give_up:
                 return False
             time.sleep(pause_s)
             pause_s = min(2 * pause_s, MAX_POLL_S)
         return True
 
     def now_s(self) -> float:
-        return time.monotonic()
+        return steady_s()
 
     def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
@@ -151,6 +152,7 @@ class RealNetwork(Runtime):
             self._restore_offset(node)
 
     def _is_running(self, node: int) -> bool:
+        check_not_forked(self._loop.owner_pid)
         return self._devnet.nodes[node].process.is_running
 
     def close(self) -> None:

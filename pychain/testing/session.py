@@ -7,9 +7,7 @@ from __future__ import annotations
 
 import os
 import shutil
-import tempfile
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -21,13 +19,13 @@ from pychain.daemon.settings import load_spec
 from pychain.devnet.network import Plan
 from pychain.devnet.pooled import PooledDevnet
 from pychain.devnet.programs import PLAIN, detect_features, write_plain_spec
-from pychain.devnet.stores import remove_stores
 from pychain.devnet.topology import Links, Topology, links_of
 from pychain.system.files import make_directory
 from pychain.system.networks import find_network
-from pychain.testing.loop import LoopThread
+from pychain.testing.loop import LoopThread, check_not_forked
 from pychain.testing.networks import Network
 from pychain.testing.real import RealNetwork
+from pychain.testing.run_directory import RunDirectory
 from pychain.testing.runtime import World, resolve_world
 
 if TYPE_CHECKING:
@@ -38,10 +36,6 @@ if TYPE_CHECKING:
     from pychain.testing.netview.recording import Recording
     from pychain.testing.report import Report
     from pychain.testing.schedule import Schedule
-
-MEMORY = Path("/dev/shm")
-"""A file system in memory, used if it exists. The data of test nodes need not be durable."""
-_PREFIX = "pychain-testing-"
 
 AppSource = str | os.PathLike[str] | tuple[str | os.PathLike[str], Mapping[str, object]]
 """An application's file or version directory, alone or with other values for some of its constants."""
@@ -59,7 +53,8 @@ class Session:
 
     def __init__(self) -> None:
         self._loop: LoopThread | None = None
-        self._directory: Path | None = None
+        self._owner_pid = os.getpid()
+        self._directory: RunDirectory | None = None
         self._dev_specs: dict[str, tuple[str, ChainSpec]] = {}
         """The results of `_dev_spec`."""
         self._free: dict[_PoolKey, list[PooledDevnet]] = {}
@@ -87,9 +82,11 @@ class Session:
         apps: the applications that every node runs. See `network`.
         closed: make the nodes members of a closed network.
 
-        Raises ValueError if the world or topology is invalid.
+        Raises ValueError if the world or topology is invalid, and RuntimeError for real nodes in a forked child.
         """
         world = resolve_world(world)
+        if world == "real":
+            check_not_forked(self._owner_pid)
         spec, rules = self._dev_spec(os.fspath(spec))
         links = links_of(topology, count, seed)
         admin = _new_administrator(spec, rules, seed, links) if closed else None
@@ -149,8 +146,8 @@ class Session:
     def _own_directory(self) -> Path:
         """Returns the session's temporary directory, which is created on first use."""
         if self._directory is None:
-            self._directory = _new_directory()
-        return self._directory
+            self._directory = RunDirectory()
+        return self._directory.path
 
     def _release(self, devnet: PooledDevnet, count: int, files: _AppFiles, free: list[PooledDevnet] | None) -> None:
         """Reset the first `count` nodes of a devnet and return it to the pool `free`.
@@ -158,6 +155,8 @@ class Session:
         The devnet is stopped instead if it has no pool, or if the test has changed the file of an application.
         """
         assert self._loop is not None
+        if os.getpid() != self._owner_pid:  # the parent of this forked child still uses the nodes
+            return
         if free is None or not all(_read_app_versions(path) == old for path, old in files):
             self._stop(devnet)
         else:
@@ -200,14 +199,16 @@ class Session:
         return devnet
 
     def close(self) -> None:
-        """Stop all nodes and remove their files."""
+        """Stop all nodes and remove their files. Does nothing in a forked child."""
+        if os.getpid() != self._owner_pid:
+            return
         if self._loop is not None:
             for devnet in [*self._all]:
                 self._stop(devnet)
             self._loop.close()
         if self._directory is not None:
-            with suppress(OSError):
-                remove_stores(self._directory)
+            self._directory.remove()
+            self._directory = None
 
 
 def _new_administrator(spec: str, rules: ChainSpec, seed: int, links: Links) -> Administrator:
@@ -239,17 +240,6 @@ def _read_app_versions(path: str) -> object:
         return None
 
 
-def _new_directory() -> Path:
-    """Create a temporary directory for this process, and remove those that killed test runs have left behind."""
-    parent = MEMORY if os.access(MEMORY, os.W_OK) else Path(tempfile.gettempdir())
-    for left in parent.glob(f"{_PREFIX}*"):
-        pid = left.name.removeprefix(_PREFIX).partition("-")[0]
-        with suppress(OSError):  # another run may be removing it at this moment
-            if pid.isdecimal() and left.stat().st_uid == os.getuid() and not _process_exists(int(pid)):
-                remove_stores(left)
-    return Path(tempfile.mkdtemp(prefix=f"{_PREFIX}{os.getpid()}-", dir=parent))
-
-
 def _with_programs(plan: Plan, programs: Mapping[int, str]) -> Plan:
     """Returns `plan` with some nodes run by other installations.
 
@@ -264,18 +254,6 @@ def _with_programs(plan: Plan, programs: Mapping[int, str]) -> Plan:
     file = plan.directory / "plain.toml"
     write_plain_spec(plan.network, file)
     return replace(plan, network=str(file), options=(*plan.options, PLAIN), programs=examined)
-
-
-def _process_exists(pid: int) -> bool:
-    """Returns True if a process with this id exists, even one of another user."""
-    try:
-        # Signal 0 only checks that the process exists. Nothing is sent.
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    except PermissionError:
-        return True
-    return True
 
 
 class NetworkContext:

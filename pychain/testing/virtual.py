@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 import secrets
 import time
 from collections import deque
@@ -342,7 +343,7 @@ class VirtualNetwork(Runtime):
 
     def close(self) -> None:
         """Stop the nodes' HTTP servers, if any were started."""
-        if self._loop is not None:
+        if self._loop is not None and self._loop.owner_pid == os.getpid():
             for site in self._sites.values():
                 self._loop.run(site.close())
             self._loop.close()

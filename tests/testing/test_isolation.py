@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
+import multiprocessing
+import os
+import tempfile
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
+from typing import Any
 
 import pytest
 
-from pychain.testing import Network
+from pychain.testing import Network, WaitError, network
+from pychain.testing.puppet import puppet
+from pychain.testing.run_directory import RunDirectory
+from pychain.testing.runtime import World
 from pychain.testing.session import Session
 
 
@@ -51,3 +59,68 @@ def test_reused_node_has_no_log_lines_of_an_earlier_test(session: Session) -> No
     with session.network(1) as net:
         assert net[0].log
         assert "reorganised" not in net[0].log
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("world", ["real", "virtual"])
+@pytest.mark.parametrize("tick_s", [0, 100], ids=["frozen", "jumping"])
+def test_kit_works_under_freezegun(world: World, tick_s: int) -> None:
+    freezegun = pytest.importorskip("freezegun")
+    with freezegun.freeze_time("2024-03-01", auto_tick_seconds=tick_s), network(2, world=world) as net:
+        shop = net[1].wallet("shop")
+        net[0].wallet(0).send(shop, 500)
+        net[0].mine()
+        net[1].restart()
+        net.wait_converged()
+        assert shop.balance() == 500
+        with puppet(net[0]) as peer:
+            peer.say("ping", 1)
+            assert peer.until("pong")
+        with pytest.raises(WaitError):
+            net.wait(lambda: False, 0.01)
+
+
+@pytest.mark.wide
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_forked_child_gets_an_error_and_leaves_the_nodes_to_its_parent(session: Session) -> None:
+    def use_nodes() -> None:
+        for use in (net[0].mine, net[0].kill, net.heal, lambda: session.network(1)):
+            with pytest.raises(RuntimeError, match="forked child"):
+                use()
+        net.close()
+        session.close()
+
+    with session.network(1) as net:
+        net[0].mine()
+        child = multiprocessing.get_context("fork").Process(target=use_nodes, daemon=True)
+        child.start()
+        child.join(60)
+        child.kill()
+        assert child.exitcode == 0
+        net[0].restart()
+        assert net[0].tip.height == 1
+
+
+def test_run_removes_only_the_directories_that_no_run_has_locked(tmp_path: Path) -> None:
+    alive = RunDirectory(tmp_path)
+    abandoned, of_old_version = tmp_path / "pychain-testing-run-killed", tmp_path / "pychain-testing-99999999-x"
+    (abandoned / "devnet0").mkdir(parents=True)
+    of_old_version.mkdir()
+    RunDirectory(tmp_path).remove()
+    assert set(tmp_path.iterdir()) == {alive.path, of_old_version}
+    alive.remove()
+
+
+def test_run_replaces_a_directory_that_was_removed_before_it_was_locked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def create_and_lose(**arguments: Any) -> str:
+        monkeypatch.undo()
+        path: str = tempfile.mkdtemp(**arguments)
+        os.rmdir(path)
+        return path
+
+    monkeypatch.setattr(tempfile, "mkdtemp", create_and_lose)
+    directory = RunDirectory(tmp_path)
+    assert directory.path.is_dir()
+    directory.remove()
