@@ -12,6 +12,7 @@
  *     kernels                                     the kernel in use
  *     hash, batch, merkle, search (hashing.h)     hashing and searching, on any kernel
  *     dispatch                                    tests the kernels and chooses one
+ *     turns, idle                                 searching on the fastest kernel, and at idle priority
  *
  * The layers in ed25519/ are: scalar, sha512; portable, avx2, ifma (ed25519.h); verify; selftest; helpers; signatures,
  * which tests the kernels and chooses one; transfers. Of the other files, shared and transactions use hash, and
@@ -34,13 +35,16 @@ size_t pychain_init(void);
 /* Returns the name of usable kernel `index` (best first), such as "sha256:shani", or NULL past the end. */
 const char *pychain_kernel_name(size_t index);
 
-/* Return the name of the kernel in use, and of the kernel for searches with several versions, which may be another
- * form. */
+/* Return the name of the kernel for searches with one version, and for searches with several. Unless they are forced,
+ * these are the kernels that were the fastest in the latest measurement. */
 const char *pychain_kernel_in_use(void);
 const char *pychain_rolling_kernel_in_use(void);
 
-/* Use these kernels from now on, in all threads. Returns 0, or -1 if no usable kernel has one of the names. */
+/* Force these kernels from now on, in all threads. Returns 0, or -1 if no usable kernel has one of the names. */
 int pychain_kernel_use(const char *name, const char *rolling);
+
+/* Undo pychain_kernel_use, so that searches follow the measured rates of the kernels again. */
+void pychain_kernel_release(void);
 
 typedef struct {
     double cycle_ns;    /* nanoseconds of thread time per cycle */
@@ -68,7 +72,7 @@ void pychain_sha256d_records(uint8_t *out, const uint8_t *data, size_t size, siz
  * made to fill an odd level), else 0; the root is written in both cases. */
 int pychain_merkle_root(uint8_t root[32], const uint8_t *leaves, size_t count, uint8_t *scratch);
 
-enum { PYCHAIN_MAX_VERSIONS = 64 };
+enum { PYCHAIN_MAX_VERSIONS = 64, PYCHAIN_SEARCH_NS = 250000000 };
 
 typedef struct {
     uint32_t nonce;
@@ -84,10 +88,19 @@ typedef struct {
  * (1 to PYCHAIN_MAX_VERSIONS; the version and nonce of `header` itself are ignored). Writes the combinations whose
  * double hash, read as a little-endian integer, is at most `target` (little-endian too), ordered by nonce and then by
  * version. The search stops at the end of the range, after `room` >= 1 hits, or soon after the byte at `stop` becomes
- * non-zero. `stop` may be NULL. Several versions cost less per hash than one, because they share part of the work. */
+ * non-zero. `stop` may be NULL. Several versions cost less per hash than one, because they share part of the work.
+ *
+ * The search also returns after about PYCHAIN_SEARCH_NS, so that its caller can handle signals. It has then tried
+ * hashes / version_count nonces, and at least one. */
 pychain_search_result pychain_search(pychain_hit *hits, size_t room, const uint8_t header[80], const uint32_t *versions,
                                      size_t version_count, const uint8_t target[32], uint64_t start, uint64_t count,
                                      const uint8_t *stop);
+
+/* Like pychain_search with room for one hit, but the caller waits while a new thread searches at idle priority. Writes
+ * that thread's CPU time to `cpu_ns`. If no thread can be created, the caller searches, and `cpu_ns` is -1. */
+pychain_search_result pychain_search_idle(pychain_hit *hit, int64_t *cpu_ns, const uint8_t header[80],
+                                          const uint32_t *versions, size_t version_count, const uint8_t target[32],
+                                          uint64_t start, uint64_t count, const uint8_t *stop);
 
 /* Kernel selection for Ed25519 verification by ZIP-215. These functions work like those for SHA-256 above, with names
  * such as "ed25519:ifma". A compiler without 128-bit integers builds no kernel. Then the name in use is NULL, and the

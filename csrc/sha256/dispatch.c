@@ -1,9 +1,6 @@
-/* Kernel selection. Kernels are detected and self-tested once, and the best is chosen. A caller can choose another by
- * name. */
-#define _POSIX_C_SOURCE 200809L /* clock_gettime */
-
+/* Kernel selection. Kernels are detected and self-tested once, and the best is chosen until turns.c measures
+ * them again. A caller can force another by name. */
 #include <string.h>
-#include <time.h>
 
 #include "hashing.h"
 #include "kernels.h"
@@ -120,34 +117,44 @@ static int hashes_right(const struct sha256_kernel *kernel)
     return !merkle_with(kernel, hash, data, KNOWN_LEAVES, hashes) && memcmp(hash, KNOWN_ROOT, DIGEST) == 0;
 }
 
-static int searches_right(const struct sha256_kernel *kernel)
+/* Returns whether a search with `count` versions finds the genesis block, whose version is the last of them. The nonce
+ * is not in the first batch, so that the pipelined loops are past their start. */
+static int finds_genesis(const struct sha256_kernel *kernel, size_t count)
 {
-    static const uint32_t VERSIONS[3] = {2, 1, 0};
+    const uint64_t before = kernel->scan_lanes + 9, nonces = before + 2;
+    uint32_t versions[MAX_VERSIONS];
     pychain_hit hits[2];
-    const pychain_search_result alone =
-        search_with(kernel, hits, 2, GENESIS, VERSIONS + 1, 1, GENESIS_TARGET, GENESIS_NONCE - 50, 100, NULL);
 
-    if (alone.hits != 1 || hits[0].nonce != GENESIS_NONCE || hits[0].version != 0 || alone.hashes != 100)
-        return 0;
-    const pychain_search_result rolled =
-        search_with(kernel, hits, 2, GENESIS, VERSIONS, 3, GENESIS_TARGET, GENESIS_NONCE - 50, 100, NULL);
-    return rolled.hits == 1 && hits[0].nonce == GENESIS_NONCE && hits[0].version == 1 && rolled.hashes == 300;
+    for (size_t i = 0; i < count; i++)
+        versions[i] = (uint32_t)(count - i);
+    const struct search_request request = {
+        hits, 2, GENESIS, versions, count, GENESIS_TARGET, GENESIS_NONCE - before, nonces, NULL, NO_DEADLINE};
+    const pychain_search_result result = search_with(kernel, &request);
+    return result.hits == 1 && hits[0].nonce == GENESIS_NONCE && hits[0].version == count - 1 &&
+           result.hashes == nonces * count;
 }
 
-/* Returns the duration of one short search in seconds. It is about 30 microseconds with AVX-512 or the SHA
- * extensions. */
-static double search_time(const struct sha256_kernel *kernel, size_t versions)
+/* The kernels have one loop for a single version. They process more in groups of 4 or 16, so the other counts give a
+ * part of a group, whole groups with a remainder, and the miner's whole groups. */
+static int searches_right(const struct sha256_kernel *kernel)
+{
+    return finds_genesis(kernel, 1) && finds_genesis(kernel, 2) && finds_genesis(kernel, 19) &&
+           finds_genesis(kernel, MAX_VERSIONS);
+}
+
+/* Returns the nanoseconds of one short search. It takes about 30 microseconds with AVX-512 or the SHA extensions. */
+static int64_t search_time(const struct sha256_kernel *kernel, size_t versions)
 {
     enum { HASHES = 1024 };
     static const uint8_t NO_TARGET[DIGEST];
     static const uint32_t VERSIONS[MAX_VERSIONS];
-    struct timespec begin, end;
     pychain_hit hit;
+    const struct search_request request = {
+        &hit, 1, GENESIS, VERSIONS, versions, NO_TARGET, 0, HASHES / versions, NULL, NO_DEADLINE};
+    const int64_t begin = monotonic_ns();
 
-    clock_gettime(CLOCK_MONOTONIC, &begin);
-    search_with(kernel, &hit, 1, GENESIS, VERSIONS, versions, NO_TARGET, 0, HASHES / versions, NULL);
-    clock_gettime(CLOCK_MONOTONIC, &end);
-    return (double)(end.tv_sec - begin.tv_sec) + 1e-9 * (double)(end.tv_nsec - begin.tv_nsec);
+    search_with(kernel, &request);
+    return monotonic_ns() - begin;
 }
 
 /* Returns whether the kernel is another form of the last usable kernel, with the same hashing but a different
@@ -163,13 +170,13 @@ static size_t fastest_form(size_t versions)
 {
     enum { RUNS = 4 };
     size_t forms = 1, fastest = 0;
-    double shortest = 1;
+    int64_t shortest = INT64_MAX;
 
     while (forms < usable_count && usable[forms].many == usable[0].many)
         forms++;
     for (int run = 0; run < RUNS && forms > 1; run++)
         for (size_t i = 0; i < forms; i++) {
-            const double time = search_time(&usable[i], versions);
+            const int64_t time = search_time(&usable[i], versions);
             fastest = time < shortest ? i : fastest;
             shortest = time < shortest ? time : shortest;
         }
@@ -207,7 +214,9 @@ size_t pychain_init(void)
     const struct sha256_kernel first = usable[0];
     usable[0] = usable[fastest];
     usable[fastest] = first;
-    sha256_use(&usable[0], &usable[fastest_form(MAX_VERSIONS)]);
+    sha256_set_usable(usable, usable_count);
+    sha256_set_fastest(0, &usable[0]);
+    sha256_set_fastest(1, &usable[fastest_form(MAX_VERSIONS)]);
     return usable_count;
 }
 
@@ -218,12 +227,12 @@ const char *pychain_kernel_name(size_t index)
 
 const char *pychain_kernel_in_use(void)
 {
-    return sha256_kernel()->name;
+    return sha256_search_kernel(0)->name;
 }
 
 const char *pychain_rolling_kernel_in_use(void)
 {
-    return sha256_rolling_kernel()->name;
+    return sha256_search_kernel(1)->name;
 }
 
 static const struct sha256_kernel *usable_kernel(const char *name)
@@ -240,8 +249,13 @@ int pychain_kernel_use(const char *name, const char *rolling)
 
     if (kernel == NULL || other == NULL)
         return -1;
-    sha256_use(kernel, other);
+    sha256_force(kernel, other);
     return 0;
+}
+
+void pychain_kernel_release(void)
+{
+    sha256_force(NULL, NULL);
 }
 
 pychain_search_bound pychain_search_bound_of(const char *name)

@@ -13,8 +13,23 @@ void sha256d_with(const struct sha256_kernel *kernel, uint8_t out[DIGEST], const
 void records_with(const struct sha256_kernel *kernel, uint8_t *out, const uint8_t *data, size_t size, size_t count);
 int merkle_with(const struct sha256_kernel *kernel, uint8_t root[DIGEST], const uint8_t *leaves, size_t count,
                 uint8_t *scratch);
-pychain_search_result search_with(const struct sha256_kernel *kernel, pychain_hit *hits, size_t room,
-                                  const uint8_t header[80], const uint32_t *versions, size_t version_count,
-                                  const uint8_t target[32], uint64_t start, uint64_t count, const uint8_t *stop);
+
+#define NO_DEADLINE INT64_MAX
+
+/* The arguments of pychain_search, and the value of monotonic_ns at which the search returns early. */
+struct search_request {
+    pychain_hit *hits;
+    size_t room;
+    const uint8_t *header;
+    const uint32_t *versions;
+    size_t version_count;
+    const uint8_t *target;
+    uint64_t start, count;
+    const uint8_t *stop;
+    int64_t deadline_ns;
+};
+
+pychain_search_result search_with(const struct sha256_kernel *kernel, const struct search_request *request);
+int64_t monotonic_ns(void);
 
 #endif

@@ -20,12 +20,21 @@ uint64_t sha256_shani_scan(const struct search_job *jobs, size_t versions, uint3
 extern const struct sha256_kernel SHA256_ARMV8;
 #endif
 
-/* Return the kernel in use, and the kernel for searches with several versions. A caller reads its kernel once and keeps
- * using it, even if another thread selects a different one. */
-const struct sha256_kernel *sha256_kernel(void);
-const struct sha256_kernel *sha256_rolling_kernel(void);
+/* Registers the kernels that passed their self-test, best first. Only dispatch.c calls this, once. */
+void sha256_set_usable(const struct sha256_kernel *kernels, size_t count);
+/* Returns usable kernel `index`, or NULL past the end. */
+const struct sha256_kernel *sha256_usable(size_t index);
 
-/* Selects the kernels that all threads use from now on. Only dispatch.c calls this. */
-void sha256_use(const struct sha256_kernel *kernel, const struct sha256_kernel *rolling);
+/* Return the kernel for hashing, and the kernel for a search with one version or with several. A caller reads its
+ * kernel once and keeps using it, even if another thread selects a different one. */
+const struct sha256_kernel *sha256_kernel(void);
+const struct sha256_kernel *sha256_search_kernel(int is_rolling);
+
+/* Forces the kernels that all threads use from now on. With NULL for both, searches use the fastest kernel again. */
+void sha256_force(const struct sha256_kernel *kernel, const struct sha256_kernel *rolling);
+int sha256_is_forced(void);
+
+/* Records the kernel that was the fastest in the latest measurement. */
+void sha256_set_fastest(int is_rolling, const struct sha256_kernel *kernel);
 
 #endif

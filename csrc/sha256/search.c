@@ -1,5 +1,8 @@
 /* The proof-of-work search, which finds the nonces that give a header a double hash of at most the target. */
+#define _POSIX_C_SOURCE 200809L /* clock_gettime */
+
 #include <string.h>
+#include <time.h>
 
 #include "hashing.h"
 #include "kernels.h"
@@ -10,6 +13,7 @@ enum {
     NONCE_AT = 76,
     /* batches in the first scan and in the scan after a hit, because some kernels check for hits only at the end */
     FIRST_SCAN = 64,
+    SCANS_PER_CLOCK = 16, /* scans between two readings of the clock */
 };
 
 static void store_le32(uint8_t *p, uint32_t x)
@@ -102,27 +106,43 @@ static uint64_t least(uint64_t x, uint64_t most)
     return x < most ? x : most;
 }
 
-pychain_search_result search_with(const struct sha256_kernel *kernel, pychain_hit *hits, size_t room,
-                                  const uint8_t header[80], const uint32_t *versions, size_t version_count,
-                                  const uint8_t target[32], uint64_t start, uint64_t count, const uint8_t *stop)
+int64_t monotonic_ns(void)
 {
-    const uint64_t lanes = kernel->scan_lanes, end = start + count;
+    struct timespec now;
+
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
+}
+
+/* Returns whether a search must return after this many scans, although it has nonces left. */
+static int is_interrupted(const struct search_request *request, uint64_t scans)
+{
+    if (request->stop != NULL && __atomic_load_n(request->stop, __ATOMIC_RELAXED))
+        return 1;
+    return scans % SCANS_PER_CLOCK == SCANS_PER_CLOCK - 1 && monotonic_ns() >= request->deadline_ns;
+}
+
+pychain_search_result search_with(const struct sha256_kernel *kernel, const struct search_request *request)
+{
+    const size_t room = request->room, version_count = request->version_count;
+    const uint64_t lanes = kernel->scan_lanes, end = request->start + request->count;
+    pychain_hit *const hits = request->hits;
     struct search search; /* an initializer would clear all its jobs, which takes longer than a short search */
     pychain_search_result result = {0, 0};
     uint32_t candidates[MAX_VERSIONS];
     const uint64_t longest = MAX_SCAN / version_count, shortest = least(FIRST_SCAN, longest);
-    uint64_t most = shortest;
+    uint64_t start = request->start, most = shortest;
 
     search.kernel = kernel;
-    search.target = target;
-    search.versions = versions;
+    search.target = request->target;
+    search.versions = request->versions;
     search.version_count = version_count;
-    memcpy(search.header, header, HEADER);
+    memcpy(search.header, request->header, HEADER);
     for (size_t i = 0; i < version_count; i++) {
-        store_le32(search.header, versions[i]);
-        prepare(&search.jobs[i], kernel, search.header, target);
+        store_le32(search.header, search.versions[i]);
+        prepare(&search.jobs[i], kernel, search.header, search.target);
     }
-    while (start < end && result.hits < room && !(stop != NULL && __atomic_load_n(stop, __ATOMIC_RELAXED))) {
+    for (uint64_t scans = 0; start < end && result.hits < room && !is_interrupted(request, scans); scans++) {
         const uint64_t batches = least((end - start + lanes - 1) / lanes, most);
         const uint64_t batch = kernel->scan(search.jobs, version_count, (uint32_t)start, batches, candidates);
         const uint64_t clear = least(batch * lanes, end - start); /* nonces without a candidate */
@@ -138,13 +158,4 @@ pychain_search_result search_with(const struct sha256_kernel *kernel, pychain_hi
         }
     }
     return result;
-}
-
-pychain_search_result pychain_search(pychain_hit *hits, size_t room, const uint8_t header[80], const uint32_t *versions,
-                                     size_t version_count, const uint8_t target[32], uint64_t start, uint64_t count,
-                                     const uint8_t *stop)
-{
-    const struct sha256_kernel *const kernel = version_count == 1 ? sha256_kernel() : sha256_rolling_kernel();
-
-    return search_with(kernel, hits, room, header, versions, version_count, target, start, count, stop);
 }

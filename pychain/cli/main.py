@@ -5,6 +5,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 node unreachable.
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Sequence
 from importlib import import_module
@@ -14,7 +15,7 @@ from typing import TYPE_CHECKING, NoReturn
 import click
 
 from pychain import __version__
-from pychain.base.errors import PychainError
+from pychain.base.errors import ConfigError, PychainError
 from pychain.cli.context import Context, common_options
 from pychain.cli.failures import FAILED, MAX_QUOTED, report_error
 from pychain.system.changes import restore_signals_after
@@ -164,6 +165,15 @@ def run(arguments: Sequence[str] | None = None) -> int:
         return _run(arguments)
 
 
+def _check_forced_kernels() -> None:
+    """Raises ConfigError if PYCHAIN_KERNEL names a kernel that this machine does not have."""
+    if os.environ.get("PYCHAIN_KERNEL"):
+        try:
+            import_module("pychain.native")
+        except ValueError as error:  # a KernelError, which cannot be imported if its package fails to load
+            raise ConfigError(str(error)) from None
+
+
 def _run(arguments: Sequence[str] | None) -> int:
     """Run a command line, report any expected error, and return the exit code."""
     words = [*(sys.argv[1:] if arguments is None else arguments)]
@@ -171,6 +181,7 @@ def _run(arguments: Sequence[str] | None) -> int:
     if isinstance(sys.stdout, TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")  # escape characters that the terminal cannot encode
     try:
+        _check_forced_kernels()
         code = cli.main(args=words, prog_name="pychain", standalone_mode=False, obj=context)
         if sys.stdout is not None:  # it may be closed
             sys.stdout.flush()

@@ -14,7 +14,6 @@ from typing import Protocol
 import msgspec
 from rich.text import Text
 
-from pychain import native
 from pychain.base.text import format_hash_rate, format_span, printable
 from pychain.base.time import NS
 from pychain.mining.formatting import rate_text, wait_text
@@ -104,7 +103,6 @@ class LiveReporter:
         self._screen = Screen(self.sections)
         self._recent: deque[str] = deque(maxlen=RECENT_LINES)
         self._miner: PoolMiner | None = None
-        self._limit = native.search_bound()
 
     def __enter__(self) -> LiveReporter:
         self._screen.__enter__()
@@ -128,10 +126,10 @@ class LiveReporter:
 
     def sections(self, columns: int, rows: int) -> list[Section]:
         """Returns the sections of the current screen."""
-        return [] if self._miner is None else _sections(self._miner, self._limit, self._recent, columns)
+        return [] if self._miner is None else _sections(self._miner, self._recent, columns)
 
 
-def _sections(miner: PoolMiner, limit: native.SearchBound | None, recent: Iterable[str], columns: int) -> list[Section]:
+def _sections(miner: PoolMiner, recent: Iterable[str], columns: int) -> list[Section]:
     """Build the live view: a title, the hash rate and shares, the server, and the recent events."""
     tally = miner.tally
     rate = miner.hash_rate()
@@ -143,7 +141,7 @@ def _sections(miner: PoolMiner, limit: native.SearchBound | None, recent: Iterab
             0,
             facts(
                 [
-                    ("hash rate", rate_text(rate, miner.threads, limit)),
+                    ("hash rate", rate_text(rate, miner.threads)),
                     ("shares", _shares(miner)),
                     ("blocks", f"{tally.blocks}, {wait}" if wait else f"{tally.blocks}"),
                 ]

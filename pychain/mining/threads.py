@@ -1,8 +1,10 @@
-"""The nonce search: threads at idle priority that share one job until it is replaced.
+"""The nonce search: threads that share one job until it is replaced.
 
 No two threads hash the same header, because each takes its own unit of work with its own coinbase. A thread scans the
 32-bit nonces in slices, trying several header versions for each nonce. Each slice gets a fresh timestamp. A new job
 stops all running slices at once.
+
+These threads run Python, so they keep their priority. The C core searches each slice at idle priority while they wait.
 
 At a load below 1, a thread rests after each slice, in proportion to the CPU time that the slice took.
 """
@@ -18,7 +20,8 @@ from typing import Protocol
 
 from pychain import native
 from pychain.base.time import NS
-from pychain.system.threads import lower_priority, set_os_thread_name
+from pychain.native.mining import search_slice
+from pychain.system.threads import set_os_thread_name
 
 _log = logging.getLogger(__name__)
 
@@ -129,6 +132,7 @@ class SearchThreads:
         self._load = 1.0
         self._closed = False
         self._running: list[threading.Thread] = []
+        self._warnings: set[str] = set()
 
     def start(self, job: Job, load: float = 1.0) -> None:
         """Replace the current job by `job`, and start the threads if they are not running.
@@ -142,7 +146,11 @@ class SearchThreads:
         self._replace(job)
         while len(self._running) < self.threads:
             thread = threading.Thread(target=self._run, name=f"mine-{len(self._running)}", daemon=True)
-            thread.start()
+            try:
+                thread.start()
+            except RuntimeError:  # the next job tries again
+                self._warn_no_thread(f"only {len(self._running)} of {self.threads} mining threads run")
+                return
             self._running.append(thread)
 
     def stop(self) -> None:
@@ -166,6 +174,15 @@ class SearchThreads:
         """The number of hashes computed so far."""
         return self._meter.total
 
+    def _warn_no_thread(self, consequence: str) -> None:
+        """Log that a thread could not be created, once for each consequence."""
+        if consequence not in self._warnings:
+            self._warnings.add(consequence)
+            _log.warning(
+                "cannot create a thread, so %s. Raise the limit on threads (`ulimit -u`, or TasksMax in systemd).",
+                consequence,
+            )
+
     def _replace(self, job: Job | None) -> None:
         """Stop the current job, install `job` (None to idle), and wake the threads."""
         with self._changed:
@@ -186,8 +203,6 @@ class SearchThreads:
 
     def _mine(self) -> None:
         """The main loop of a mining thread: search each job until it is stopped, and return when the pool is closed."""
-        if native.compiled:  # a pure Python search holds the GIL, so at idle priority it could block all other threads
-            _log.debug("mining at priority: %s", lower_priority() or "as the process")
         slice_nonces = FIRST_SLICE
         # A job can stop itself and still be the current job. Remembering it makes the thread wait instead of spinning.
         done: Job | None = None
@@ -218,11 +233,15 @@ class SearchThreads:
             header = work.header()
             began_ns = time.monotonic_ns()
             count = min(slice_nonces, NONCES - start)
-            hit, hashes = native.search_rolling(header, versions, job.target, start, count, job.stop)
+            hit, hashes, helper_cpu_ns, lacked_thread = search_slice(
+                header, versions, job.target, start, count, job.stop
+            )
             ended_ns = time.monotonic_ns()
             self._meter.add(hashes, ended_ns)
+            if lacked_thread:
+                self._warn_no_thread("mining goes on at normal priority")
             if hit is None:
-                start += count
+                start += hashes // len(versions)
                 slice_nonces = _next_slice(hashes // len(versions), int((ended_ns - began_ns) / load), slice_nonces)
             else:
                 nonce, version = hit
@@ -231,7 +250,8 @@ class SearchThreads:
                 start = nonce + 1
             if load < 1:
                 # CPU time counts, and not elapsed time, because on a busy machine the thread has waited enough.
-                self._rest(began_ns + int((time.thread_time_ns() - began_cpu_ns) / load))
+                cpu_ns = helper_cpu_ns + time.thread_time_ns() - began_cpu_ns
+                self._rest(began_ns + int(cpu_ns / load))
         return slice_nonces
 
     def _rest(self, until_ns: int) -> None:

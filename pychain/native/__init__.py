@@ -1,7 +1,7 @@
 """The typed interface to the C core: hashing, merkle roots, the proof-of-work search and signature checks.
 
 If the core was not built, the same functions come from `pychain.native.reference`, and `fallback_reason` says why. The
-fastest kernels of the machine are chosen at import. PYCHAIN_KERNEL, a comma-separated list of names, forces other
+fastest kernels of the machine are used. PYCHAIN_KERNEL, a comma-separated list of names, forces other
 kernels, and raises `KernelError` if one is not available. Every function raises `ValueError` for an argument of the
 wrong type or length.
 """
@@ -12,12 +12,11 @@ from os import getenv, path
 from typing import TYPE_CHECKING
 
 from pychain.native._arguments import MAX_VERSIONS
-from pychain.native._errors import KernelError
+from pychain.native._errors import LIBSODIUM_KERNEL, KernelError
 from pychain.native._libsodium import verify_strict
 from pychain.native.cpu import CpuInfo, SearchBound
 from pychain.native.shared import SharedError, SharedFault, SharedParts, Way
 from pychain.native.signatures import (
-    LIBSODIUM_KERNEL,
     Selection,
     is_canonical_large_order,
     verify,
@@ -32,7 +31,10 @@ compiled: bool
 fallback_reason: str | None
 """A sentence that says why the C core is not in use, or None if it is."""
 kernel: str
-"""The names of the kernels in use, separated by commas. Read it as `native.kernel`, because `use` changes it."""
+"""The names of the kernels in use, separated by commas. Read it as `native.kernel`, because it changes.
+
+Long searches keep measuring the SHA-256 kernels and switch to the fastest, unless one was forced.
+"""
 
 try:
     from pychain.native._compiled import (
@@ -185,7 +187,8 @@ if not TYPE_CHECKING:  # hidden from type checkers, which would otherwise accept
 def use(name: str) -> None:
     """Switch all threads to the kernel `name`, from their next call on. Raises `KernelError` if it is not available.
 
-    `name` may also be a pair of SHA-256 kernels as in `kernel`, or "ed25519:libsodium" for no Ed25519 kernel at all.
+    `name` may also be a pair of SHA-256 kernels as in `kernel`, "sha256:python" for searches in Python, or
+    "ed25519:libsodium" for no Ed25519 kernel at all.
     """
     if name != LIBSODIUM_KERNEL:
         _use_kernel(name)

@@ -26,8 +26,9 @@ from pychain.native._arguments import (
     version_words,
 )
 from pychain.native._core import ffi, lib
-from pychain.native._errors import unavailable_kernel_error
+from pychain.native._errors import PYTHON_KERNEL, unavailable_kernel_error
 from pychain.native.cpu import CpuInfo, SearchBound
+from pychain.native.reference.hashing import scan as scan_in_python
 from pychain.native.stop import StopFlag
 
 if TYPE_CHECKING:
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 _BYTES = ffi.typeof("char[]")
 _WORDS = ffi.typeof("uint32_t[]")
 _NUMBERS = ffi.typeof("uint64_t[]")
+_TIMES = ffi.typeof("int64_t[]")
 _HITS = ffi.typeof("pychain_hit[]")
 _SHA256 = "sha256:"
 _uncleared = ffi.new_allocator(should_clear_after_alloc=False)
@@ -45,6 +47,12 @@ _HITS_PER_CALL = 4096  # nonces that one call of the core may return
 
 if lib.pychain_init() == 0:
     raise ImportError("no kernel of the compiled core passes its self-test")
+
+
+class SearchSelection:
+    """The name that was last forced for SHA-256, or None while searches follow the measured rates."""
+
+    forced: str | None = None
 
 
 def hash_kernels() -> list[str]:
@@ -74,6 +82,8 @@ def kernel_in_use() -> str:
     "sha256:avx512-serial+avx512".
     """
     name, rolling = _text(lib.pychain_kernel_in_use()), _text(lib.pychain_rolling_kernel_in_use())
+    if SearchSelection.forced == PYTHON_KERNEL:
+        name = rolling = PYTHON_KERNEL
     names = [name if rolling == name else f"{name}+{rolling.removeprefix(_SHA256)}"]
     if signature_kernels():
         names.append(_text(lib.pychain_ed25519_in_use()))
@@ -91,8 +101,17 @@ def use(name: str) -> None:
         return
     first, plus, form = name.partition("+")
     rolling = _SHA256 + form if plus else first
-    if lib.pychain_kernel_use(first.encode(), rolling.encode()) != 0:
+    if name == PYTHON_KERNEL:
+        release_hash_kernel()  # only searches run in Python, and all other hashing gets the best kernel
+    elif not name.isascii() or lib.pychain_kernel_use(first.encode(), rolling.encode()) != 0:
         raise unavailable_kernel_error(name, kernels())
+    SearchSelection.forced = name
+
+
+def release_hash_kernel() -> None:
+    """Undo `use` for SHA-256, so that searches follow the measured rates again."""
+    lib.pychain_kernel_release()
+    SearchSelection.forced = None
 
 
 def cpu() -> CpuInfo:
@@ -130,6 +149,8 @@ def search_bound(name: str | None = None) -> SearchBound | None:
 
     Returns None if no limit is known for the kernel.
     """
+    if name is None and SearchSelection.forced == PYTHON_KERNEL:
+        return None
     kernel = lib.pychain_rolling_kernel_in_use() if name is None else name.encode()
     found = lib.pychain_search_bound_of(kernel)
     if not found.one_version:
@@ -216,16 +237,27 @@ def _scan(
 
     Returns the hits as (nonce, index into `versions`), and the number of hashes tried.
     """
+    if SearchSelection.forced == PYTHON_KERNEL:
+        return scan_in_python(header, versions, target, start, count, stop, room)
     header = require_size(header, HEADER_SIZE, "header")
     words = [int.from_bytes(header[:4], "little")] if versions is None else version_words(versions)
     check_search_range(target, start, count)
     hits = ffi.new(_HITS, room)
     cell = ffi.NULL if stop is None else ffi.from_buffer(_BYTES, stop.cell)
     limit = target.to_bytes(HASH_SIZE, "little")
-    result = lib.pychain_search(hits, room, header, ffi.new(_WORDS, words), len(words), limit, start, count, cell)
-    if not result.hits:  # the usual case; an empty cffi slice would add a tenth to a short search
-        return [], result.hashes
-    return [(hit.nonce, hit.version) for hit in hits[0 : result.hits]], result.hashes
+    array_of_words, end = ffi.new(_WORDS, words), start + count
+    found: list[tuple[int, int]] = []
+    hashes = 0
+    # The core returns four times a second, because Python handles Ctrl-C only between calls.
+    while True:
+        result = lib.pychain_search(hits, room, header, array_of_words, len(words), limit, start, end - start, cell)
+        hashes += result.hashes
+        start += result.hashes // len(words)
+        if result.hits:  # usually there are none, and an empty cffi slice would add a tenth to a short search
+            found += [(hit.nonce, hit.version) for hit in hits[0 : result.hits]]
+            room -= result.hits
+        if not room or start == end or (stop is not None and stop.is_set()):
+            return found, hashes
 
 
 def search(header: Bytes, target: int, start: int, count: int, stop: StopFlag | None = None) -> tuple[int | None, int]:
@@ -262,6 +294,22 @@ def search_rolling(
     """
     hits, done = _scan(header, versions, target, start, count, stop, room=1)
     return ((hits[0][0], versions[hits[0][1]]) if hits else None), done
+
+
+def search_idle(
+    header: Bytes, versions: Sequence[int], target: int, start: int, count: int, stop: StopFlag
+) -> tuple[tuple[int, int] | None, int, int | None]:
+    """Like `search_rolling`, but for at most a quarter of a second, in a new C thread at idle priority.
+
+    Also returns the CPU nanoseconds of that thread, or None if the caller searched because it could not be created.
+    """
+    header, words = require_size(header, HEADER_SIZE, "header"), ffi.new(_WORDS, version_words(versions))
+    check_search_range(target, start, count)
+    hits, cpu_ns, cell = ffi.new(_HITS, 1), ffi.new(_TIMES, 1), ffi.from_buffer(_BYTES, stop.cell)
+    limit = target.to_bytes(HASH_SIZE, "little")
+    result = lib.pychain_search_idle(hits, cpu_ns, header, words, len(versions), limit, start, count, cell)
+    found = next(((hit.nonce, versions[hit.version]) for hit in hits[0 : result.hits]), None)
+    return found, result.hashes, None if cpu_ns[0] < 0 else cpu_ns[0]
 
 
 def verify_signature(public_key: bytes, message: bytes, signature: bytes) -> bool:

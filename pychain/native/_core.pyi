@@ -47,6 +47,7 @@ class Lib:
     def pychain_kernel_in_use(self) -> CData: ...
     def pychain_rolling_kernel_in_use(self) -> CData: ...
     def pychain_kernel_use(self, name: bytes, rolling: bytes) -> int: ...
+    def pychain_kernel_release(self) -> None: ...
     def pychain_search_bound_of(self, name: bytes | CData) -> CData: ...
     def pychain_sha256d(self, out: CData, data: bytes, size: int) -> None: ...
     def pychain_sha256d_many(self, out: CData, data: bytes, size: int, offsets: CData, count: int) -> int: ...
@@ -56,6 +57,18 @@ class Lib:
         self,
         hits: CData,
         room: int,
+        header: bytes,
+        versions: CData,
+        version_count: int,
+        target: bytes,
+        start: int,
+        count: int,
+        stop: CData,
+    ) -> CData: ...
+    def pychain_search_idle(
+        self,
+        hit: CData,
+        cpu_ns: CData,
         header: bytes,
         versions: CData,
         version_count: int,

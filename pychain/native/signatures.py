@@ -47,10 +47,6 @@ else:
     _is_built = True
 
 
-LIBSODIUM_KERNEL = "ed25519:libsodium"
-"""The name that selects the path without a kernel. It is available everywhere, so `kernels` does not list it."""
-
-
 class Selection:
     """The process's choice of a verifier."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import sys
 import time
+from contextlib import nullcontext
 from itertools import pairwise
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from pychain.cli.bench.labels import conclusions
 from pychain.cli.bench.measure import REPEATS, measure
 from pychain.cli.bench.rows import Row
 from pychain.cli.bench.scale import format_si
+from pychain.native.mining import forced_kernel, using_kernel
 from tests.cli.run import Shell
 from tests.cli.terminal import Terminal
 
@@ -32,9 +34,9 @@ def kernels(prefix: str) -> list[str]:
 
 @pytest.mark.wide
 def test_report_has_its_documented_fields_and_rows(shell: Shell, tmp_path: Path) -> None:
-    before, chart = native.kernel, tmp_path / "all.svg"
+    before, chart = forced_kernel(), tmp_path / "all.svg"
     report = shell.ok("bench", "--json", "--plot", str(chart)).json
-    assert native.kernel == before
+    assert forced_kernel() == before
     assert list(report) == ["cpu", "features", "compiler", "load", "rows"]
     assert report["cpu"] == native.cpu().name
     names: dict[str, list[str]] = {}
@@ -87,22 +89,33 @@ def test_table_names_the_cpu_and_every_row(shell: Shell) -> None:
     assert max(map(len, shown.splitlines())) <= 100
 
 
-@pytest.mark.parametrize("sha256", ["sha256:used", "sha256:used+other"])
-def test_conclusions_compare_the_active_kernel_with_the_fallback(monkeypatch: pytest.MonkeyPatch, sha256: str) -> None:
+@pytest.mark.skipif(len(kernels("sha256:")) < 2, reason="there is no choice of kernels here")
+@pytest.mark.parametrize(
+    ("forced", "last"),
+    [
+        (None, "Mining in the C core: 40.00 MH/s, 52 times the Python fallback."),
+        ("{best}", "Mining in the C core: 30.00 MH/s, 39 times the Python fallback."),
+        ("{best}+portable", "Mining in the C core: 40.00 MH/s, 52 times the Python fallback."),
+        ("sha256:python", "Mining in Python: 770.00 kH/s."),
+    ],
+)
+def test_conclusions_give_the_rate_that_a_miner_gets(forced: str | None, last: str) -> None:
     def row(benchmark: str, name: str, unit: str, rate: float) -> Row:
         return Row(benchmark=benchmark, name=name, unit=unit, median=rate, min=rate, max=rate)
 
-    monkeypatch.setattr(native, "compiled", True)
-    monkeypatch.setitem(vars(native), "kernel", f"{sha256},ed25519:used")
-    rates = {"hashlib": 5e5, "reference": 7.7e5, "python": 2e3, "sha256:used": 34e6, "sha256:other": 9e6}
+    best, verifier = native.kernels()[0], kernels("ed25519:")[0]
+    rates = {"hashlib": 5e5, "reference": 7.7e5, "python": 2e3, best: 34e6, "sha256:portable": 9e6}
     rows = [row("mining", name, "hashes/s", rate) for name, rate in rates.items()]
-    rows.append(row("mining, 64 versions", "sha256:used", "hashes/s", 40e6))
-    rates = {"libsodium": 1e4, "reference": 300, "ed25519:used": 2.5e4}
+    # With version rolling, the fastest kernel is not the one that was chosen at the start.
+    rates = {best: 30e6, "sha256:portable": 40e6}
+    rows += [row("mining, 64 versions", name, "hashes/s", rate) for name, rate in rates.items()]
+    rates = {"libsodium": 1e4, "reference": 300, verifier: 2.5e4}
     rows += [row("signatures", name, "checks/s", rate) for name, rate in rates.items()]
-    assert list(conclusions(rows)) == [
-        "Single signatures in the C core: 25.0 k checks/s, 2.5 times the fallback.",
-        "Mining in the C core: 34.00 MH/s, 44 times the Python fallback.",
-    ]
+
+    with using_kernel(verifier), nullcontext() if forced is None else using_kernel(forced.format(best=best)):
+        signatures, _, mining = conclusions(rows)
+    assert signatures == "Single signatures in the C core: 25.0 k checks/s, 2.5 times the fallback."
+    assert mining == last
 
 
 @pytest.mark.wide

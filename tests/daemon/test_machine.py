@@ -23,7 +23,7 @@ from pychain.system.entropy import SystemEntropy
 from pychain.system.layout import NODE_KEY_FILE
 from pychain.system.process_metrics import collect_without_proc
 from pychain.system.sensors import cpu_temperature
-from pychain.system.threads import lower_priority, set_os_thread_name
+from pychain.system.threads import set_os_thread_name
 from tests.conftest import Run
 
 
@@ -72,26 +72,6 @@ def test_descriptor_limit_is_never_lowered() -> None:
     )
     subprocess.run([sys.executable, "-c", program], check=True)
     assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] != 0
-
-
-def test_lowering_priority_affects_only_the_calling_thread() -> None:
-    """On systems with thread priorities, the other thread gets idle priority and this thread keeps its own."""
-    results: list[tuple[str | None, int | None]] = []
-
-    def lower() -> None:
-        method = lower_priority()
-        results.append((method, os.sched_getscheduler(0) if hasattr(os, "sched_getscheduler") else None))
-
-    thread = threading.Thread(target=lower)
-    thread.start()
-    thread.join()
-    ((method, policy),) = results
-    if sys.platform.startswith("linux"):
-        assert method in ("idle", "nice")
-        assert method != "idle" or policy == os.SCHED_IDLE
-        assert os.sched_getscheduler(0) != os.SCHED_IDLE
-    else:
-        assert method is None
 
 
 @pytest.mark.linux("the names of threads in /proc")

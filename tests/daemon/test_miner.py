@@ -6,13 +6,12 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext
 from itertools import pairwise
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from pychain import native
 from pychain.base.time import NS
 from pychain.chain.block import Block
 from pychain.chain.target import bits_from_target
@@ -22,7 +21,7 @@ from pychain.daemon.miner import Miner
 from pychain.ledger.template import BlockTemplate
 from pychain.mining import threads as threads_module
 from pychain.mining.threads import NONCES
-from pychain.native import reference
+from pychain.native.mining import Slice, using_kernel
 from pychain.testing.chainspec.network import EASY_BITS, GENESIS_TIME, Network
 from tests.support.builder import spec_of
 from tests.support.waiting import wait_until
@@ -60,23 +59,19 @@ class MinerHarness:
 
 
 @pytest.fixture(params=["native", "reference"])
-def make_miner(
-    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[Callable[[int], MinerHarness]]:
+def make_miner(request: pytest.FixtureRequest) -> Iterator[Callable[[int], MinerHarness]]:
     """Creates miners with a given number of threads, on each search implementation. They must all end cleanly."""
-    if request.param == "reference":
-        stand_in = SimpleNamespace(search_rolling=reference.search_rolling, compiled=False)
-        monkeypatch.setattr(threads_module, "native", stand_in)
     harnesses: list[MinerHarness] = []
 
     def make(threads: int) -> MinerHarness:
         harnesses.append(MinerHarness(threads))
         return harnesses[-1]
 
-    yield make
-    for each in harnesses:
-        each.miner.close()
-        assert each.failures.empty()
+    with using_kernel("sha256:python") if request.param == "reference" else nullcontext():
+        yield make
+        for each in harnesses:
+            each.miner.close()
+            assert each.failures.empty()
     assert [thread.name for thread in threading.enumerate() if thread.name.startswith("mine-")] == []
 
 
@@ -133,19 +128,18 @@ def test_threads_share_the_work_without_overlap(monkeypatch: pytest.MonkeyPatch)
     """Every search is recorded, and no header may be searched twice with the same nonce."""
     searches: list[tuple[bytes, int, int]] = []
 
-    def search(
-        header: bytes, versions: Sequence[int], target: int, start: int, count: int, stop: object
-    ) -> tuple[None, int]:
+    def search(header: bytes, versions: Sequence[int], target: int, start: int, count: int, stop: object) -> Slice:
+        count = (count + 1) // 2  # a slice ends early on a busy machine
         searches.append((header[:76], start, start + count))
         time.sleep(0.0005)
-        return None, count * len(versions)
+        return Slice(None, count * len(versions))
 
-    monkeypatch.setattr(threads_module, "native", SimpleNamespace(search_rolling=search, compiled=False))
+    monkeypatch.setattr(threads_module, "search_slice", search)
     monkeypatch.setattr(threads_module, "NONCES", 20_000)  # so that threads run through many coinbases
     harness, other = MinerHarness(3), MinerHarness(1)
     for each in (harness, other):  # two nodes that mine to one key on one parent
         each.miner.start(template(IMPOSSIBLE_BITS), RECIPIENT)
-    wait_until(lambda: len(searches) > 500)
+    wait_until(lambda: len(searches) > 1500)
     for each in (harness, other):
         each.miner.close()
         assert each.failures.empty()
@@ -156,7 +150,7 @@ def test_threads_share_the_work_without_overlap(monkeypatch: pytest.MonkeyPatch)
     for header_ranges in ranges.values():
         header_ranges.sort()
         for (_, end), (start, _) in pairwise(header_ranges):
-            assert end <= start
+            assert end == start
     assert max(end for _, _, end in searches) == 20_000
 
 
@@ -170,15 +164,27 @@ def test_slice_size_adapts_to_its_duration_within_the_nonce_range() -> None:
 
 
 def test_exception_on_a_mining_thread_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    def broken(*_: Any) -> tuple[None, int]:
+    def broken(*_: Any) -> Slice:
         raise ZeroDivisionError
 
-    monkeypatch.setattr(threads_module, "native", SimpleNamespace(search_rolling=broken, compiled=False))
+    monkeypatch.setattr(threads_module, "search_slice", broken)
     harness = MinerHarness(1)
     harness.miner.start(template(), RECIPIENT)
     assert isinstance(harness.failures.get(timeout=TIMEOUT_S), ZeroDivisionError)
     harness.miner.close()
 
 
-def test_mining_threads_use_the_native_module() -> None:
-    assert threads_module.native is native
+def test_miner_survives_a_lack_of_threads(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+    def refuse(_: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    harness = MinerHarness(2)
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", refuse)
+        harness.miner.start(template(), RECIPIENT)
+        harness.miner.start(template(), RECIPIENT)
+    assert caplog.text.count("only 0 of 2 mining threads run") == 1
+
+    harness.miner.start(template(), RECIPIENT)
+    assert harness.found.get(timeout=TIMEOUT_S)
+    harness.miner.close()

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from pychain import native
+from pychain.native.mining import using_kernel
 
 from .kernels import SHA256_KERNELS
 
@@ -14,7 +14,5 @@ from .kernels import SHA256_KERNELS
 @pytest.fixture(scope="module", params=SHA256_KERNELS)
 def kernel(request: pytest.FixtureRequest) -> Iterator[str]:
     """Selects one kernel for a module's tests. It has module scope, so that Hypothesis tests may use it."""
-    before = [name for name in native.kernel.split(",") if name.startswith("sha256:")]
-    native.use(request.param)
-    yield request.param
-    native.use(before[0])
+    with using_kernel(request.param):
+        yield request.param

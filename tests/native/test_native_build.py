@@ -42,7 +42,7 @@ def test_kernels_have_prefixed_names_and_one_is_in_use() -> None:
     assert all(name.startswith(("sha256:", "ed25519:")) for name in native.kernels())
     assert len(set(native.kernels())) == len(native.kernels())
     in_use, _, rolling = native.kernel.split(",")[0].partition("+")
-    assert in_use == native.kernels()[0]
+    assert in_use in native.kernels()
     assert not rolling or f"sha256:{rolling}" in native.kernels()
 
 
@@ -52,7 +52,7 @@ def test_unknown_attribute_raises_attribute_error() -> None:
 
 
 @pytest.mark.wide
-@pytest.mark.parametrize("name", [*KERNELS, "ed25519:libsodium"])
+@pytest.mark.parametrize("name", [*KERNELS, "sha256:python", "ed25519:libsodium"])
 def test_environment_variable_forces_a_kernel(name: str) -> None:
     done = run_python("from pychain import native; print(native.kernel)", PYCHAIN_KERNEL=f" {name} ,")
     assert name in done.stdout.strip().split(","), done.stderr
@@ -72,6 +72,28 @@ def test_unknown_kernel_in_the_environment_gives_a_clear_error() -> None:
     assert done.returncode == 1
     last = done.stderr.strip().splitlines()[-1]
     assert "KernelError: PYCHAIN_KERNEL: kernel 'sha256:abacus' is not available on this machine, which has" in last
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["version"],
+        *(pytest.param(each, marks=pytest.mark.wide) for each in (["node"], ["status", "--json"], ["bench"])),
+    ],
+    ids=" ".join,
+)
+def test_command_reports_an_unknown_kernel_in_one_line(arguments: list[str], tmp_path: Path) -> None:
+    code = f"import sys; from pychain.cli import begin; sys.argv[1:] = {arguments}; begin()"
+    done = run_python(code, PYCHAIN_KERNEL="python", PYCHAIN_DATADIR=str(tmp_path))
+    (line,) = done.stderr.splitlines()
+    assert (done.returncode, done.stdout) == (2, "")
+    assert all(name in line for name in ("PYCHAIN_KERNEL", "'python'", *KERNELS, "sha256:python", "ed25519:libsodium"))
+
+
+@pytest.mark.wide
+def test_python_kernel_is_accepted_if_the_core_is_missing() -> None:
+    done = run_python(HIDE_CORE + "import pychain.mining.threads", PYCHAIN_KERNEL="sha256:python")
+    assert done.returncode == 0, done.stderr
 
 
 def test_reference_is_used_if_the_core_is_missing() -> None:

@@ -22,6 +22,7 @@ CSRC = HERE.parents[1] / "csrc"
 SOURCES = {*CSRC.rglob("*.c")}
 AVX512_SOURCES = {CSRC / "sha256" / "sha256_avx512.c", CSRC / "ed25519" / "ifma.c"}
 CORE_CHECK, ED25519_CHECK = HERE / "core_check.c", HERE / "ed25519_check.c"
+MINERS_CHECK = HERE / "miners_check.c"
 TIMEOUT_S = 280
 WARNINGS = ("-std=c11", "-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Werror", f"-I{CSRC}", "-pthread")
 # Reports need no more than line numbers, and locations of variables would double the time of the build.
@@ -61,7 +62,7 @@ def test_kernels_pass_address_and_undefined_behaviour_sanitizers(tmp_path: Path)
     sources = SOURCES
     if not any("avx512" in feature for feature in native.cpu().features):
         sources = sources - AVX512_SOURCES | {HERE / "absent.c"}
-    programs = build(tmp_path, COMPILERS[0], SANITIZERS, sources, CORE_CHECK, ED25519_CHECK)
+    programs = build(tmp_path, COMPILERS[0], SANITIZERS, sources, CORE_CHECK, ED25519_CHECK, MINERS_CHECK)
     assert sorted("".join(map(run, programs)).splitlines()) == expected_output(KERNELS)
 
 
@@ -87,10 +88,18 @@ def test_oversized_limb_aborts_only_the_checked_build(call: str, function: str, 
 @pytest.mark.wide
 @needs_compiler
 def test_threads_have_no_data_race(tmp_path: Path) -> None:
-    """The core starts its own threads only to verify signatures."""
-    sources = SOURCES
-    (program,) = build(tmp_path, COMPILERS[0], ("-O1", "-g1", "-fsanitize=thread"), sources, ED25519_CHECK)
-    assert sorted(run(program, "513").splitlines()) == expected_output(ED25519_KERNELS)
+    """The core starts its own threads to verify signatures, and to search at idle priority."""
+    flags = ("-O1", "-g1", "-fsanitize=thread")
+    signatures, miners = build(tmp_path, COMPILERS[0], flags, SOURCES, ED25519_CHECK, MINERS_CHECK)
+    assert sorted(run(signatures, "513").splitlines()) == expected_output(ED25519_KERNELS)
+    assert run(miners) == ""
+
+
+@needs_compiler
+def test_search_follows_the_fastest_kernel(tmp_path: Path) -> None:
+    sources = [CSRC / "sha256" / f"{name}.c" for name in ("turns", "search", "kernels", "hash")]
+    (program,) = build(tmp_path, COMPILERS[0], ["-O0"], sources, HERE / "turns_check.c")
+    assert run(program) == ""
 
 
 @pytest.mark.wide

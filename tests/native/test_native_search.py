@@ -22,6 +22,7 @@ from .kernels import SHA256_KERNELS
 from .vectors import BITCOIN_BLOCKS, BitcoinBlock
 
 NONCES = 2**32
+ROLLED_NONCES = 50  # over three batches of the widest kernel
 LONG_RANGES = 8
 LONG_RANGE = -(-(2**20) // (LONG_RANGES * len(SHA256_KERNELS)))  # so that all kernels together try 2^20 nonces
 MAX_TARGET = 2**256 - 1  # the target that any hash meets
@@ -130,6 +131,39 @@ def test_rolling_search_matches_the_reference(
 ) -> None:
     found = native.search_rolling(header, versions, target, start, count)
     assert found == reference.search_rolling(header, versions, target, start, count)
+
+
+@cache
+def rolled_hits(count: int) -> tuple[bytes, list[int], int, list[tuple[tuple[int, int] | None, int]]]:
+    """Returns a random header, `count` versions, a target, and hashlib's results of successive searches."""
+    rng = random.Random(count)
+    header, versions, target = rng.randbytes(80), rng.sample(range(2**32), count), MAX_TARGET // (8 * count)
+    results, start = [], 0
+    while start < ROLLED_NONCES:
+        results.append(reference.search_rolling(header, versions, target, start, ROLLED_NONCES - start))
+        hit = results[-1][0]
+        start = ROLLED_NONCES if hit is None else hit[0] + 1
+    return header, versions, target, results
+
+
+def test_rolling_search_matches_hashlib_for_every_number_of_versions(kernel: str) -> None:
+    """Every eighth nonce is a hit, so that hits fall into each lane, group of versions and stage of a pipeline."""
+    for count in range(1, native.MAX_VERSIONS + 1):
+        header, versions, target, results = rolled_hits(count)
+        start = 0
+        for hit, hashes in results:
+            assert native.search_rolling(header, versions, target, start, ROLLED_NONCES - start) == (hit, hashes), count
+            start = ROLLED_NONCES if hit is None else hit[0] + 1
+
+
+def test_rolling_search_finds_a_block_at_every_position_of_its_version(kernel: str) -> None:
+    """The hit comes after 40 nonces without a candidate, when every pipelined loop is in its steady state."""
+    block = BITCOIN_BLOCKS[0]
+    for count in range(1, native.MAX_VERSIONS + 1):
+        for position in range(count) if count == native.MAX_VERSIONS else (0, count - 1):
+            versions = [block.version if index == position else 100 + index for index in range(count)]
+            found = native.search_rolling(block.header, versions, block.target, block.nonce - 40, 50)
+            assert found == ((block.nonce, block.version), 40 * count + position + 1)
 
 
 def test_rolling_search_finds_the_correct_version_and_nonce(kernel: str) -> None:

@@ -1,26 +1,32 @@
 """Lets miners make progress in tests while the machine is busy.
 
-A miner's threads normally run only when the CPU is idle, so a test that waits for a mined block would starve while
-other processes run. In tests, the threads get a priority slightly below normal instead.
+A miner normally searches only when the CPU is idle, so a test that waits for a mined block would starve while other
+processes run. In tests, the mining threads search themselves, at a priority slightly below normal.
 """
 
 from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Sequence
+from contextlib import suppress
 
+from pychain import native
 from pychain.mining import threads
+from pychain.native.mining import Slice
 
 NICENESS = 5
 
 
-def _lower_slightly() -> str | None:
-    if sys.platform != "linux":  # elsewhere `nice` would change the whole process
-        return None
-    os.nice(NICENESS)
-    return "nice"
+def _search_slice(
+    header: bytes, versions: Sequence[int], target: int, start: int, count: int, stop: native.StopFlag
+) -> Slice:
+    if sys.platform == "linux":  # elsewhere the whole process would change
+        with suppress(PermissionError):  # the priority is lower already
+            os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
+    return Slice(*native.search_rolling(header, versions, target, start, count, stop))
 
 
 def install() -> None:
-    """Apply the higher priority to all mining threads that this process or its forks start from now on."""
-    vars(threads)["lower_priority"] = _lower_slightly
+    """Apply the higher priority to all mining threads of this process and its forks."""
+    vars(threads)["search_slice"] = _search_slice

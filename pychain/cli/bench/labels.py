@@ -14,6 +14,7 @@ from pychain.base.text import format_hash_rate
 from pychain.cli.bench.rows import Row
 from pychain.cli.bench.scale import format_si
 from pychain.cli.bench.suites import HASHLIB, LIBSODIUM, OPENSSL, PYTHON, REFERENCE, VERSION_ROLLING
+from pychain.native.mining import forced_kernel, hashing_kernel, rolling_kernel, searches_in_python
 
 C_CORE, FALLBACK, OTHER = "C core", "fallback without the C core", "for comparison"
 _SIGNATURE_UNITS = ("checks/s", "transfers/s")
@@ -64,8 +65,7 @@ def conclusions(rows: Sequence[Row]) -> Iterator[str]:
     if not native.compiled:
         yield f"The C core is not built, so pychain runs on the fallback. To build it, {MISSING_CORE_REMEDY}."
         return
-    # The kernel after a plus sign only searches with version rolling.
-    in_use = [name.partition("+")[0] for name in native.kernel.split(",")]
+    in_use = [hashing_kernel(), *native.kernel.split(",")[1:]]
     # A suite's first benchmark is the one in which the kernels and the fallback do the same work.
     measured = {row.benchmark.partition(",")[0]: row for row in reversed(rows) if row.name in in_use}
     for suite, what in (("chain", "Validation"), ("signatures", "Single signatures"), ("hashing", "Hashing")):
@@ -73,7 +73,23 @@ def conclusions(rows: Sequence[Row]) -> Iterator[str]:
             row = measured[suite]
             factor = format_factor(speedup(row, rows))
             yield f"{what} in the C core: {format_si(row.median)} {row.unit}, {factor} times the fallback."
-    if "mining" in measured:
-        row = measured["mining"]
-        factor = format_factor(speedup(row, rows))
-        yield f"Mining in the C core: {format_hash_rate(row.median)}, {factor} times the Python fallback."
+    yield from _mining_conclusions(rows)
+
+
+def _mining_conclusions(rows: Sequence[Row]) -> Iterator[str]:
+    """Yields the rate that a miner gets: that of the forced kernel, or else of the fastest with version rolling."""
+    rolling = [row for row in rows if row.benchmark == VERSION_ROLLING]
+    if not rolling:
+        return
+    if forced_kernel() is None:
+        row = max(rolling, key=lambda each: each.median)
+        yield f"The miner rolls versions and switches to the fastest kernel, which was {row.name}."
+    else:
+        yield f"The miner rolls versions with {rolling_kernel()}, because PYCHAIN_KERNEL forces it."
+        if searches_in_python():
+            row = next(each for each in rows if (each.benchmark, each.name) == ("mining", REFERENCE))
+            yield f"Mining in Python: {format_hash_rate(row.median)}."
+            return
+        row = next(each for each in rolling if each.name == rolling_kernel())
+    factor = format_factor(speedup(row, rows))
+    yield f"Mining in the C core: {format_hash_rate(row.median)}, {factor} times the Python fallback."

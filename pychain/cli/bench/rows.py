@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import nullcontext
 
 from msgspec import UNSET, Struct, UnsetType
 
 from pychain import native
 from pychain.cli.bench.measure import Rate, measure
 from pychain.cli.bench.suites import HASHLIB, SUITES, Case, Suite
+from pychain.native.mining import using_kernel
 
 
 class Row(Struct, kw_only=True):
@@ -49,7 +50,7 @@ class Plan:
             limits: dict[tuple[str, str], native.SearchBound] = {}
             for case in cases:
                 begin(case)
-                with _using_kernel(case):
+                with using_kernel(case.name) if case.kernel else nullcontext():
                     rates[case.benchmark, case.name] = measure(case.work, case.units, seconds)
                     limit = native.search_bound(case.name) if case.searches else None
                     if limit is not None:
@@ -98,18 +99,3 @@ def _build_row(
         row.cycles = round(1e9 / rate.median / limit.cycle_ns, 1)
         row.share_of_bound = round(limit.share(rate.median, versions=case.units > 1), 3)
     return row
-
-
-@contextmanager
-def _using_kernel(case: Case) -> Iterator[None]:
-    """Select the case's native kernel inside the `with` block, and restore the previous kernels afterwards."""
-    if not case.kernel:
-        yield
-        return
-    before = native.kernel
-    native.use(case.name)
-    try:
-        yield
-    finally:
-        for name in before.split(","):
-            native.use(name)

@@ -14,7 +14,6 @@ from types import TracebackType
 
 from rich.text import Text
 
-from pychain import native
 from pychain.api.context import Context
 from pychain.base.text import format_span, printable
 from pychain.base.time import NS
@@ -69,7 +68,6 @@ class LiveView:
         self._tips: list[ChainTip] = []
         self._tips_due = 0.0
         self._funded = funded_accounts(context.spec)
-        self._limit = native.search_bound()
         self._task: asyncio.Task[None] | None = None
         context.backend.listen(self._on_event)
 
@@ -196,7 +194,7 @@ class LiveView:
             return f"by other programs, block {miner.template.height:,} is next"
         rate = miner.hash_rate()
         wait = wait_text(work_from_target(miner.template.target), rate)
-        return f"{rate_text(rate, miner.threads, self._limit)}; block {miner.template.height:,}{wait and f', {wait}'}"
+        return f"{rate_text(rate, miner.threads)}; block {miner.template.height:,}{wait and f', {wait}'}"
 
 
 def _branch_row(top: int, length: int, block: Block, label: str) -> Row:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import platform
 
 from pychain.native._arguments import MAX_VERSIONS
-from pychain.native._errors import KernelError, unavailable_kernel_error
+from pychain.native._errors import PYTHON_KERNEL, KernelError, unavailable_kernel_error
 from pychain.native._libsodium import verify_strict, verify_strict_batch
 from pychain.native.cpu import CpuInfo, SearchBound
 from pychain.native.reference.draws import draws, waits
@@ -100,8 +100,8 @@ def kernel_in_use() -> str:
 
 
 def use(name: str) -> None:
-    """Raises `KernelError` unless `name` is the only kernel."""
-    if name != kernel:
+    """Raises `KernelError` unless `name` is the only kernel, or asks for the search in Python."""
+    if name not in (kernel, PYTHON_KERNEL):
         raise unavailable_kernel_error(name, kernels())
 
 

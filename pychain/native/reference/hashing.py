@@ -21,7 +21,7 @@ from pychain.native._arguments import (
 )
 from pychain.native.stop import StopFlag
 
-POLL = 1024  # nonces between two checks of the stop flag: about a millisecond
+POLL = 1024  # hashes between two checks of the stop flag: about a millisecond
 
 
 def _double(data: bytes) -> bytes:
@@ -75,7 +75,7 @@ def merkle_root(hashes: Bytes) -> bytes:
     return merkle_root_checked(hashes)[0]
 
 
-def _scan(
+def scan(
     header: Bytes, versions: Sequence[int] | None, target: int, start: int, count: int, stop: StopFlag | None, room: int
 ) -> tuple[list[tuple[int, int]], int]:
     """Search a nonce range until `room` hashes meet the target.
@@ -86,8 +86,9 @@ def _scan(
     words = [header[:4]] if versions is None else [word.to_bytes(4, "little") for word in version_words(versions)]
     check_search_range(target, start, count)
     hits: list[tuple[int, int]] = []
+    poll_nonces = POLL // len(words)
     for done in range(count):
-        if stop is not None and done % POLL == 0 and stop.is_set():
+        if stop is not None and done % poll_nonces == 0 and stop.is_set():
             return hits, done * len(words)
         nonce = start + done
         for index, word in enumerate(words):
@@ -105,7 +106,7 @@ def search(header: Bytes, target: int, start: int, count: int, stop: StopFlag | 
     The header's own nonce is ignored, and the range must end at or before 2^32. Returns the first such nonce and the
     number of nonces tried. The nonce is None if there is none in the range or if `stop` was set.
     """
-    hits, done = _scan(header, None, target, start, count, stop, room=1)
+    hits, done = scan(header, None, target, start, count, stop, room=1)
     return (hits[0][0] if hits else None), done
 
 
@@ -113,7 +114,7 @@ def search_all(
     header: Bytes, target: int, start: int, count: int, stop: StopFlag | None = None
 ) -> tuple[list[int], int]:
     """Like `search`, but returns every nonce of the range that meets the target, in ascending order."""
-    hits, done = _scan(header, None, target, start, count, stop, room=count + 1)
+    hits, done = scan(header, None, target, start, count, stop, room=count + 1)
     return [nonce for nonce, _ in hits], done
 
 
@@ -124,5 +125,5 @@ def search_rolling(
 
     Each nonce is tried with all `versions` (at most `MAX_VERSIONS`) before the next nonce.
     """
-    hits, done = _scan(header, versions, target, start, count, stop, room=1)
+    hits, done = scan(header, versions, target, start, count, stop, room=1)
     return ((hits[0][0], versions[hits[0][1]]) if hits else None), done
