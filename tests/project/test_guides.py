@@ -286,7 +286,7 @@ TYPED = {
         "submitted  100 in",
     ),
     "docs/http.md": ('"network":"dev"', "pychain_block_height 6.0", "event: tip"),
-    "docs/mining.md": ("kH/s, to rpyc1", '"event":"end"', '"user": "'),
+    "docs/mining.md": ("is ready (sha256:python", '"event":"end"', '"user": "'),
     "docs/operations/README.md": ("Saved 'dev' at height ", "Restored 'dev'", "the chain ends at height "),
     "docs/private-network.md": ("2 nodes stopped",),
     "docs/simulation.md": ("\nidentical\n",),

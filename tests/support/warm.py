@@ -205,7 +205,8 @@ def command(*argv: str) -> str:
     """Returns a shell line that runs Python with `argv`, followed by the script's arguments."""
     cold = [sys.executable, *argv]
     warm = [sys.executable, "-I", "-S", str(_COMMAND), _STARTS.server.address, *cold] if _STARTS.are_warm else cold
-    return f'exec {shlex.join(warm)} "$@"'
+    # The server has imported the C core already, so it would ignore a kernel that the script forces.
+    return f'[ -z "$PYCHAIN_KERNEL" ] || exec {shlex.join(cold)} "$@"; exec {shlex.join(warm)} "$@"'
 
 
 def install(requests: socket.socket | None = None) -> None:
