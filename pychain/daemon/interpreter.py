@@ -1,12 +1,14 @@
-"""Tuning of the Python interpreter for a node: GIL switch interval, garbage collection and thread priorities."""
+"""Tuning of the Python interpreter for a node: GIL switch interval, garbage collection and thread stacks.
+
+All Python threads have the same priority. On a busy machine, a thread of lower priority could lose the CPU while it
+holds the GIL, and the event loop would wait with it.
+"""
 
 from __future__ import annotations
 
 import gc
-import os
 import sys
 import threading
-from contextlib import suppress
 
 from msgspec import Struct
 
@@ -31,11 +33,9 @@ class ThreadTuning(Struct, frozen=True):
     """How a process divides CPU time between its event loop and its workers.
 
     switch_interval_s: how long a thread may hold the GIL while another waits for it.
-    workers_nice: the niceness of worker threads (see nice(1)).
     """
 
     switch_interval_s: float
-    workers_nice: int
 
     def apply(self) -> None:
         """Set the process's GIL switch interval, garbage collection thresholds and thread stack size."""
@@ -45,23 +45,16 @@ class ThreadTuning(Struct, frozen=True):
         threading.stack_size(THREAD_STACK_BYTES)
 
     def init_worker(self) -> None:
-        """Name the calling thread and lower its priority.
-
-        Only Linux has per-thread priorities, and errors are ignored.
-        """
+        """Name the calling thread."""
         set_os_thread_name()
-        if sys.platform == "linux" and self.workers_nice:
-            with suppress(OSError):
-                os.setpriority(os.PRIO_PROCESS, 0, self.workers_nice)
 
 
-DAEMON_TUNING = ThreadTuning(switch_interval_s=0.0005, workers_nice=10)
+DAEMON_TUNING = ThreadTuning(switch_interval_s=0.0005)
 """The tuning of a daemon, which favours low latency for peers and API clients.
 
 Each time the event loop wakes up, it waits one switch interval for every worker that runs Python code. With two such
-workers, p99 ping latency is 145 ms at Python's default of 5 ms, and 12 ms at this value. During a sync on two cores,
-nice 10 cuts p99 API latency from 22 ms to 13 ms, and makes the sync about 10% slower.
+workers, p99 ping latency is 145 ms at Python's default of 5 ms, and 12 ms at this value.
 """
 
-BATCH_TUNING = ThreadTuning(switch_interval_s=0.005, workers_nice=0)
+BATCH_TUNING = ThreadTuning(switch_interval_s=0.005)
 """The tuning of batch commands, which favours throughput. It imports a chain of empty blocks about 10% faster."""

@@ -94,7 +94,7 @@ class Engine:
         stack: receives the callbacks that close the store and the pruner. The caller must close `workers` first.
         meters: receives the durations of the node's turns and of the workers' jobs.
         execute_effect: executes the effects that the engine does not handle itself (network, mining, events).
-        tuning: sets the priority of the verification threads.
+        tuning: initialises the verification threads.
         on_congestion: called with True when the node's input queue gets long, and with False when it is empty again.
         store: an open store to use in place of the directory's own.
 

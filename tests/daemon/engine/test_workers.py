@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import os
 import threading
 from collections.abc import Callable, Sequence
 
@@ -113,6 +114,22 @@ def test_block_results_are_returned_under_their_job_ids(run: Run[None]) -> None:
         assert isinstance(undecodable, RuleError)
         assert undecodable.rule is Rule.BLOCK_ENCODING
         await harness.workers.close()
+
+    run(scenario())
+
+
+@pytest.mark.linux("the priorities of threads")
+def test_workers_keep_the_priority_of_the_event_loop(run: Run[None]) -> None:
+    """A worker holds the GIL at times, so at a lower priority it would stall the node on a busy machine."""
+
+    async def scenario() -> None:
+        harness = WorkerHarness()
+        harness.workers.verify_blocks(VerifyBlocks(1, (bytes(1000),)))  # too large to be verified inline
+        await harness.results(1)
+        verifiers = [thread.native_id for thread in threading.enumerate() if thread.name.startswith("verify")]
+        priorities = {os.getpriority(os.PRIO_PROCESS, thread or 0) for thread in verifiers}
+        await harness.workers.close()
+        assert priorities == {os.getpriority(os.PRIO_PROCESS, 0)}
 
     run(scenario())
 
