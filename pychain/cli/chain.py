@@ -116,8 +116,12 @@ def block(context: Context, which: int | str, transactions: bool, raw: bool) -> 
     if transactions:
         names = _names(context)
         parties = [[names.get(each, each) for each in (tx.get("sender", ""), tx["recipient"])] for tx in listed]
-        rows = [(_kind(tx), *two, coins(tx["amount"]), tx["txid"]) for tx, two in zip(listed, parties, strict=True)]
-        print_table(["", "from", "to", "coins", "txid"], rows, right=["coins"], ids=["from", "to", "txid"])
+        rows = [
+            (_kind(tx), *two, coins(tx["amount"]), tx["txid"], memo_text(tx.get("memo", "")))
+            for tx, two in zip(listed, parties, strict=True)
+        ]
+        columns = ["", "from", "to", "coins", "txid", "memo"]
+        print_table(columns, rows, right=["coins"], ids=["from", "to", "txid"], notes=["memo"])
     else:
         for txid in listed:
             click.echo(txid)

@@ -32,6 +32,7 @@ def test_send_moves_coins_and_records_the_memo(online: Shell, node: Daemon) -> N
     assert "2.5 coins" in shown.out
     mine(node)
     assert node.rpc("getaccount", payee)["balance"] == 25 * 10**7
+    assert "invoice 17" in online.ok("chain", "block", "tip", "--transactions").out
     mined = node.rpc("getrawtransaction", txid, True)
     assert (mined["memo"], mined["fee"], mined["confirmations"]) == (b"invoice 17".hex(), 165, 1)
 
