@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { matchName, splitInvisible, units } from "./js/format.js";
 import { entriesOf, parseJson, writeJson } from "./js/json.js";
 import { linkTo, readLink, rememberLink, takeLink } from "./js/links.js";
-import { request } from "./js/requests.js";
+import { request, streamOrPoll } from "./js/requests.js";
 import { firstDraft, fitDraft, labelOf, readDraft } from "./js/values.js";
 import { publicKeyOf } from "./web/public_key.js";
 
@@ -139,6 +139,28 @@ test("a stream lasts while comments arrive, and fails after a silence", async (c
   context.mock.timers.tick(1_000);
   await failure;
   assert.deepEqual(events, [{ kind: "tip", data: "{}" }]);
+});
+
+test("a stream is not open before its body begins", async (context) => {
+  mockSilentNode(context);
+  const failure = assert.rejects(request("events", { listener: { onOpen: assert.fail, onEvents: assert.fail } }), ({ cause }) => cause.name === "AbortError");
+  await new Promise(setImmediate);
+  context.mock.timers.tick(5_000);
+  await failure;
+});
+
+test("polls replace a stream until it opens, but not after a refusal", async (context) => {
+  context.mock.method(globalThis, "setTimeout", (callback) => callback());
+  const steps = [];
+  const options = { signal: new AbortController().signal, onOpen: () => steps.push("open") };
+  const poll = () => steps.push("poll");
+  const failures = [{ status: 503 }, { isTransient: true }];
+  const readStream = async ({ listener }) => (steps.push("stream"), failures.length ? Promise.reject(failures.shift()) : listener.onOpen());
+  await streamOrPoll(readStream, poll, options);
+  assert.equal(steps.join(" "), "stream poll poll stream poll poll poll poll stream open");
+
+  failures.push({ status: 401 });
+  await assert.rejects(streamOrPoll(readStream, assert.fail, options), { status: 401 });
 });
 
 test("a browser that cannot export a key finds the same public key", async (context) => {

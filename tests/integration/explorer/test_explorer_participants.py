@@ -327,10 +327,18 @@ def test_form_that_is_changed_after_sending_does_not_look_saved(phone: Browser, 
 @pytest.mark.wide
 def test_link_with_a_name_is_not_called_wrong_before_the_names_arrive(phone: Browser) -> None:
     scan_card(phone, "/app/ballot/admit?poll=lunch&voter=anna&voter=ben")
-    with phone.blocking("*/api/v1/events*"):  # The names are read when the stream opens.
+    # The names are read when the stream opens or has failed, and this one does neither.
+    source = """{
+        const original = fetch;
+        window.fetch = (url, options) => (/events/.test(url) ? new Promise(() => {}) : original(url, options));
+    }"""
+    script = phone.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": source})
+    try:
         phone.driver.refresh()
-        phone.until(lambda: phone.find(".choice, .problem"))
-        assert phone.texts(".choice, .problem") == ["anna", "ben"]
+    finally:
+        phone.driver.execute_cdp_cmd("Page.removeScriptToEvaluateOnNewDocument", script)
+    phone.until(lambda: phone.find(".choice, .problem"))
+    assert phone.texts(".choice, .problem") == ["anna", "ben"]
 
 
 @pytest.mark.wide

@@ -1,6 +1,6 @@
 /** Calls subscribers when the chain may have changed. All of them share one event stream. */
 
-import { HIDDEN_MS } from "../js/requests.js";
+import { HIDDEN_MS, streamOrPoll } from "../js/requests.js";
 
 const RETRY_MS = 1_000;
 /** The wait after the node has refused the stream, which only a new name or setting changes. */
@@ -47,21 +47,29 @@ export class Changes {
     }
   }
 
-  /** Reads one stream until it ends. */
+  /** Reads one stream until it ends, and polls the tip while the stream does not open. */
   async #listen(ended) {
     if (ended.aborted) return;
     const connection = new AbortController();
     const abort = () => connection.abort();
     ended.addEventListener("abort", abort, { signal: connection.signal });
     let shownMs = performance.now();
-    const onEvents = (events) => {
-      if (events.some(({ kind }) => kind === "tip" || kind === "reset")) this.#notifyAll();
+    const onAnswer = (hasChanged) => {
+      if (hasChanged) this.#notifyAll();
       if (!document.hidden) shownMs = performance.now();
       else if (performance.now() - shownMs >= HIDDEN_MS) abort();
     };
+    const onEvents = (events) => onAnswer(events.some(({ kind }) => kind === "tip" || kind === "reset"));
+    let polledTip = null;
+    const poll = async () => {
+      const { tip } = await this.#session.get("status");
+      onAnswer(tip !== polledTip);
+      polledTip = tip;
+    };
+    const readStream = (options) => this.#session.open("api/v1/events?types=tip", options);
     try {
       // A block that came before the stream was open has no event.
-      await this.#session.open("api/v1/events?types=tip", { signal: connection.signal, listener: { onOpen: () => this.#notifyAll(), onEvents } });
+      await streamOrPoll(readStream, poll, { signal: connection.signal, onOpen: () => this.#notifyAll(), onEvents });
     } finally {
       abort();
     }

@@ -7,12 +7,15 @@
  * - `manifest` after a `tip` that shows a new manifest, which has the names and the published applications.
  * - `resync` if events may have been missed, so that pages must reload their data.
  * - `state` when it changes.
+ *
+ * Behind a proxy that buffers the stream, the status is polled. A change then causes a `resync`, and a `tip` with only
+ * `height` if the tip is new.
  */
 
 import { get, read } from "./api.js";
 import { identity } from "./identity.js";
 import { parseJson } from "./json.js";
-import { HIDDEN_MS } from "./requests.js";
+import { HIDDEN_MS, streamOrPoll } from "./requests.js";
 
 const RETRY_MS = 3_000;
 /** The kinds that every page gets. The others are so frequent that only a page that shows them asks for them. */
@@ -21,7 +24,7 @@ const BASIC_KINDS = ["tip", "reorg"], FREQUENT_KINDS = ["tx", "peer"];
 export class Live extends EventTarget {
   /** `connecting`, `live`, `away`, or `locked` if this browser has no login that allows reading. */
   state = "connecting";
-  /** The node's status when the stream was opened, or null before that. */
+  /** The node's status when the stream was opened or at the latest poll, or null before that. */
   status = null;
   /** Counts the events after which an application may have other data. */
   changes = 0;
@@ -29,7 +32,10 @@ export class Live extends EventTarget {
   tipMs = 0;
   #types = BASIC_KINDS.join();
   #connection = null;
+  /** True while a stream or the polls keep the pages current. */
   #isOpen = false;
+  /** True if the last attempt to open a stream has failed although the node answers. */
+  #isPolling = false;
   #timer = 0;
   #manifestSerial = null;
 
@@ -86,9 +92,7 @@ export class Live extends EventTarget {
     const { signal } = (this.#connection = new AbortController());
     let state = "away";
     try {
-      const status = await get("status", {}, signal);
-      const listener = { onOpen: () => this.#onOpen(status), onEvents: (events) => events.forEach((event) => this.#onEvent(event)) };
-      await read(`events?types=${this.#types}`, { signal, listener });
+      await this.#follow(signal);
     } catch (error) {
       if (identity.isOn && error.status === 401) state = "locked";
     }
@@ -97,6 +101,40 @@ export class Live extends EventTarget {
     this.#setState(state);
     // Without a key, only a change of the identity can unlock the node.
     if (state !== "locked" || identity.node) this.#timer = setTimeout(() => this.#connect(), RETRY_MS);
+  }
+
+  /** Keeps the pages current until the connection fails or `signal` is aborted. */
+  async #follow(signal) {
+    let status = await get("status", {}, signal);
+    // This stream will probably fail too, so the pages do not wait for it.
+    if (this.#isPolling) this.#onOpen(status);
+    const poll = async () => {
+      status = await get("status", {}, signal);
+      this.#isPolling = true;
+      if (this.#isOpen) this.#onPoll(status);
+      else this.#onOpen(status);
+    };
+    const onOpen = () => {
+      this.#isPolling = false;
+      this.#onOpen(status);
+    };
+    const onEvents = (events) => events.forEach((event) => this.#onEvent(event));
+    await streamOrPoll((options) => read(`events?types=${this.#types}`, options), poll, { signal, onOpen, onEvents });
+  }
+
+  #onPoll(status) {
+    const hasNewTip = status.tip !== this.status.tip;
+    const hasChanged = this.#summarise(status) !== this.#summarise(this.status);
+    this.status = status;
+    if (hasNewTip) this.tipMs = Date.now();
+    if (hasChanged) this.#resync();
+    if (hasNewTip) this.#dispatch("tip", { height: status.height });
+  }
+
+  /** Returns the parts of a status whose changes the stream would report, as text. */
+  #summarise({ tip, manifest_serial: serial, mempool, peers }) {
+    const frequent = this.#types === BASIC_KINDS.join() ? [] : [mempool.size, mempool.total_fee, peers.inbound, peers.outbound];
+    return [tip, serial, ...frequent].join();
   }
 
   #onOpen(status) {

@@ -8,6 +8,11 @@
 export const TIMEOUT_MS = 30_000;
 /** The node sends a comment every 15 s, so a longer silence means that the stream is dead. */
 const SILENCE_MS = 40_000;
+/** The node begins a stream with a greeting at once, so a longer wait means that a proxy buffers the stream. */
+const GREETING_MS = 5_000;
+const POLL_MS = 3_000;
+/** The polls between two attempts to open a stream double up to this number. */
+const MAX_POLLS = 16;
 /** How long a hidden page keeps its stream: a browser has six connections per host for all of its tabs. */
 export const HIDDEN_MS = 60_000;
 
@@ -16,13 +21,13 @@ export const HIDDEN_MS = 60_000;
  * whole answer arrives in time, or if `signal` is aborted. Other options are those of `fetch`.
  *
  * With `listener`, a successful answer is read as an event stream until it ends or falls silent. `listener.onOpen` is
- * called first, and `listener.onEvents` for each piece, with a list of {kind, data} that is empty for a comment.
+ * called when the body begins, and `listener.onEvents` for each piece, with a list of {kind, data} that may be empty.
  * `EventSource` would hide the comments, and cannot send the header that prevents a password dialog.
  */
 export async function request(url, { timeoutMs = TIMEOUT_MS, signal = null, listener = null, ...options } = {}) {
   const connection = new AbortController();
   const abort = () => connection.abort();
-  let timer = setTimeout(abort, timeoutMs);
+  let timer = setTimeout(abort, listener ? GREETING_MS : timeoutMs);
   const extend = () => {
     clearTimeout(timer);
     timer = setTimeout(abort, SILENCE_MS);
@@ -42,14 +47,43 @@ export async function request(url, { timeoutMs = TIMEOUT_MS, signal = null, list
   }
 }
 
+/**
+ * Reads an event stream until it ends or `signal` is aborted. While the stream does not open, the node may still answer
+ * other requests, so this polls in between the attempts. Throws if a poll or an open stream fails, or access is refused.
+ *
+ * `readStream` sends the request with the options that it is given. `poll` reads the node's status.
+ */
+export async function streamOrPoll(readStream, poll, { signal, onOpen, onEvents }) {
+  let hasOpened = false;
+  const listener = {
+    onOpen: () => {
+      hasOpened = true;
+      onOpen();
+    },
+    onEvents,
+  };
+  for (let polls = 2; !signal.aborted; polls = Math.min(2 * polls, MAX_POLLS)) {
+    try {
+      await readStream({ signal, listener });
+    } catch (error) {
+      if (hasOpened || error.status === 401 || error.status === 403) throw error;
+    }
+    if (hasOpened) return;
+    for (let left = polls; left > 0 && !signal.aborted; left -= 1) {
+      await poll();
+      if (left > 1) await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    }
+  }
+}
+
 async function readEvents(body, { onOpen, onEvents }, onSignOfLife) {
   const [reader, decoder] = [body.getReader(), new TextDecoder()];
-  onSignOfLife();
-  onOpen();
-  for (let unfinished = ""; ; ) {
+  for (let unfinished = "", isFirst = true; ; isFirst = false) {
     const { done, value } = await reader.read();
     if (done) return "";
     onSignOfLife();
+    // The headers prove nothing, because some proxies forward them and hold back the body.
+    if (isFirst) onOpen();
     const blocks = (unfinished + decoder.decode(value, { stream: true })).split("\n\n");
     unfinished = blocks.pop();
     onEvents(blocks.map((block) => ({ kind: fieldOf(block, "event"), data: fieldOf(block, "data") })).filter(({ kind }) => kind));
