@@ -13,6 +13,7 @@ from pychain.libp2p.gossip_link import GossipLink
 from pychain.libp2p.gossipsub import PROTOCOLS, Arrived, Gossipsub, Verdict, by_author
 from pychain.libp2p.limits import MAX_TOPIC
 from pychain.libp2p.pubsub import Message
+from pychain.libp2p.scores import Weights
 from pychain.libp2p_host.host import Host
 from pychain.libp2p_host.link import Link
 from pychain.system.entropy import SystemEntropy
@@ -44,7 +45,8 @@ class Gossip:
         """
         identity = host.identity if signed else None
         random = Random(int.from_bytes(SystemEntropy().bytes(8), "big"))
-        self.router = Gossipsub(identity, random, message_id, max_topic=max_topic)
+        # The penalty for peers at one address would silence a whole class behind one router.
+        self.router = Gossipsub(identity, random, message_id, weights=Weights(colocation=0.0), max_topic=max_topic)
         self._judge = judge
         self._links: dict[Link, GossipLink] = {}
         host.add(self)

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
+from collections import deque
 from contextlib import suppress
 from types import TracebackType
 from typing import Final, Protocol
@@ -35,6 +36,8 @@ MAX_KNOWN: Final = 4096
 FIRST_PAUSE_S: Final = 1.0
 LONGEST_PAUSE_S: Final = 60.0
 """The delay before redialling a lost peer doubles from `FIRST_PAUSE_S` up to this value."""
+STAGGER_S: Final = 0.25
+"""How long a dial runs before the peer's next address is dialled too, as RFC 8305 recommends."""
 _HOSTS: Final = ("ip4", "ip6", "dns", "dns4", "dns6")
 
 
@@ -241,12 +244,35 @@ class Host:
         for link in reversed(self._links.get(peer, ())):
             if link.is_open:
                 return link
+        candidates = dict.fromkeys((*filter(_is_dialable, addresses), *self._known.get(peer, ())))
+        return await self._dial_staggered(peer, deque(candidates))
+
+    async def _dial_staggered(self, peer: PeerId, waiting: deque[Multiaddr]) -> Link:
+        """Dial the addresses in parallel, and return the first connection on which the peer is identified.
+
+        The next dial begins after `STAGGER_S`, or as soon as one fails. Raises ConnectionError if all fail.
+        """
+        dials: dict[asyncio.Task[Link], Multiaddr] = {}
         reasons = []
-        for address in dict.fromkeys((*filter(_is_dialable, addresses), *self._known.get(peer, ()))):
-            try:
-                return await self._dial(address, peer)
-            except OSError as error:
-                reasons.append(f"{address}: {error}")
+        try:
+            while waiting or dials:
+                if waiting:
+                    address = waiting.popleft()
+                    dials[asyncio.create_task(self._dial(address, peer))] = address
+                await asyncio.wait(dials, timeout=STAGGER_S if waiting else None, return_when=asyncio.FIRST_COMPLETED)
+                for dial in [each for each in dials if each.done()]:
+                    address = dials.pop(dial)
+                    try:
+                        return dial.result()
+                    except OSError as error:
+                        reasons.append(f"{address}: {str(error) or 'there was no answer'}")
+        finally:
+            for dial in dials:
+                dial.cancel()
+            # A second dial may have succeeded in the same turn of the event loop.
+            for outcome in await asyncio.gather(*dials, return_exceptions=True):
+                if isinstance(outcome, Link):
+                    outcome.close_gracefully()
         raise ConnectionError(f"{peer} was not reached: {'; '.join(reasons) or 'no address is known for it'}")
 
     async def _dial(self, address: Multiaddr, expected: PeerId | None) -> Link:
@@ -257,7 +283,7 @@ class Host:
         host, port = _host_and_port(address)
         async with asyncio.timeout(TIMEOUT_S):
             _, link = await asyncio.get_running_loop().create_connection(
-                lambda: self._new_link(dialled=True), host, port
+                lambda: self._new_link(dialled=True), host, port, happy_eyeballs_delay=STAGGER_S
             )
             try:
                 name = await link.ready

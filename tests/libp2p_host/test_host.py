@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from asyncio import StreamReader, StreamWriter
 from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
 from functools import wraps
 
 import pytest
@@ -12,6 +14,7 @@ import pytest
 from pychain.base.errors import DecodeError
 from pychain.libp2p.gossipsub import Arrived, Verdict
 from pychain.libp2p.limits import INITIAL_WINDOW
+from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p_host import Dht, Gossip, Host, host, link
 from tests.libp2p.blackhole import BlackholeProxy
 from tests.libp2p.pair import identity
@@ -200,6 +203,72 @@ async def test_connect_checks_the_address_and_the_peer_id() -> None:
 
 
 # --- services
+
+
+def tcp_address(port: int) -> Multiaddr:
+    return Multiaddr.parse(f"/ip4/127.0.0.1/tcp/{port}")
+
+
+@async_test
+async def test_silent_address_does_not_delay_the_next_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (host, link):
+        monkeypatch.setattr(module, "TIMEOUT_S", 3600)
+    monkeypatch.setattr(host, "STAGGER_S", 0.01)
+    accepted: asyncio.Queue[tuple[StreamReader, StreamWriter]] = asyncio.Queue()
+    silent = await asyncio.start_server(lambda *stream: accepted.put_nowait(stream), "127.0.0.1", 0)
+    async with Host() as one, Host() as other:
+        ports = (silent.sockets[0].getsockname()[1], port_of(await other.listen()))
+        assert (await one.reach(other.peer_id, *map(tcp_address, ports))).peer == other.peer_id
+
+        # The dial that lost is closed, so this read ends.
+        reader, writer = await accepted.get()
+        await reader.read()
+        writer.close()
+    silent.close()
+
+
+@async_test
+async def test_failed_dial_starts_the_next_one_at_once_and_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(host, "STAGGER_S", 3600)
+    async with Host() as one, Host() as other, Host() as stranger:
+        with socket.socket() as refusing:
+            refusing.bind(("127.0.0.1", 0))
+            wrong = [tcp_address(refusing.getsockname()[1]), tcp_address(port_of(await stranger.listen()))]
+            with pytest.raises(ConnectionError, match=f"{wrong[0]}: .*; {wrong[1]}: {stranger.peer_id} answered"):
+                await one.reach(other.peer_id, *wrong)
+            await one.reach(other.peer_id, *wrong, tcp_address(port_of(await other.listen())))
+        assert one.peers == (other.peer_id,)
+
+
+@async_test
+async def test_parallel_dials_leave_one_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(host, "STAGGER_S", 0)
+    async with Host() as one, Host() as other:
+        other.handle(ECHO, echo)
+        addresses = [tcp_address(port_of(await other.listen())) for _ in range(4)]
+        winner = await one.reach(other.peer_id, *addresses)
+        assert await echo_request(one, other.peer_id, b"hello") == b"hello"
+
+        winner.close_gracefully()
+        assert one.peers == ()
+
+
+@async_test
+async def test_gossip_reaches_many_peers_at_one_address() -> None:
+    received: set[int] = set()
+    async with AsyncExitStack() as stack:
+        hub = await stack.enter_async_context(Host())
+        gossip, address = Gossip(hub, lambda _: Verdict.ACCEPT), await hub.listen()
+        for number in range(22):
+            peer = await stack.enter_async_context(Host())
+            Gossip(peer, lambda _, number=number: received.add(number) or Verdict.ACCEPT).subscribe("news")
+            await peer.connect(address)
+
+        def is_received_by_all() -> bool:
+            gossip.publish("news", b"hello")
+            return len(received) == 22
+
+        await async_wait_until(is_received_by_all)
 
 
 async def connect_in_chain(first: Host, middle: Host, last: Host) -> None:

@@ -35,9 +35,11 @@ class Libp2pClient:
     events: what `connection` has received.
     """
 
-    def __init__(self, node: NodeWithChain, *, number: int = 3, about: About | None = None) -> None:
+    def __init__(
+        self, node: NodeWithChain, *, number: int = 3, about: About | None = None, host: str | None = None
+    ) -> None:
         self.node = node
-        self.wire = node.connect(RawPuppet, ready=False)
+        self.wire = node.connect(RawPuppet, host, ready=False)
         about = about or About(agent="stranger")
         self.connection = Connection(identity(number), True, SeededEntropy(number, "stranger"), about)
         self.events: list[Event] = []

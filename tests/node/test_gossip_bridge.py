@@ -44,11 +44,11 @@ class GossipGuest(Libp2pClient):
     `arrived` lists the messages that it has received. They arrive during its `wait`.
     """
 
-    def __init__(self, node: NodeWithChain, *, number: int = 3, settling_s: int = 3) -> None:
+    def __init__(self, node: NodeWithChain, *, number: int = 3, settling_s: int = 3, host: str | None = None) -> None:
         self.router = Gossipsub(identity(number), Random(number), message_id)
         self.link: GossipLink | None = None
         self.arrived: list[Arrived] = []
-        super().__init__(node, number=number, about=About(agent="guest", protocols=PROTOCOLS))
+        super().__init__(node, number=number, about=About(agent="guest", protocols=PROTOCOLS), host=host)
         for topic in (BLOCKS_TOPIC, TXS_TOPIC):
             self.router.subscribe(topic, node.mono_ns)
         self.wait(settling_s)
@@ -202,6 +202,18 @@ def test_reconnecting_guest_cannot_use_up_the_guest_slots() -> None:
     guests = [GossipGuest(node, number=3, settling_s=0) for _ in range(MAX_GUESTS + 1)]
     assert [guest for guest in guests if guest.wire.closed is None] == guests[-MAX_CONNECTIONS_PER_GUEST:]
     assert GossipGuest(node, number=4).wire.closed is None
+
+
+def test_guests_at_one_address_all_receive_blocks() -> None:
+    node = bridge_node()
+    guests = [GossipGuest(node, number=10 + each, settling_s=0, host="203.0.113.7") for each in range(MAX_GUESTS)]
+    block = Blocks("genesis - a1")["a1"]
+
+    node.deliver(BlockMined(block.raw))
+    node.wait(DELIVERY_S)
+    for guest in guests:
+        guest.exchange()
+    assert [(guest.wire.closed, len(guest.arrived)) for guest in guests] == [(None, 1)] * MAX_GUESTS
 
 
 def test_number_of_guests_is_limited() -> None:

@@ -11,6 +11,8 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import Final, NamedTuple
 
+from msgspec import structs
+
 from pychain.base.entropy import Random
 from pychain.base.errors import DecodeError
 from pychain.base.rolling import drop_oldest
@@ -91,6 +93,8 @@ class GossipBridge(Manager):
         random: Random,
     ) -> None:
         self._router = router
+        # The penalty for guests at one address would silence all of them, and their slots already bound them.
+        router.scores.weights = structs.replace(router.scores.weights, colocation=0.0)
         self._ledger = ledger
         self._tree = ledger.tree
         self._compact = compact
