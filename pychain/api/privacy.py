@@ -8,7 +8,8 @@ from pychain.node.queries import Queries
 
 HIDDEN = "(hidden)"
 _ADDRESS = (
-    r"/(?:ip[46]|dns[46]?)/[^\s,;]*[^\s,;.]"  # a multiaddr
+    r"\bwss?://[^\s,;]*[^\s,;.:)]"  # a peer's URL, whose path may be a secret
+    r"|/(?:onion3|ip[46]|dns[46]?)/[^\s,;]*[^\s,;.]"  # a multiaddr
     r"|\[[0-9A-Fa-f:.]+(?:%[\w.-]+)?\](?::\d+)?"  # IPv6 in brackets
     r"|(?<![\w:])(?:[0-9A-Fa-f]{1,4}:){7}[0-9A-Fa-f]{1,4}|(?<![\w:])[0-9A-Fa-f:]*::[0-9A-Fa-f:]+"
     r"|\b\d{1,3}(?:\.\d{1,3}){3}\b(?::\d+)?"

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from pychain.libp2p.keys import PeerId
-from pychain.p2p.netaddress import AddressError, NetAddress, split_peer
+from pychain.p2p.netaddress import NO_WEBSOCKET, AddressError, NetAddress, split_peer
 
 _P2P: Final = "/p2p/"
 _CIRCUIT: Final = "/p2p-circuit"
@@ -26,14 +26,15 @@ class Endpoint(Struct, frozen=True):
 
     @classmethod
     def parse(cls, text: str, default_port: int | None = None) -> Endpoint:
-        """Parse `host:port` or a multiaddr, which may end in a peer id. Surrounding whitespace is ignored.
+        """Parse `host:port`, or a multiaddr or a URL, which may end in a peer id. Surrounding whitespace is ignored.
 
+        The result may be a WebSocket, which must be dialled only if the operator gave it.
         Raises `AddressError` if the text is invalid.
         """
         address, peer_id = split_peer(text.strip())
-        if _P2P in address and not address.startswith("/"):
+        if _P2P in address and not address.startswith("/") and "://" not in address:
             raise AddressError(f"{text[:80]!r} is not an address: only a multiaddr can name a peer id")
-        return cls(NetAddress.parse(address, default_port), peer_id)
+        return cls(NetAddress.parse_given(address, default_port), peer_id)
 
     @property
     def host_port(self) -> str:
@@ -60,6 +61,8 @@ class RelayedEndpoint(Struct, frozen=True):
         endpoint, (rest, peer_id) = Endpoint.parse(relay), split_peer(_CIRCUIT + end)
         if endpoint.peer_id is None or peer_id is None or rest != _CIRCUIT:
             raise AddressError(f"{text[:80]!r} is not an address: it must name the relay's peer id and the node's")
+        if endpoint.address.scheme:
+            raise AddressError(f"the relay {endpoint.host_port} cannot be used: {NO_WEBSOCKET}")
         return cls(endpoint, peer_id)
 
     def __str__(self) -> str:

@@ -139,7 +139,8 @@ class Misbehaviour(Manager):
         broken_stream = offence is Offence.PROTOCOL_ERROR
         if peer.manual and not broken_stream:
             return
-        if not peer.manual and not peer.address.is_loopback:
+        # Many peers share the loopback address and the unknown one, so one of them must not spoil it for the others.
+        if not peer.manual and not peer.address.is_loopback and not peer.address.is_unknown:
             self._discourage(peer.address, now)
         code = GoodbyeCode.PROTOCOL_ERROR if broken_stream else GoodbyeCode.MISBEHAVIOUR
         self._wire.hang_up(peer.peer_id, code, f"{offence.value}: {text}")

@@ -1,4 +1,8 @@
-"""Network addresses of nodes: host and TCP port, read from `host:port` or a multiaddr, printed as a multiaddr."""
+"""Network addresses of nodes: host and TCP port, read from `host:port` or a multiaddr, printed as a multiaddr.
+
+An address may also be the URL of a WebSocket. Only the operator can give one, because a peer that could name a URL
+could aim this node's HTTP requests. So `NetAddress.parse` refuses URLs, and only `parse_given` accepts them.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +10,7 @@ import re
 from functools import lru_cache
 from ipaddress import AddressValueError, IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Final, Literal, NamedTuple, TypeAlias
+from urllib.parse import quote, unquote
 
 from msgspec import Struct
 from msgspec.structs import force_setattr
@@ -32,11 +37,23 @@ _CACHE_SIZE: Final = 8192
 """The size of the caches of parsed addresses and hosts. An entry takes a few hundred bytes."""
 _PEER: Final = re.compile("(/.*?)/(?:p2p|ipfs)/(.*)", re.DOTALL)
 """A multiaddr and the peer at its end. `ipfs` is the old name of `p2p`."""
+UNKNOWN_HOST: Final = "websocket.invalid"
+"""The host of every inbound WebSocket peer. Its socket usually comes from a proxy, so it identifies nobody."""
+MAX_PATH: Final = 64
+"""The most characters of a URL's path after its first slash. An invitation needs up to three for each."""
+_URL: Final = re.compile(r"(?:ws|http)(s?)://([^/?#]*)(.*)", re.IGNORECASE | re.DOTALL)
+_PEER_IN_URL: Final = re.compile("([^/]*//[^/]*(?:/[^?#]*?)?/)p2p/([^/?#]+)")
+_WEBSOCKET_MULTIADDR: Final = re.compile(
+    "(/[^/]+/[^/]+/tcp/[^/]+|/onion3/[^/]+)/(ws|wss|tls/ws)(?:/http-path/([^/]+))?/?"
+)
+_PATH: Final = re.compile(rf"/(?!/)[A-Za-z0-9._~/-]{{0,{MAX_PATH}}}")
+_DEFAULT_PORTS: Final = {"ws": 80, "wss": 443}
+NO_WEBSOCKET: Final = "a WebSocket address is not supported here"
 _OTHER_TRANSPORTS: Final = {
     "dnsaddr": "dnsaddr is not supported: use one of the addresses that it resolves to",
     "udp": "only TCP is supported",
-    "ws": "WebSocket is not supported",
-    "wss": "WebSocket is not supported",
+    "ws": NO_WEBSOCKET,
+    "wss": NO_WEBSOCKET,
     "tls": "TLS is not supported",
 }
 """The error message for each multiaddr protocol that is not supported."""
@@ -78,6 +95,10 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
     port: int
     family: Literal[4, 6] | None = None
     """For a DNS name, the IP version to resolve it to, or None for either."""
+    scheme: Literal["", "ws", "wss"] = ""
+    """The scheme of a WebSocket's URL. It is empty for plain TCP."""
+    path: str = ""
+    """The path of a WebSocket's URL, with its first slash. It is empty for plain TCP."""
 
     def __post_init__(self) -> None:
         if not 0 <= self.port <= _PORT_MAX:
@@ -98,6 +119,29 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
         return _parse_cached(split_peer(text)[0], default_port)
 
     @classmethod
+    def parse_given(cls, text: str, default_port: int | None = None) -> NetAddress:
+        """Parse an address from the operator. Never call this with text from a peer.
+
+        It accepts what `parse` does, a URL with the scheme ws, wss, http or https, and a multiaddr that ends in `/ws`,
+        `/wss` or `/tls/ws` with an optional `/http-path/PATH`. Raises `AddressError`.
+        """
+        text = split_peer(text)[0]
+        scheme: Literal["ws", "wss"]
+        if url := _URL.fullmatch(text):
+            scheme = "wss" if url[1] else "ws"
+            tcp, path = cls.parse(url[2], _DEFAULT_PORTS[scheme]), url[3] or "/"
+        elif multiaddr := _WEBSOCKET_MULTIADDR.fullmatch(text):
+            scheme = "ws" if multiaddr[2] == "ws" else "wss"
+            tcp, path = cls.parse(multiaddr[1]), "/" + unquote(multiaddr[3] or "").removeprefix("/")
+        else:
+            return cls.parse(text, default_port)
+        if not _PATH.fullmatch(path):  # The path is not quoted, because a query often holds a token.
+            raise AddressError(
+                f"the URL of {tcp.host} may have a path of up to {MAX_PATH} letters, digits and . _ ~ / -, and no query"
+            )
+        return cls(tcp.host, tcp.port, tcp.family, scheme, path)
+
+    @classmethod
     def observed(cls, host: str, port: int) -> NetAddress:
         """Create the address of a socket's remote end as the operating system reports it, dropping any IPv6 zone."""
         return cls(host.partition("%")[0], port)
@@ -109,8 +153,19 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
 
     @property
     def host_port(self) -> str:
-        """`host:port`, with brackets around IPv6."""
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        """`host:port`, with brackets around IPv6. For a WebSocket it is the URL, `wss://host:port/path`."""
+        tcp = f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return f"{self.scheme}://{tcp}{self.path}" if self.scheme else tcp
+
+    @property
+    def http_url(self) -> str:
+        """The http or https URL of a WebSocket address, without a default port, as a browser writes it."""
+        return "http" + self.host_port.removeprefix("ws").replace(f":{_DEFAULT_PORTS[self.scheme]}/", "/", 1)
+
+    @property
+    def is_unknown(self) -> bool:
+        """Whether this stands for an inbound WebSocket peer, whose real address is not known."""
+        return self.host == UNKNOWN_HOST
 
     @property
     def is_loopback(self) -> bool:
@@ -162,17 +217,24 @@ class NetAddress(Struct, frozen=True, cache_hash=True):
         return _classify_host(self.host).group or self.host
 
     def __str__(self) -> str:
-        return f"{_multiaddr_prefix(self.host, self.family)}{self.port}"
+        tcp = f"{_multiaddr_prefix(self.host, self.family)}{self.port}"
+        if not self.scheme:
+            return tcp
+        path = "" if self.path == "/" else f"/http-path/{quote(self.path[1:], safe='')}"
+        return f"{tcp}{'/tls' if self.scheme == 'wss' else ''}/ws{path}"
 
 
 def split_peer(text: str) -> tuple[str, PeerId | None]:
-    """Split a multiaddr into the address and its trailing peer id, which is None if there is none.
+    """Split a multiaddr or a URL into the address and its trailing peer id, which is None if there is none.
 
-    Raises `AddressError` if the text is too long or the peer id is invalid.
+    Raises `AddressError` if the text is too long, the peer id is invalid, or the URL has a login.
     """
+    is_url = "://" in text and _URL.match(text) is not None
+    if is_url and "@" in text:  # This is checked first, because other errors quote the text.
+        raise AddressError("the URL of a node cannot have a user or a password")
     if len(text) > _MAX_TEXT:
         raise AddressError(f"'{text[:40]}...' is too long for an address")
-    found = _PEER.fullmatch(text.removesuffix("/"))
+    found = (_PEER_IN_URL if is_url else _PEER).fullmatch(text.removesuffix("/"))
     if found is None:
         return text, None
     try:

@@ -222,7 +222,7 @@ class SlotManager(Manager):
         manual = self._manual.get(peer.address)
         if manual is not None:
             manual.identity = peer.identity
-        if peer.role is Role.BLOCKS_ONLY:
+        if peer.role is Role.BLOCKS_ONLY and not peer.address.scheme:
             self.anchors.add(peer.peer_id, peer.address)
         elif peer.role is Role.FEELER:
             self._wire.hang_up(peer.peer_id, GoodbyeCode.REQUESTED, "this was a test whether the address answers")

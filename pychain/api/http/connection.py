@@ -22,7 +22,7 @@ from typing import Protocol, cast
 import httptools
 
 from pychain.api.http.heads import framing_head, normalise_request_line, split_target
-from pychain.api.http.message import App, Outcome, Request, Response, Route, Stream, text_response
+from pychain.api.http.message import App, Outcome, Request, Response, Route, Stream, Upgrade, text_response
 from pychain.api.http.render import CLOSE, KEEP_ALIVE, LAST_CHUNK, render, render_chunk, render_stream_head
 from pychain.api.http.routes import too_large
 from pychain.base.hosts import subscriber_network
@@ -157,8 +157,8 @@ class Connection(asyncio.Protocol):
                 self._parser.feed_data(data)
                 return True
             except httptools.HttpParserUpgrade as stopped:
-                # We never upgrade, but the parser skips the body of a request that offers it. A synthetic head with the
-                # same framing makes the parser read that body.
+                # The parser skips the body of a request that offers an upgrade, which we may ignore. A synthetic head
+                # with the same framing makes the parser read that body.
                 unparsed_at = stopped.args[0]
                 data = data[unparsed_at:]
                 if self._upgrade_offered:
@@ -261,7 +261,7 @@ class Connection(asyncio.Protocol):
             return
         parser = self._parser
         method, keep_alive = parser.get_method(), parser.should_keep_alive()
-        if parser.should_upgrade():  # We support only HTTP/1.1, so the offer is ignored.
+        if parser.should_upgrade():  # The offer is ignored, unless the route answers with an `Upgrade`.
             keep_alive = keep_alive and method != b"CONNECT"
             self._upgrade_offered = method != b"CONNECT" and framing_head(self._headers) is not None
         if not self._target.startswith(b"/"):
@@ -377,6 +377,9 @@ class Connection(asyncio.Protocol):
                 self._closing = True
                 self._queue.clear()
             return
+        if isinstance(outcome, Upgrade):
+            self._hand_over(outcome)
+            return
         responses[HTTPStatus.OK] = responses.get(HTTPStatus.OK, 0) + 1
         # Python's requests library delivers chunks immediately, but buffers other bodies in steps of 128 bytes.
         self._chunked = self._parser.get_http_version() != "1.0"
@@ -389,6 +392,22 @@ class Connection(asyncio.Protocol):
         else:
             self._current = None
             self._closing = True
+
+    def _hand_over(self, upgrade: Upgrade) -> None:
+        """Give the socket to another protocol, and free its slot. `_current` stays set, so nothing more is served."""
+        self._closing = True
+        self._queue.clear()
+        if self.is_half_closed or self._transport.is_closing():
+            self._transport.close()
+            return
+        responses, protocol = self._owner.responses, cast(asyncio.Protocol, upgrade.protocol)
+        responses[HTTPStatus.SWITCHING_PROTOCOLS] = responses.get(HTTPStatus.SWITCHING_PROTOCOLS, 0) + 1
+        self._owner.release_slot(self)
+        self._transport.set_protocol(protocol)
+        self._transport.write(upgrade.head)
+        if self._paused_reading:
+            self._transport.resume_reading()
+        protocol.connection_made(self._transport)
 
     def _serve_queue(self) -> None:
         """Serve queued requests until one has to wait. Resume reading once the queue is empty."""

@@ -88,6 +88,11 @@ def is_local(request: Request) -> bool:
     return name is not None and _is_loopback(name)
 
 
+def has_host(request: Request, name: str) -> bool:
+    """Returns True if the request's Host header has this name or address, with any port."""
+    return _parse_host_header(request.headers.get(b"host", b"")) == name
+
+
 def _is_loopback(name: str) -> bool:
     try:
         return name in _LOOPBACK_NAMES or ip_address(name).is_loopback

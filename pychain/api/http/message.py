@@ -113,7 +113,14 @@ class Stream(Protocol):
         ...
 
 
-Outcome = Response | Stream
+class Upgrade(NamedTuple):
+    """Ends HTTP on a connection. `head` is sent, and the asyncio protocol `protocol` then owns the socket."""
+
+    head: bytes
+    protocol: object
+
+
+Outcome = Response | Stream | Upgrade
 Handler = Callable[[Request], Outcome | Awaitable[Outcome]]
 
 

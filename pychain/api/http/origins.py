@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 from msgspec import structs
 
-from pychain.api.http.message import App, Handler, Header, Outcome, Request, Response, Route, Sink, Stream
+from pychain.api.http.message import App, Handler, Header, Outcome, Request, Response, Route, Sink, Stream, Upgrade
 from pychain.base.errors import ConfigError
 
 _ORIGIN = re.compile(r"https?://(\[[0-9a-f:.]+\]|[a-z0-9._-]+)(:[0-9]{1,5})?")
@@ -65,7 +65,7 @@ def _with_cors_headers(serve: Handler, headers: tuple[Header, ...]) -> Handler:
     def add_headers(outcome: Outcome) -> Outcome:
         if isinstance(outcome, Response):
             return structs.replace(outcome, headers=(*outcome.headers, *headers))
-        return _CorsStream(outcome, headers)
+        return outcome if isinstance(outcome, Upgrade) else _CorsStream(outcome, headers)
 
     async def later(outcome: Awaitable[Outcome]) -> Outcome:
         return add_headers(await outcome)

@@ -21,7 +21,7 @@ from http import HTTPStatus
 from typing import Protocol
 
 from pychain.api.errors import Code
-from pychain.api.http.guard import MAX_HOST_BYTES, BasicAuth, HostGuard, is_local
+from pychain.api.http.guard import MAX_HOST_BYTES, BasicAuth, HostGuard, has_host, is_local
 from pychain.api.http.limiter import RateLimiter
 from pychain.api.http.message import (
     FAILED_LOGIN_DELAY_S,
@@ -66,12 +66,16 @@ class Router(Routes):
         hides_peers: bool = False,
         trusted_proxies: Collection[str] = (),
         cookies: Cookies | None = None,
+        https_host: str | None = None,
+        websocket: Route | None = None,
     ) -> None:
         """Create a router without routes.
 
         hides_peers: show the names and addresses of peers only to local requests and API users.
         trusted_proxies: the IP addresses of TLS proxies, in their canonical form.
         cookies: None if browsers cannot log in.
+        https_host: the host of an https URL at which a proxy serves this node.
+        websocket: the route for WebSocket handshakes on any path, which need no password.
         """
         super().__init__()
         self._hosts = hosts
@@ -81,6 +85,8 @@ class Router(Routes):
         self._hides_peers = hides_peers
         self._trusted_proxies = trusted_proxies
         self._cookies = cookies
+        self._https_host = https_host
+        self._websocket = websocket
         self._cached_routes: dict[_Head, Route] = {}
         """Caches the routes of accepted local calls, keyed by all checked parts of the head.
 
@@ -106,10 +112,16 @@ class Router(Routes):
             return _fixed_route(_host_not_allowed(host) if host else _NO_HOST)
         if request.remote and not self._limiter.allows(request.remote):
             return _fixed_route(_TOO_MANY)
+        if (
+            self._websocket
+            and request.method == b"GET"
+            and request.headers.get(b"upgrade", b"").lower() == b"websocket"
+        ):
+            return self._websocket
         endpoint = self.find(request)
         if isinstance(endpoint, Response):
             return _fixed_route(endpoint)
-        request.is_proxied = request.source in self._trusted_proxies
+        request.is_proxied = self._is_proxied(request)
         if endpoint.secure:
             if not self._is_secure(request):
                 return _fixed_route(_NEEDS_HTTPS)
@@ -162,6 +174,12 @@ class Router(Routes):
         ):
             return _REFUSE_PAGE
         return _REFUSE_PASSWORD
+
+    def _is_proxied(self, request: Request) -> bool:
+        """Returns True for a request of a trusted proxy. A tunnel may arrive by loopback, with no sign of a proxy."""
+        if request.source in self._trusted_proxies:
+            return True
+        return self._https_host is not None and (not request.remote or has_host(request, self._https_host))
 
     def _is_secure(self, request: Request) -> bool:
         return request.is_tls or request.is_proxied or is_local(request)

@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 from pychain.base.errors import DecodeError
 from pychain.client.errors import UnreachableError
 from pychain.daemon.net.connection import describe_network_error
+from pychain.daemon.net.dial import RefusedCertificateError, connect
 from pychain.node.config import AGENT
 from pychain.p2p.membership.certificates import NetworkKey
 from pychain.p2p.membership.invitation import Invitation
@@ -59,20 +60,24 @@ async def _keep_trying(address: NetAddress, proxy: ProxyClient | None, begin: Ca
             while True:
                 try:
                     return await _fetch(address, proxy, begin())
+                except RefusedCertificateError as error:  # another attempt would get the same certificate
+                    raise UnreachableError(f"cannot connect to {address.host_port}: {error}") from None
                 except (OSError, UnicodeError) as error:  # UnicodeError: a name that IDNA cannot encode
                     reason = describe_network_error(error)
                 except DecodeError:
                     reason = "another program answers there"
                 await asyncio.sleep(RETRY_S)
+    needs = "its URL leads to the API's port" if address.scheme else "no firewall blocks its port"
     raise UnreachableError(
         f"no node answers at {address.host_port} within {JOIN_TIMEOUT_S:.0f} s ({reason}). Check that it "
-        "runs and that no firewall blocks its port, or name another member's node with --host"
+        f"runs and that {needs}, or name another member's node with --host"
     )
 
 
 async def _fetch(address: NetAddress, proxy: ProxyClient | None, connection: Inquiry[T]) -> T:
     """Make one attempt. Raises OSError if the connection fails, and otherwise like `Inquiry.receive`."""
-    reader, writer = await _connect(address, proxy)
+    reader = asyncio.StreamReader()
+    writer = await connect(asyncio.StreamReaderProtocol(reader), address, proxy)
     try:
         writer.write(connection.output())
         while connection.result is None:
@@ -84,9 +89,3 @@ async def _fetch(address: NetAddress, proxy: ProxyClient | None, connection: Inq
         return connection.result
     finally:
         writer.close()
-
-
-async def _connect(address: NetAddress, proxy: ProxyClient | None) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    if proxy is None:
-        return await asyncio.open_connection(address.host, address.port)
-    return await asyncio.open_connection(sock=await proxy.connect(address.host, address.port))

@@ -73,7 +73,10 @@ class _Document(Struct, omit_defaults=True):
 
 
 class _MemberFile(_Document):
-    """`key_changed_ns` is the ctime that `network.key` had when it was made here. A copy of that file has another."""
+    """`key_changed_ns` is the ctime that `network.key` had when it was made here. A copy of that file has another.
+
+    Version 2 differs only in that `joined_at` is a WebSocket's address, for which 0.6 would call the file damaged.
+    """
 
     genesis: Hash
     network_key: KeyBytes
@@ -172,7 +175,7 @@ def read_member(datadir: Path) -> Member:
     if not credentials.is_valid:
         raise DamagedFileError(path)
     try:
-        return Member(credentials, None if file.joined_at is None else NetAddress.parse(file.joined_at))
+        return Member(credentials, None if file.joined_at is None else NetAddress.parse_given(file.joined_at))
     except AddressError:
         raise DamagedFileError(path) from None
 
@@ -234,8 +237,9 @@ def has_original_key(datadir: Path) -> bool:
 def _read(path: Path, kind: type[D]) -> D:
     """Read one of the documents. Raises NewerFormatError if it is too new, and DamagedFileError otherwise."""
     name = _FILE_NAMES[kind]
+    versions = (kind, kind) if name == MEMBER_FILE else (kind,)
     try:
-        return decode_document(read_bytes(path, MAX_FILE_BYTES), _FORMATS[name], f"{path} was", kind)
+        return decode_document(read_bytes(path, MAX_FILE_BYTES), _FORMATS[name], f"{path} was", *versions)
     except NewerFormatError:
         raise
     except NoFileError:
@@ -277,7 +281,7 @@ def _member_file(member: Member) -> dict[str, bytes]:
     credentials = member.credentials
     document = _MemberFile(
         _FORMATS[MEMBER_FILE],
-        version=1,
+        version=2 if member.joined_at is not None and member.joined_at.scheme else 1,
         genesis=credentials.network.genesis,
         network_key=credentials.network.key,
         name=credentials.name,

@@ -72,7 +72,7 @@ async def find_local_peers(
                 endpoint = Endpoint.parse(text)
             except AddressError:  # a transport that we do not support
                 continue
-            if endpoint.peer_id != peer_id and endpoint.address.ip is not None:
+            if endpoint.peer_id != peer_id and endpoint.address.ip is not None and not endpoint.address.scheme:
                 addresses.append(endpoint.address)
         feed(NameResolved("mdns", tuple(addresses)))
 

@@ -1,4 +1,4 @@
-"""One TCP connection to a peer: turns socket events into node inputs, and sends the node's bytes.
+"""One connection to a peer: turns the events of a socket or a WebSocket into node inputs, and sends the node's bytes.
 
 A connection is open, then closing, then closed. The node receives exactly one `PeerOpened`, then `BytesReceived` and
 `BytesDrained`, then exactly one `PeerClosed`. A connection that was not admitted produces no input at all.
@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import ssl
 from collections import deque
 from typing import Protocol, cast
 
@@ -131,16 +132,19 @@ class Connection(asyncio.BufferedProtocol):
         return self._owner.buffer
 
     def buffer_updated(self, nbytes: int) -> None:
+        # The bytes are copied because the input may be queued, and the next read overwrites the shared buffer.
+        self.data_received(bytes(self._owner.buffer[:nbytes]))
+
+    def data_received(self, data: bytes) -> None:
         """Pass the bytes just read to the node, or discard them if the connection is closing."""
         if self.peer is None or self._transport is None:
             return
         if self._close_reason is not None:
-            self._discarded += nbytes
+            self._discarded += len(data)
             if self._discarded > DISCARD_BYTES:
                 self._transport.abort()
             return
-        # The bytes are copied because the input may be queued, and the next read overwrites the shared buffer.
-        self._owner.feed(BytesReceived(self.peer, bytes(self._owner.buffer[:nbytes])))
+        self._owner.feed(BytesReceived(self.peer, data))
         if self._owner.should_pause_reading(self):
             self._transport.pause_reading()
 
@@ -226,6 +230,8 @@ def describe_network_error(error: BaseException) -> str:
     """Returns a short description of a network error, such as "connection refused"."""
     if isinstance(error, TimeoutError) and not error.errno:
         return "timed out"
+    if isinstance(error, ssl.SSLError):  # Its number is OpenSSL's, and not the system's.
+        return f"TLS failed: {(error.reason or 'unknown error').lower().replace('_', ' ')}"
     # Resolver errors have negative numbers, which `os.strerror` does not know. They use their own text below.
     if isinstance(error, OSError) and error.errno is not None and error.errno > 0:
         return os.strerror(error.errno).lower()

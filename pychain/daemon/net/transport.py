@@ -11,17 +11,15 @@ from collections.abc import Callable, Sequence
 
 from pychain.base.time import NS
 from pychain.daemon.net.connection import Connection, describe_network_error
+from pychain.daemon.net.dial import connect
 from pychain.daemon.net.same_port import socket_on_listen_port
 from pychain.node.inputs import DialFailed, Input
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.limits import DIAL_TIMEOUT_NS
-from pychain.p2p.netaddress import NO_PROXY, NetAddress
+from pychain.p2p.netaddress import NetAddress
 from pychain.system.proxy import ProxyClient
 
 _log = logging.getLogger(__name__)
-
-_FAMILIES = {None: socket.AF_UNSPEC, 4: socket.AF_INET, 6: socket.AF_INET6}
-"""The socket address family for each IP version. None allows both."""
 
 RECEIVE_BYTES = 256 * 1024
 """The size of the shared receive buffer.
@@ -73,7 +71,11 @@ class Transport:
         loop = asyncio.get_running_loop()
         self._listeners = tuple(listeners)
         for listener in listeners:
-            self._servers.append(await loop.create_server(lambda: Connection(self), sock=listener))
+            self._servers.append(await loop.create_server(self.new_inbound, sock=listener))
+
+    def new_inbound(self) -> Connection:
+        """Returns the connection for an accepted socket or WebSocket. It asks for its slot when it is made."""
+        return Connection(self)
 
     # --- effects
 
@@ -106,7 +108,7 @@ class Transport:
             if not self._closing and not (
                 from_listener and await self._connect_from_listen_port(connection, endpoint.address)
             ):
-                await self._connect(connection, endpoint.address)
+                await connect(connection, endpoint.address, self._proxy)
         except (OSError, UnicodeError) as error:  # UnicodeError: a name that IDNA cannot encode
             reason = describe_network_error(error)
         if connection.peer is None:  # otherwise it opened, and reports its own close
@@ -114,9 +116,9 @@ class Transport:
 
     async def _connect_from_listen_port(self, connection: Connection, address: NetAddress) -> bool:
         """Connect from the node's listening port. Returns False if that port cannot be used for this address."""
-        outgoing = (
-            None if self._proxy is not None or address.ip is None else socket_on_listen_port(self._listeners, address)
-        )
+        if self._proxy is not None or address.ip is None or address.scheme:
+            return False
+        outgoing = socket_on_listen_port(self._listeners, address)
         if outgoing is None:
             return False
         loop = asyncio.get_running_loop()
@@ -133,20 +135,6 @@ class Transport:
             outgoing.close()
             raise
         return True
-
-    async def _connect(self, connection: Connection, address: NetAddress) -> None:
-        """Connect to an address. If a proxy is configured, it is always used, and it also resolves the name."""
-        loop = asyncio.get_running_loop()
-        if self._proxy is not None:
-            stream = await self._proxy.connect(address.host, address.port)
-            await loop.create_connection(lambda: connection, sock=stream)
-            return
-        if address.is_onion:
-            raise OSError(NO_PROXY)
-        async with asyncio.timeout(DIAL_TIMEOUT_NS / NS):
-            await loop.create_connection(
-                lambda: connection, address.host, address.port, family=_FAMILIES[address.family]
-            )
 
     def set_congested(self, congested: bool) -> None:
         """Pause or resume reading from all peers. Each connection pauses after its next read."""

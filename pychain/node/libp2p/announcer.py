@@ -26,6 +26,8 @@ class Announcer(Manager):
         self._external = external
         self._peers = peers
         self._own = whereabouts.direct
+        self._websockets = tuple([each for each in self._own if ("ws", "") in each.parts])
+        """The multiaddr of the public URL, which stays when the machine's addresses change."""
         whereabouts.direct = self._direct()
         self.listeners: list[Callable[[tuple[Multiaddr, ...]], None]] = []
         """Called with all addresses when they change."""
@@ -45,7 +47,7 @@ class Announcer(Manager):
 
     def _direct(self) -> tuple[Multiaddr, ...]:
         """Returns the addresses that need no relay, the public ones first."""
-        return tuple(dict.fromkeys([*_multiaddrs(self._external.addresses), *self._own]))
+        return tuple(dict.fromkeys([*_multiaddrs(self._external.addresses), *self._websockets, *self._own]))
 
     def _set_addresses(self, direct: tuple[Multiaddr, ...], relayed: tuple[Multiaddr, ...], now: Now) -> None:
         """Store new addresses. If they differ from the old ones, notify the listeners and all libp2p peers."""

@@ -82,7 +82,8 @@ class Relays(Manager):
         self._outbox = outbox
         self._entropy = entropy
         self._configured_relays = {endpoint.address for endpoint in config.relays}
-        self._bootstrap_addresses = {endpoint.address for endpoint in config.bootstrap}
+        self._bootstrap_addresses = {each.address for each in config.bootstrap if not each.address.scheme}
+        """The bootstrap peers that may serve as relays. Other nodes would not dial a relay at a URL."""
         self._needs_relay = False
         self._relays: dict[int, _Relay] = {}
         """The relay state of each connection, by peer id."""

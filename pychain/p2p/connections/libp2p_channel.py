@@ -76,7 +76,7 @@ class Libp2pChannel(ChannelBase):
 
     def on_opened(self, remote: Endpoint) -> None:
         """Set up identify with the address at which we see `remote`, and with the addresses to advertise to it."""
-        if remote.address.ip is not None:
+        if remote.address.ip is not None and not remote.address.scheme:
             self.connection.observed = Multiaddr.parse(str(remote.address))
         if self._advertised is not None:
             addresses = self._advertised.advertised_to(remote.address)

@@ -399,7 +399,7 @@ class Peer:
         """Store the peer's hello and move to READY. Larger frames are accepted from now on."""
         self._advance(PeerEvent.HELLO_ACCEPTED)
         self.hello = hello
-        if self.inbound and hello.listen_port != 0:
+        if self.inbound and hello.listen_port != 0 and not self.address.is_unknown:
             self.listen_address = NetAddress(self.address.host, hello.listen_port)
         self._update_frame_limit()
 

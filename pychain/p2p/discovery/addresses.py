@@ -221,6 +221,8 @@ class AddressManager(Manager):
         source: the network group of the peer that sent it. Empty if it came from that node itself, a seed or the
             operator.
         """
+        if address.scheme:  # The table's addresses are sent to peers, and they accept no URL.
+            return False
         seen = now.wall_s if last_seen is None else last_seen
         if not self._table.add(address, services, seen, source or address.source_group, now.wall_s):
             return False

@@ -78,7 +78,7 @@ class ExternalAddress(Manager):
         if not peer.role.relays:
             return
         self._peers[peer.peer_id] = peer
-        if peer.address.ip is not None and not peer.address.is_local:
+        if peer.address.ip is not None and not peer.address.is_local and not peer.address.scheme:
             self._wire.send(peer.peer_id, Observed(str(peer.address)))
 
     def peer_closed(self, peer: Peer, now: Now) -> None:

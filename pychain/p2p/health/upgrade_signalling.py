@@ -92,8 +92,9 @@ class _DivergentPeer(msgspec.Struct, frozen=True):
         if has_keys and self.identity == peer.identity:
             return True
         # Several nodes behind one address may all listen nowhere, so without a port only their keys are compared.
+        # The same holds for WebSocket peers, whose address is unknown.
         same_address = (self.host, self.listen_port) == (peer.address.host, peer.hello.listen_port)
-        return same_address and (self.listen_port != 0 or not has_keys)
+        return same_address and ((self.listen_port != 0 and not peer.address.is_unknown) or not has_keys)
 
 
 class UpgradeSignalling(Manager):

@@ -49,7 +49,8 @@ class MemberDialler(Manager):
     def peer_ready(self, peer: Peer, now: Now) -> None:
         """Remember where a member listens."""
         address = peer.listen_address
-        if address is not None:
+        # A longer address would make the whole stored list unreadable.
+        if address is not None and len(str(address)) <= MAX_ADDRESS_TEXT:
             self._names.pop(address, None)
             self._names[address] = self._roster.members[peer.peer_id]
             drop_oldest(self._names, keep=MAX_MEMBER_ADDRESSES)
@@ -88,7 +89,7 @@ class MemberDialler(Manager):
 
     def load(self, data: bytes) -> None:
         """Add the addresses that `dump` serialised. Raises `DecodeError`, and changes nothing, if they are damaged."""
-        stored = {NetAddress.parse(text): name for text, name in saved.load(_MAGIC, data, _DECODER).items()}
+        stored = {NetAddress.parse_given(text): name for text, name in saved.load(_MAGIC, data, _DECODER).items()}
         self._names = stored | self._names
         drop_oldest(self._names, keep=MAX_MEMBER_ADDRESSES)
         if self._names:

@@ -1,8 +1,10 @@
 """Invitations: one line of text with a member's credentials and the address of a member's node.
 
     pychain:NAME@HOST:PORT/CODE
+    pychain:v2:NAME@wss:HOST:PORT[PATH]/CODE
 
-This is version 1. A later version begins with `pychain:v2:`, `pychain:v3:` and so on.
+The first form is version 1. Version 2 is used only for a WebSocket's URL. Its path is percent-encoded, including
+slashes and capitals, because case is ignored. A later version begins with `pychain:v3:` and so on.
 
 An invitation is a secret, so no error of this module quotes any part of it.
 """
@@ -14,9 +16,11 @@ import struct
 from base64 import b32decode, b32encode
 from bisect import bisect_left
 from collections.abc import Iterator
+from contextlib import suppress
 from hashlib import sha256
 from itertools import accumulate, islice
 from typing import Final, NamedTuple
+from urllib.parse import unquote
 
 from pychain.base.errors import DecodeError
 from pychain.base.input import clean_pasted, strip_invisible
@@ -24,19 +28,21 @@ from pychain.p2p.membership.certificates import Credentials, NetworkId, is_membe
 from pychain.p2p.netaddress import AddressError, NetAddress
 
 MAX_INVITATION_CHARACTERS: Final = 4096
-"""Longer text is refused before it is parsed. An invitation has at most 541 characters, but may be full of blanks."""
+"""Longer text is refused before it is parsed. An invitation has at most 743 characters, but may be full of blanks."""
 MAX_MAIL_CHARACTERS: Final = 1_000_000
 """The longest text that is searched for an invitation."""
 MAX_CANDIDATES: Final = 100
 """The most parts of one text that are tried as an invitation, because each may cost a signature check."""
 CODE_CHARACTERS: Final = 240
 _SCHEME: Final = "pychain:"
-_PARTS: Final = re.compile(rf"{_SCHEME}([^@]*)@([^/]*)/(.*)")
+_PARTS: Final = re.compile(rf"{_SCHEME}(v2:)?([^@]*)@([^/]*)/(.*)")
+_WEBSOCKET: Final = re.compile("(wss?):([^%]+)(%2f.*)?")
+_ESCAPED: Final = re.compile("[^a-z0-9.-]")
 _MAIL_QUOTE: Final = re.compile(r"^[ \t>]+", re.MULTILINE)
 _MAIL_MARKUP: Final = re.compile(r"=\n|=20|<mailto:[^<>]{0,1000}>")
 """The soft line breaks and spaces of a raw mail, and the link that mail programs add to what looks like an address."""
-_BEGINNING: Final = re.compile(rf"(?=({_SCHEME}[^@:]{{0,64}}@[^/]{{0,300}}/))")
-_LATER_VERSION: Final = re.compile(r"pychain:?v?([2-9]|[1-9][0-9]{1,2}):")
+_BEGINNING: Final = re.compile(rf"(?=({_SCHEME}(?:v2:)?[^@:]{{0,64}}@[^/]{{0,500}}/))")
+_LATER_VERSION: Final = re.compile(r"pychain:?v?([3-9]|[1-9][0-9]{1,2}):")
 _BASE32: Final = re.compile("[a-z2-7]*")
 _PAYLOAD: Final = struct.Struct("32s32s16s64s")
 """The genesis hash, the public network key, the secret and the certificate."""
@@ -71,7 +77,11 @@ def encode_invitation(invitation: Invitation) -> str:
     member = invitation.credentials
     payload = _PAYLOAD.pack(*member.network, member.secret, member.certificate)
     code = b32encode(payload + _checksum(member.name, payload)).decode().lower()
-    return f"{_SCHEME}{member.name}@{invitation.address.host_port}/{code}"
+    address = invitation.address
+    if not address.scheme:
+        return f"{_SCHEME}{member.name}@{address.host_port}/{code}"
+    path = "" if address.path == "/" else _ESCAPED.sub(lambda found: f"%{ord(found[0]):02x}", address.path)
+    return f"{_SCHEME}v2:{member.name}@{address.scheme}:{NetAddress(address.host, address.port).host_port}{path}/{code}"
 
 
 def decode_invitation(text: str) -> Invitation:
@@ -84,13 +94,13 @@ def decode_invitation(text: str) -> Invitation:
     parts = _PARTS.fullmatch(_compact(text))
     if parts is None:
         raise InvitationError(f"it does not have the form {_SCHEME}NAME@HOST:PORT/CODE")
-    name, where, code = parts.groups()
+    version_2, name, where, code = parts.groups()
     if _SCHEME in code:
         raise InvitationError("the text has several invitations, and only one can be used")
     if len(code) != CODE_CHARACTERS:
         cause = ", so it is damaged or needs a newer pychain" if len(code) > CODE_CHARACTERS else ""
         raise InvitationError(f"its code has {len(code)} characters instead of {CODE_CHARACTERS}{cause}")
-    return Invitation(_decode_credentials(name, code), _parse_address(where))
+    return Invitation(_decode_credentials(name, code), _parse_url(where) if version_2 else _parse_address(where))
 
 
 def find_invitation(text: str) -> Invitation:
@@ -174,6 +184,16 @@ def _parse_address(text: str) -> NetAddress:
     if not address.is_usable:
         raise InvitationError("nobody can connect to its address")
     return address
+
+
+def _parse_url(text: str) -> NetAddress:
+    """Parse the `wss:host:port[path]` of version 2. Raises InvitationError if it cannot be dialled."""
+    if parts := _WEBSOCKET.fullmatch(text):
+        with suppress(AddressError):
+            address = NetAddress.parse_given(f"{parts[1]}://{parts[2]}{unquote(parts[3] or '')}")
+            if address.is_usable:
+                return address
+    raise InvitationError("its address is not wss:HOST:PORT with an optional path")
 
 
 def _checksum(name: str, payload: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""The transport on real sockets: split streams, drain reports, and closes that let the last bytes arrive."""
+"""The transport over TCP, ws and wss: split streams, drain reports, and closes that let the last bytes arrive."""
 
 from __future__ import annotations
 
@@ -6,80 +6,41 @@ import asyncio
 import errno
 import os
 import socket
-import struct
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import closing, suppress
+from functools import partial
 
 import pytest
 
 from pychain.daemon.net import connection as connection_module
+from pychain.daemon.net import dial as dial_module
 from pychain.daemon.net import transport as transport_module
 from pychain.daemon.net.listeners import bind_listeners
 from pychain.daemon.net.transport import Transport
 from pychain.node.inputs import BytesDrained, BytesReceived, DialFailed, PeerClosed, PeerOpened
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.netaddress import NetAddress
+from pychain.p2p.netaddress import UNKNOWN_HOST, NetAddress
 from tests.conftest import Run
+from tests.daemon.net import carriers
+from tests.daemon.net.carriers import LOOPBACK, MIB, connect
 from tests.daemon.scripted import Inbox
 from tests.support.waiting import TIMEOUT_S
 
-LOOPBACK = "127.0.0.1"
-MIB = 1024 * 1024
 NO_SUCH_OPTION = 9999
 
 
-@asynccontextmanager
-async def listening(max_inbound: int = 100) -> AsyncIterator[tuple[Transport, Inbox, Endpoint]]:
-    """Yields a transport on a free port, the inbox that records its events, and its address."""
-    inbox = Inbox()
-    transport = Transport(inbox.feed, max_inbound)
-    listeners = bind_listeners([LOOPBACK], 0)
-    address = Endpoint(NetAddress(LOOPBACK, listeners[0].getsockname()[1]))
-    await transport.serve(listeners)
-    try:
-        yield transport, inbox, address
-    finally:
-        await transport.close("the test is over")
-
-
-async def connect(address: Endpoint) -> socket.socket:
-    """Returns a plain client socket, which reads and writes only when the test does."""
-    client = socket.socket()
-    client.setblocking(False)
-    try:
-        await asyncio.get_running_loop().sock_connect(client, (address.address.host, address.address.port))
-    except OSError:
-        client.close()
-        raise
-    return client
-
-
-async def read_all(client: socket.socket) -> bytes:
-    loop = asyncio.get_running_loop()
-    chunks = []
-    while chunk := await loop.sock_recv(client, MIB):
-        chunks.append(chunk)
-    return b"".join(chunks)
-
-
-def reset(client: socket.socket) -> None:
-    """Closes the socket with RST instead of FIN."""
-    client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-    client.close()
-
-
-def test_bytes_arrive_complete_and_in_order_however_they_are_split(run: Run[None]) -> None:
+def test_bytes_arrive_complete_and_in_order_however_they_are_split(run: Run[None], listening: partial) -> None:
     async def scenario() -> None:
         async with listening() as (_, inbox, address):
             client = await connect(address)
             (peer,) = await inbox.opened()
             assert inbox.of(PeerOpened)[0].inbound
-            assert inbox.of(PeerOpened)[0].endpoint == Endpoint(NetAddress(LOOPBACK, client.getsockname()[1]))
+            host = UNKNOWN_HOST if address.address.scheme else LOOPBACK
+            assert inbox.of(PeerOpened)[0].endpoint == Endpoint(NetAddress(host, client.socket.getsockname()[1]))
             sent = b""
             for size in (1, 1, 3, 4096, 2 * MIB, 1):
                 piece = os.urandom(size)
                 sent += piece
-                await asyncio.get_running_loop().sock_sendall(client, piece)
+                await client.send(piece)
             await inbox.until(lambda: len(inbox.received(peer)) == len(sent))
             assert inbox.received(peer) == sent
             client.close()
@@ -92,7 +53,7 @@ def test_socket_that_refuses_options_is_still_reported(monkeypatch: pytest.Monke
     """macOS refuses socket options after a reset. Without a report, the node would never dial that peer again."""
 
     async def scenario() -> None:
-        async with listening() as (_, alice_inbox, address), listening() as (bob, bob_inbox, _):
+        async with carriers.listening() as (_, alice_inbox, address), carriers.listening() as (bob, bob_inbox, _):
             monkeypatch.setattr(socket, "TCP_NODELAY", NO_SUCH_OPTION)
             bob.dial(address)
             await alice_inbox.opened()
@@ -102,7 +63,7 @@ def test_socket_that_refuses_options_is_still_reported(monkeypatch: pytest.Monke
     asyncio.run(asyncio.wait_for(scenario(), TIMEOUT_S))
 
 
-def test_two_transports_exchange_data_and_count_every_byte(run: Run[None]) -> None:
+def test_two_transports_exchange_data_and_count_every_byte(run: Run[None], listening: partial) -> None:
     async def scenario() -> None:
         async with listening() as (alice, alice_inbox, address), listening() as (bob, bob_inbox, _):
             bob.dial(address)
@@ -123,7 +84,7 @@ def test_two_transports_exchange_data_and_count_every_byte(run: Run[None]) -> No
     run(scenario())
 
 
-def test_many_small_sends_arrive_in_order(run: Run[None]) -> None:
+def test_many_small_sends_arrive_in_order(run: Run[None], listening: partial) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
@@ -134,7 +95,7 @@ def test_many_small_sends_arrive_in_order(run: Run[None]) -> None:
             expected = b"".join(messages)
             received = b""
             while len(received) < len(expected):
-                received += await asyncio.get_running_loop().sock_recv(client, MIB)
+                received += await client.receive(MIB)
             assert received == expected
             await inbox.until(lambda: inbox.drained(peer) == len(expected))
             client.close()
@@ -142,7 +103,7 @@ def test_many_small_sends_arrive_in_order(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_drained_bytes_are_reported_in_steps_for_a_slow_reader(run: Run[None]) -> None:
+def test_drained_bytes_are_reported_in_steps_for_a_slow_reader(run: Run[None], listening: partial) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
@@ -156,7 +117,7 @@ def test_drained_bytes_are_reported_in_steps_for_a_slow_reader(run: Run[None]) -
             early_reports = len(inbox.of(BytesDrained))
             received = bytearray()
             while len(received) < total:
-                received += await asyncio.get_running_loop().sock_recv(client, 64 * 1024)
+                received += await client.receive(64 * 1024)
             assert received == data + b"the end"
             await inbox.until(lambda: inbox.drained(peer) == total)
             assert len(inbox.of(BytesDrained)) - early_reports >= 3
@@ -165,34 +126,33 @@ def test_drained_bytes_are_reported_in_steps_for_a_slow_reader(run: Run[None]) -
     run(scenario())
 
 
-def test_goodbye_reaches_a_peer_that_floods_us(run: Run[None]) -> None:
+def test_goodbye_reaches_a_peer_that_floods_us(run: Run[None], listening: partial) -> None:
     """Closing with unread bytes would send a reset, and the peer's kernel would throw our goodbye away."""
 
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
             (peer,) = await inbox.opened()
-            loop = asyncio.get_running_loop()
-            await loop.sock_sendall(client, os.urandom(200_000))
+            await client.send(os.urandom(200_000))
             transport.send(peer, b"goodbye")
             transport.hang_up(peer, "protocol error")
-            await loop.sock_sendall(client, os.urandom(200_000))
+            await client.send(os.urandom(200_000))
             transport.send(peer, b"never sent")
-            assert await read_all(client) == b"goodbye"
+            assert await client.read_all() == b"goodbye"
             client.close()
             assert await inbox.closed(peer) == "protocol error"
 
     run(scenario())
 
 
-def test_only_the_close_is_reported_after_a_hang_up(run: Run[None]) -> None:
+def test_only_the_close_is_reported_after_a_hang_up(run: Run[None], listening: partial) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
             (peer,) = await inbox.opened()
             transport.hang_up(peer, "enough")
-            await asyncio.get_running_loop().sock_sendall(client, b"too late")
-            assert await read_all(client) == b""
+            await client.send(b"too late")
+            assert await client.read_all() == b""
             client.close()
             assert await inbox.closed(peer) == "enough"
             assert inbox.of(BytesReceived) == []
@@ -200,14 +160,16 @@ def test_only_the_close_is_reported_after_a_hang_up(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_peer_that_keeps_flooding_after_a_hang_up_is_reset(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_peer_that_keeps_flooding_after_a_hang_up_is_reset(
+    run: Run[None], listening: partial, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
             (peer,) = await inbox.opened()
             transport.hang_up(peer, "enough")
             with pytest.raises((ConnectionResetError, BrokenPipeError)):
-                await asyncio.get_running_loop().sock_sendall(client, bytes(100 * MIB))
+                await client.send(bytes(100 * MIB))
             client.close()
             assert await inbox.closed(peer) == "enough"
 
@@ -217,7 +179,7 @@ def test_peer_that_keeps_flooding_after_a_hang_up_is_reset(run: Run[None], monke
 
 @pytest.mark.parametrize("unsent", [0, 24 * MIB])
 def test_peer_that_never_closes_is_dropped_after_the_grace_period(
-    run: Run[None], monkeypatch: pytest.MonkeyPatch, unsent: int
+    run: Run[None], listening: partial, monkeypatch: pytest.MonkeyPatch, unsent: int
 ) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
@@ -232,13 +194,15 @@ def test_peer_that_never_closes_is_dropped_after_the_grace_period(
     run(scenario())
 
 
-def test_half_closed_peer_that_does_not_read_is_dropped(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_half_closed_peer_that_does_not_read_is_dropped(
+    run: Run[None], listening: partial, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
             (peer,) = await inbox.opened()
             transport.send(peer, bytes(24 * MIB))
-            client.shutdown(socket.SHUT_WR)
+            await client.half_close()
             assert await inbox.closed(peer) == "closed by the peer"
             client.close()
 
@@ -246,12 +210,12 @@ def test_half_closed_peer_that_does_not_read_is_dropped(run: Run[None], monkeypa
     run(scenario())
 
 
-def test_connection_reset_is_reported_in_plain_words(run: Run[None]) -> None:
+def test_connection_reset_is_reported_in_plain_words(run: Run[None], listening: partial) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
             (peer,) = await inbox.opened()
-            reset(client)
+            client.reset()
             assert await inbox.closed(peer) == os.strerror(errno.ECONNRESET).lower()
             transport.send(peer, b"to nobody")
             transport.hang_up(peer, "nobody")
@@ -259,12 +223,12 @@ def test_connection_reset_is_reported_in_plain_words(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_hang_up_completes_after_the_peer_has_reset(run: Run[None]) -> None:
+def test_hang_up_completes_after_the_peer_has_reset(run: Run[None], listening: partial) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
             (peer,) = await inbox.opened()
-            reset(client)
+            client.reset()
             transport.send(peer, b"into the void")
             transport.hang_up(peer, "enough")
             assert await inbox.closed(peer)
@@ -272,21 +236,20 @@ def test_hang_up_completes_after_the_peer_has_reset(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_inbound_limit_is_enforced_and_ids_are_not_reused(run: Run[None]) -> None:
+def test_inbound_limit_is_enforced_and_ids_are_not_reused(run: Run[None], listening: partial) -> None:
     async def scenario() -> None:
         async with listening(max_inbound=2) as (transport, inbox, address):
             first, second = await connect(address), await connect(address)
             peers = await inbox.opened(2)
-            third = await connect(address)
-            with suppress(ConnectionResetError):  # the connection may be closed or reset
-                assert await read_all(third) == b""
+            with suppress(ConnectionResetError), closing(await connect(address)) as third:  # closed or reset
+                assert await third.read_all() == b""
             assert transport.refused == 1
             first.close()
             await inbox.closed(peers[0])
             fourth = await connect(address)
             latest = (await inbox.opened(3))[2]
             assert latest not in peers
-            for client in (second, third, fourth):
+            for client in (second, fourth):
                 client.close()
 
     run(scenario())
@@ -296,7 +259,10 @@ def test_dial_can_use_the_listening_port_as_its_source(run: Run[None]) -> None:
     """A second dial to the same address cannot use that port too, so it uses another port."""
 
     async def scenario() -> None:
-        async with listening() as (transport, own_inbox, own_address), listening() as (_, remote_inbox, address):
+        async with (
+            carriers.listening() as (transport, own_inbox, own_address),
+            carriers.listening() as (_, remote_inbox, address),
+        ):
             transport.dial(address, from_listener=True)
             await remote_inbox.opened(1)
             transport.dial(address, from_listener=True, as_listener=True)
@@ -315,7 +281,7 @@ def test_dial_can_use_the_listening_port_as_its_source(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_inbound_limit_does_not_block_outbound_dials(run: Run[None]) -> None:
+def test_inbound_limit_does_not_block_outbound_dials(run: Run[None], listening: partial) -> None:
     async def scenario() -> None:
         async with listening(max_inbound=1) as (transport, inbox, address), listening() as (_, _, remote_address):
             client = await connect(address)
@@ -328,7 +294,9 @@ def test_inbound_limit_does_not_block_outbound_dials(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_closing_connection_frees_its_inbound_slot_at_once(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_closing_connection_frees_its_inbound_slot_at_once(
+    run: Run[None], listening: partial, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A peer that is disconnected but does not close uses no slot, and only a limited number of such peers may
     linger.
     """
@@ -384,7 +352,7 @@ def test_dial_that_is_not_answered_times_out(run: Run[None], monkeypatch: pytest
         assert inbox.inputs == [DialFailed(address, "timed out")]
         await transport.close("the test is over")
 
-    monkeypatch.setattr(transport_module, "DIAL_TIMEOUT_NS", 200_000_000)
+    monkeypatch.setattr(dial_module, "DIAL_TIMEOUT_NS", 200_000_000)
     run(scenario())
 
 
@@ -392,7 +360,7 @@ def test_dns_names_can_be_dialled_and_resolved(run: Run[None]) -> None:
     async def scenario() -> None:
         from pychain.daemon.net.resolver import resolve
 
-        async with listening() as (_, _, address), listening() as (other, inbox, _):
+        async with carriers.listening() as (_, _, address), carriers.listening() as (other, inbox, _):
             by_name = Endpoint(NetAddress("localhost", address.address.port))
             other.dial(by_name)
             await inbox.opened()
@@ -406,14 +374,14 @@ def test_dns_names_can_be_dialled_and_resolved(run: Run[None]) -> None:
     run(scenario())
 
 
-def test_reading_pauses_while_the_node_is_congested(run: Run[None]) -> None:
+def test_reading_pauses_while_the_node_is_congested(run: Run[None], listening: partial) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):
             client = await connect(address)
             (peer,) = await inbox.opened()
             transport.set_congested(True)
             data = os.urandom(24 * MIB)
-            sending = asyncio.get_running_loop().create_task(asyncio.get_running_loop().sock_sendall(client, data))
+            sending = asyncio.get_running_loop().create_task(client.send(data))
             await inbox.until(lambda: inbox.received(peer) != b"")
             await asyncio.sleep(0.05)
             assert len(inbox.of(BytesReceived)) == 1  # reading pauses after the first read
@@ -428,11 +396,11 @@ def test_reading_pauses_while_the_node_is_congested(run: Run[None]) -> None:
 
 def test_close_ends_connections_and_stops_listening(run: Run[None]) -> None:
     async def scenario() -> None:
-        async with listening() as (transport, inbox, address):
+        async with carriers.listening() as (transport, inbox, address):
             client = await connect(address)
             (peer,) = await inbox.opened()
             transport.send(peer, b"goodbye")
-            reading = asyncio.get_running_loop().create_task(read_all(client))
+            reading = asyncio.get_running_loop().create_task(client.read_all())
             reading.add_done_callback(lambda _: client.close())
             await transport.close("this node is stopping")
             assert await reading == b"goodbye"

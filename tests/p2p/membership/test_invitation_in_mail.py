@@ -65,7 +65,7 @@ def test_unusable_text_is_refused_without_quoting_it(text: str, expected_message
 
 
 def test_later_version_asks_for_a_newer_pychain() -> None:
-    later = MAIL.format(TEXT.replace("pychain:", "pychain:v2:", 1)[:80])
+    later = MAIL.format(TEXT.replace("pychain:", "pychain:v3:", 1)[:80])
     assert not is_incomplete(later)
-    with pytest.raises(NewerInvitationError, match=r"version 2.*newer pychain"):
+    with pytest.raises(NewerInvitationError, match=r"version 3.*newer pychain"):
         find_invitation(later)

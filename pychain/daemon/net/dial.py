@@ -1,0 +1,119 @@
+"""Opens the connection to a peer's address: by TCP or as a WebSocket, directly or through a proxy."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import ssl
+from functools import lru_cache
+from typing import Final
+
+from pychain.base.errors import ConfigError
+from pychain.base.time import NS
+from pychain.daemon.net.connection import Connection, describe_network_error
+from pychain.p2p.limits import DIAL_TIMEOUT_NS
+from pychain.p2p.netaddress import NO_PROXY, NetAddress
+from pychain.system.proxy import Proxy, ProxyClient
+
+WEBSOCKET_TIMEOUT_S = 15.0
+"""The time for the handshakes of TLS and of the WebSocket, whose answer may have to pass a tunnel."""
+_FAMILIES: Final = {None: socket.AF_UNSPEC, 4: socket.AF_INET, 6: socket.AF_INET6}
+"""The socket address family for each IP version. None allows both."""
+
+
+class RefusedCertificateError(OSError):
+    """The server's certificate is not valid for its name, or no trusted authority has signed it."""
+
+
+async def connect(
+    protocol: Connection | asyncio.Protocol, address: NetAddress, proxy: ProxyClient | None
+) -> asyncio.Transport:
+    """Connect `protocol` to an address. If there is a proxy, it is always used, and it also resolves the name.
+
+    Raises OSError with the cause, or UnicodeError for a name that IDNA cannot encode.
+    """
+    if address.is_onion and proxy is None:
+        raise OSError(NO_PROXY)
+    if not address.scheme:
+        return await _open_socket(protocol, address, proxy, None, DIAL_TIMEOUT_NS / NS)
+    from pychain.daemon.net.websocket import WebSocket  # few nodes need its library
+
+    websocket = WebSocket.for_dial(protocol, address)
+    if address.scheme == "wss":
+        below = await _open_tls(websocket, address, proxy or _proxy_of_environment(address))
+    else:
+        below = await _open_socket(websocket, address, proxy, None, WEBSOCKET_TIMEOUT_S)
+    try:
+        async with asyncio.timeout(WEBSOCKET_TIMEOUT_S):
+            await websocket.wait_until_open()
+    except BaseException as error:
+        below.abort()
+        if isinstance(error, TimeoutError):
+            raise OSError(f"no answer to the WebSocket handshake within {WEBSOCKET_TIMEOUT_S:g} s") from None
+        raise
+    return websocket
+
+
+async def _open_socket(
+    protocol: asyncio.BaseProtocol,
+    address: NetAddress,
+    proxy: ProxyClient | None,
+    tls: ssl.SSLContext | None,
+    timeout_s: float,
+) -> asyncio.Transport:
+    """Connect `protocol` to the host and port of `address`. A proxy has its own timeout, before this one begins."""
+    loop, name = asyncio.get_running_loop(), None if tls is None else address.host
+    tunnel = None if proxy is None else await proxy.connect(address.host, address.port)
+    async with asyncio.timeout(timeout_s):
+        if tunnel is not None:
+            transport, _ = await loop.create_connection(lambda: protocol, sock=tunnel, ssl=tls, server_hostname=name)
+        else:
+            family = _FAMILIES[address.family]
+            transport, _ = await loop.create_connection(
+                lambda: protocol, address.host, address.port, family=family, ssl=tls, server_hostname=name
+            )
+    return transport
+
+
+async def _open_tls(protocol: asyncio.Protocol, address: NetAddress, proxy: ProxyClient | None) -> asyncio.Transport:
+    """Connect `protocol` by TLS. The certificate is always verified."""
+    context = _tls_context(os.environ.get("SSL_CERT_FILE"))
+    try:
+        return await _open_socket(protocol, address, proxy, context, WEBSOCKET_TIMEOUT_S)
+    except ssl.SSLCertVerificationError as error:
+        fault = error.verify_message.removesuffix(".")
+        is_untrusted = "issuer" in fault or "signed" in fault
+        advice = "; to trust it, set SSL_CERT_FILE to the file of its authority" if is_untrusted else ""
+        raise RefusedCertificateError(f"its certificate is refused: {fault}{advice}") from None
+    except ssl.SSLError as error:
+        raise OSError(f"{describe_network_error(error)}; a port without TLS needs ws://") from None
+    except ConnectionResetError:
+        raise OSError("the connection was closed during the TLS handshake; a port without TLS needs ws://") from None
+
+
+@lru_cache(maxsize=1)
+def _tls_context(_authorities: str | None) -> ssl.SSLContext:
+    """Returns the context for dials. OpenSSL reads SSL_CERT_FILE itself, so the argument is only the cache's key."""
+    return ssl.create_default_context()
+
+
+def _proxy_of_environment(address: NetAddress) -> ProxyClient | None:
+    """Returns the proxy that HTTPS_PROXY and NO_PROXY choose for an address. Raises OSError if it is invalid."""
+    import urllib.request  # slow to import
+
+    proxies = urllib.request.getproxies_environment()
+    if "https" not in proxies or address.is_loopback:
+        return None
+    if urllib.request.proxy_bypass_environment(f"{address.host}:{address.port}", proxies):  # type: ignore[attr-defined]
+        return None
+    return _proxy_client(proxies["https"])
+
+
+@lru_cache(maxsize=1)
+def _proxy_client(url: str) -> ProxyClient:
+    """Returns the same client for each dial, so that an unreachable proxy is logged only once."""
+    try:
+        return ProxyClient(Proxy.parse(url if "://" in url else f"http://{url}"))
+    except ConfigError as error:
+        raise OSError(f"HTTPS_PROXY: {error}") from None
