@@ -245,7 +245,7 @@ def test_damaged_membership_file_is_reported_and_new_key_repairs_it(shell: Shell
 def test_file_of_a_newer_version_is_refused_and_kept(shell: Shell, name: str) -> None:
     shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
     path = Path("a", name)
-    path.write_text(json.dumps(json.loads(path.read_text()) | {"version": 2}))
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"version": 3 if name == "member.key" else 2}))
     assert "newer pychain" in fails_without_changes(
         shell, EXIT_FAILURE, "invite", "anna", "--datadir", "a", "--host", "127.0.0.1:9"
     )
