@@ -17,7 +17,7 @@ from pychain.api.events.stream import Events
 from pychain.api.http.message import JSON, NO_SNIFF, Audience, Counters, Files, Handler, Request, Response, RouteDef
 from pychain.api.jsonrpc import JsonRpc
 from pychain.api.method import method_table
-from pychain.api.methods.control import GROUPS, help, openrpc
+from pychain.api.methods.control import help, node_groups, openrpc
 from pychain.api.methods.core import with_core_variants
 from pychain.api.read_only import read_only
 from pychain.api.rest.activity import activity
@@ -48,9 +48,8 @@ def routes(context: Context, counters: Counters) -> Iterator[RouteDef]:
     events = context.faults.wrap_handler(Events(context.broadcaster).serve)
     yield RouteDef("GET", f"{ROOT}/events", events, audience=Audience.ACCOUNTS)
     yield RouteDef("GET", "/metrics", _metrics(context, counters))
-    spec = context.spec
     yield RouteDef("GET", "/openapi.json", _document(context, lambda: _openapi(context)), audience=Audience.ACCOUNTS)
-    yield RouteDef("GET", "/openrpc.json", _document(context, lambda: openrpc(spec.dev)), audience=Audience.ACCOUNTS)
+    yield RouteDef("GET", "/openrpc.json", _document(context, lambda: openrpc(context)), audience=Audience.ACCOUNTS)
 
 
 def _openapi(context: Context) -> dict[str, Any]:
@@ -62,7 +61,7 @@ def _openapi(context: Context) -> dict[str, Any]:
 
 def _rpc(context: Context) -> Iterator[RouteDef]:
     """Yields the two JSON-RPC routes: `/rpc`, and `/` for Bitcoin Core's clients."""
-    methods = method_table(GROUPS, dev=context.spec.dev)
+    methods = method_table(node_groups(context), dev=context.spec.dev)
     # `submitblock` must accept the largest block in hex, with some room for the JSON around it.
     block_hex_bytes = 2 * context.spec.largest_block_bytes
     limit = max(MIN_BODY_BYTES, block_hex_bytes + block_hex_bytes // 8)

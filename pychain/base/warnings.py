@@ -61,6 +61,8 @@ class WarningCode(StrEnum):
     APP_NOT_LOADED = "app-not-loaded"
     APP_CHANGED = "app-changed"
     APP_DIFFERS = "app-differs"
+    # plug-ins
+    SUBPROTOCOL = "subprotocol"
 
 
 class NodeWarning(Struct, frozen=True):

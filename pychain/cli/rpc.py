@@ -20,6 +20,16 @@ MAX_NUMBER_CHARACTERS = 20
 
 WRONG_TYPE = -3
 """The API's error for a parameter of the wrong JSON type."""
+_JSON_TYPES = {
+    "string": str,
+    "integer": int,
+    "number": float,
+    "boolean": bool,
+    "array": list,
+    "object": dict,
+    "null": None,
+}
+"""The Python type for each type of a JSON Schema."""
 _OPTION = re.compile(r"--[a-z][a-z-]*(=.*)?")
 """Matches a mistyped option. No argument of an API method has this form."""
 
@@ -60,7 +70,12 @@ def command(context: Context, method: str, arguments: tuple[str, ...], named: bo
         except RefusedError as error:
             # Retry with the declared types. This is safe because the node executes nothing after a type error. The
             # types are not loaded up front, because that takes longer than the call.
-            typed = _match_declared_types(method, given, values) if error.code == WRONG_TYPE else values
+            if error.code != WRONG_TYPE:
+                raise
+            if method in methods():
+                typed = _match_declared_types(method, given, values)
+            else:  # a method of a sub-protocol, which only the node knows
+                typed = _match_discovered_types(await node.call("rpc.discover"), method, given, values)
             if typed == values:
                 raise
         return await _call(node, method, typed)
@@ -97,13 +112,29 @@ def _match_declared_types(
     given: each argument's text as the user typed it, by position or name.
     values: the same arguments after parsing as JSON.
     """
-    known = methods().get(method)
     types: dict[ParameterKey, Any] = {}
-    for position, parameter in enumerate(known.parameters if known else ()):
+    for position, parameter in enumerate(methods()[method].parameters):
         types[position] = types[parameter.name] = parameter.type
     return {
         key: given[key] if key in types and not _has_type(value, types[key]) else value for key, value in values.items()
     }
+
+
+def _match_discovered_types(
+    document: Any, method: str, given: dict[ParameterKey, str], values: dict[ParameterKey, Any]
+) -> dict[ParameterKey, Any]:
+    """Does what `_match_declared_types` does, with the types in the node's OpenRPC document."""
+    typed = dict(values)
+    parameters = [
+        each for described in document["methods"] if described["name"] == method for each in described["params"]
+    ]
+    for position, parameter in enumerate(parameters):
+        schema = parameter["schema"]
+        types = [_JSON_TYPES.get(each.get("type"), object) for each in schema.get("anyOf", [schema])]
+        for key in values.keys() & {position, parameter["name"]}:
+            if str in types and not any(_has_type(values[key], each) for each in types):
+                typed[key] = given[key]
+    return typed
 
 
 def _has_type(value: Any, annotation: Any) -> bool:

@@ -667,6 +667,7 @@ def _node_config(settings: Settings, bound: tuple[NetAddress, ...], identity: Id
         mempool=settings.mempool,
         runs_apps=settings.options.runs_apps,
         membership=membership,
+        subprotocols=settings.load_subprotocols(),
     )
 
 

@@ -20,8 +20,6 @@ from pychain.base.input import clean_pasted, explain_value_error, strip_invisibl
 from pychain.base.time import NS
 from pychain.chain.address import decode_address
 from pychain.chain.spec import PACKAGED_NETWORKS, ChainSpec, MineLoad, packaged_spec, parse_spec
-from pychain.consensus.fork_choice import FORK_CHOICE_RULES
-from pychain.consensus.retarget import RETARGET_RULES
 from pychain.consensus.rulebook import Rulebook
 from pychain.daemon.closed import holds_network_key, is_closed
 from pychain.daemon.web_settings import WebSettings, parse_web_settings
@@ -42,6 +40,10 @@ from pychain.system.networks import (
     resolve_relative_path,
 )
 from pychain.system.reading import prefix_errors
+
+if TYPE_CHECKING:
+    from pychain.daemon.plugins import NodePlugins
+    from pychain.p2p.subprotocol import Subprotocol
 
 if TYPE_CHECKING:
     from pychain.system.proxy import Proxy
@@ -81,7 +83,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     If the data directory has a `spec.toml`, that network is the default.
     """
     plugins: Texts = []
-    """Python files that define custom rules named in the chain spec, as `FILE.py` or `FILE.py:NAME`.
+    """Python files that define subprotocols, or rules that the chain spec names, as `FILE.py` or `FILE.py:NAME`.
 
     The node executes them, so use only files that you trust.
     """
@@ -326,6 +328,8 @@ class Settings:
     """The names of the options that the operator has set explicitly."""
     api_readers: Mapping[str, Credential] = field(default_factory=dict)
     web: WebSettings = field(default_factory=WebSettings)
+    plugin_classes: tuple[type, ...] = ()
+    """The plug-ins that a program has given as classes, in addition to the files in `options.plugins`."""
 
     @property
     def uses_libp2p(self) -> bool:
@@ -342,11 +346,20 @@ class Settings:
 
         Raises ConfigError if the chain spec names an unknown rule, or if a plug-in is broken.
         """
-        if not self.options.plugins:
-            return Rulebook(self.spec)
-        from pychain.system.plugins import load_plugins  # few nodes have any: the others start faster without it
+        plugins = self._load_plugins()
+        return Rulebook(self.spec, plugins.rules if plugins else ())
 
-        return Rulebook(self.spec, load_plugins(self.options.plugins, RETARGET_RULES, FORK_CHOICE_RULES))
+    def load_subprotocols(self) -> tuple[type[Subprotocol], ...]:
+        """Returns the classes of the node's sub-protocols. Raises ConfigError if a plug-in is broken."""
+        plugins = self._load_plugins()
+        return plugins.subprotocols if plugins else ()
+
+    def _load_plugins(self) -> NodePlugins | None:
+        if not (self.options.plugins or self.plugin_classes):
+            return None
+        from pychain.daemon.plugins import load_node_plugins  # few nodes have any: the others start faster without it
+
+        return load_node_plugins(self.options.plugins, self.plugin_classes)
 
 
 _TYPES: dict[str, Any] = {each.name: each.type for each in msgspec.structs.fields(Options)}

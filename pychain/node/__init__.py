@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from pychain.p2p.limits import MAX_OUTBOUND
     from pychain.p2p.manager import Manager
     from pychain.p2p.messages import Fields, Headers
+    from pychain.p2p.subprotocol import Subprotocol
 else:
     __getattr__, __dir__ = lazy_exports(
         __name__,
@@ -43,6 +44,7 @@ else:
             "pychain.p2p.limits": "MAX_OUTBOUND",
             "pychain.p2p.manager": "Manager",
             "pychain.p2p.messages": "Fields Headers",
+            "pychain.p2p.subprotocol": "Subprotocol",
         },
     )
 
@@ -76,6 +78,7 @@ __all__ = [
     "Stop",
     "Stopped",
     "SubmitTransfer",
+    "Subprotocol",
     "Tick",
     "VerifyBlocks",
 ]

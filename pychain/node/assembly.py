@@ -73,6 +73,7 @@ if TYPE_CHECKING:
     from pychain.p2p.membership.attendance import Attendance
     from pychain.p2p.membership.dialler import MemberDialler
     from pychain.p2p.membership.roster import Roster
+    from pychain.p2p.subprotocol_manager import SubprotocolManager
 
 
 class Parts:
@@ -285,6 +286,14 @@ class Parts:
         self.handshake.ours.named |= manager.hello_value
         return manager
 
+    def _make_subprotocols(self) -> SubprotocolManager:
+        """Start the user's sub-protocols, and announce them in our hello."""
+        from pychain.p2p.subprotocol_manager import SubprotocolManager  # imported late, as few nodes need it
+
+        manager = SubprotocolManager(self.peers, self._config.subprotocols, self._entropy.bytes(16))
+        self.handshake.ours.named |= manager.hello_value
+        return manager
+
     def _make_attendance(self, roster: Roster) -> Attendance:
         """Create the exchange of reports on a closed network's members."""
         from pychain.p2p.membership.attendance import Attendance  # imported late, as open networks do not need it
@@ -351,6 +360,9 @@ class Parts:
         if config.libp2p is not None:
             self.bridge = self._make_bridge(config.libp2p)
             managers += [self.libp2p_peers, self.bridge, *self._make_dht(config.libp2p)]
+        self.subprotocols = self._make_subprotocols() if config.subprotocols else None
+        if self.subprotocols is not None:
+            managers.append(self.subprotocols)
         private = {number: message for manager in others for number, message in manager.messages.items()}
         peers.codec = Codec(private) if private else config.codec
         for manager in managers:
@@ -399,6 +411,7 @@ class Parts:
             self.app_digests,
             self.roster,
             tables=self.tables,
+            subprotocols=self.subprotocols,
             proxied=config.proxied,
         )
         self.warnings = self._list_warnings()
@@ -419,6 +432,7 @@ class Parts:
             self.clocks,
             self.attendance,
             self.tables.keys,
+            () if self.subprotocols is None else self.subprotocols.protocols,
         )
 
     def _list_warnings(self) -> WarningBoard:
@@ -441,4 +455,6 @@ class Parts:
         )
         if self.roster is not None:
             board.add(self.roster.warnings)
+        if self.subprotocols is not None:
+            board.add(self.subprotocols.warnings)
         return board

@@ -26,6 +26,7 @@ from pychain.p2p.netaddress import NetAddress
 
 if TYPE_CHECKING:
     from pychain.p2p.membership.roster import Membership
+    from pychain.p2p.subprotocol import Subprotocol
 
 AGENT: Final = f"/pychain:{__version__}/"
 """The default user agent that a node sends to its peers."""
@@ -72,7 +73,7 @@ class NodeConfig:
     channel: creates the layer between a peer's byte stream and its messages, for example encryption.
     other_channel: the fallback for an address that did not understand `channel`, or None for no second try.
     libp2p: the settings for gossipsub and the DHT, or None to switch them off.
-    managers: factories for additional sub-protocols.
+    managers: factories for further parts of the peer protocol. Prefer `subprotocols`, which have limits and an API.
     mine_to: the public key to mine to from the start, or None for no mining.
     mine_interval_s: on dev networks, the mean seconds between blocks that are mined here. 0 means no pacing. None means
         one second if the difficulty is fixed.
@@ -89,6 +90,7 @@ class NodeConfig:
     codec: encodes and decodes messages. It is replaced if `managers` add message types.
     membership: the credentials and manifest of a closed network's node, or None on an open network. It needs a
         `channel` that authenticates, and no `libp2p`.
+    subprotocols: the classes of your own peer protocols, at most 16.
     """
 
     rulebook: Rulebook
@@ -119,3 +121,4 @@ class NodeConfig:
     mine_load: float = 1.0
     mine_alone: bool = True
     runs_apps: bool = False
+    subprotocols: Sequence[type[Subprotocol]] = ()

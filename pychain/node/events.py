@@ -3,10 +3,20 @@
 from __future__ import annotations
 
 from pychain.ledger.events import BlockRefused, NewTip, Notice, TransferAccepted, TransferDropped
-from pychain.p2p.connections.streams import PeerDown, PeerUp
+from pychain.p2p.connections.streams import PeerDown, PeerUp, Published
 
-__all__ = ["BlockRefused", "Event", "NewTip", "Notice", "PeerDown", "PeerUp", "TransferAccepted", "TransferDropped"]
+__all__ = [
+    "BlockRefused",
+    "Event",
+    "NewTip",
+    "Notice",
+    "PeerDown",
+    "PeerUp",
+    "Published",
+    "TransferAccepted",
+    "TransferDropped",
+]
 
 
-Event = NewTip | BlockRefused | TransferAccepted | TransferDropped | PeerUp | PeerDown | Notice
+Event = NewTip | BlockRefused | TransferAccepted | TransferDropped | PeerUp | PeerDown | Published | Notice
 """Any event that a node delivers to its listeners with `Publish`."""

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from pychain.p2p.membership.attendance import Attendance, Sighting
     from pychain.p2p.membership.manifest_set import ManifestSet
     from pychain.p2p.membership.roster import Roster
+    from pychain.p2p.subprotocol import Subprotocol
 
 BranchStatus = Literal["active", "valid-fork", "valid-headers", "headers-only", "invalid"]
 
@@ -98,7 +99,9 @@ class Queries:
         clocks: PeerClocks,
         attendance: Attendance | None,
         idempotency_keys: IdempotencyKeys,
+        subprotocols: tuple[type[Subprotocol], ...],
     ) -> None:
+        self.subprotocols = subprotocols
         self.idempotency_keys = idempotency_keys
         self._ledger = ledger
         self._tree = ledger.tree

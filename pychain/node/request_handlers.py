@@ -21,6 +21,7 @@ from pychain.node.requests import (
     Answer,
     AwaitRest,
     Ban,
+    CallSubprotocol,
     ClearBans,
     DisconnectPeer,
     DropTransfer,
@@ -59,6 +60,7 @@ from pychain.p2p.slots import SlotManager
 if TYPE_CHECKING:
     from pychain.p2p.app_digests import AppDigestManager
     from pychain.p2p.membership.roster import Roster
+    from pychain.p2p.subprotocol_manager import SubprotocolManager
 
 
 class RequestHandlers:
@@ -78,6 +80,7 @@ class RequestHandlers:
         roster: Roster | None,
         *,
         tables: Tables,
+        subprotocols: SubprotocolManager | None,
         proxied: bool,
     ) -> None:
         """`proxied`: peers are dialled through a proxy."""
@@ -85,6 +88,7 @@ class RequestHandlers:
         self._relays = relays
         self._app_digests = app_digests
         self._roster = roster
+        self._subprotocols = subprotocols
         self._blocks = blocks
         self._transfers = ledger.transfers
         self._store = ledger.store
@@ -126,6 +130,7 @@ class RequestHandlers:
             SetNetworking: self._set_networking,
             AnnounceApps: self._announce_apps,
             SubmitManifest: self._submit_manifest,
+            CallSubprotocol: self._call_subprotocol,
         }
 
     def dispatch(self, request_id: int, request: Request, now: Now) -> None:
@@ -333,6 +338,10 @@ class RequestHandlers:
         assert self._app_digests is not None
         self._app_digests.announce(request.digests, now)
         self._reply(request_id, None)
+
+    def _call_subprotocol(self, request_id: int, request: CallSubprotocol, now: Now) -> None:
+        assert self._subprotocols is not None
+        self._reply(request_id, self._subprotocols.call(request.name, request.method, request.arguments))
 
     def _ping_peers(self, request_id: int, request: PingPeers, now: Now) -> None:
         self._ping.ping_all(now)

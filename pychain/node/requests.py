@@ -215,6 +215,14 @@ class AnnounceApps(Struct, frozen=True):
     digests: tuple[AppDigest, ...]
 
 
+class CallSubprotocol(Struct, frozen=True):
+    """Call `rpc_METHOD` of a sub-protocol. Answer: its result as JSON, or `Refused` if it raised an exception."""
+
+    name: str
+    method: str
+    arguments: tuple[object, ...]
+
+
 Request = (
     SubmitBlock
     | LoadBlocks
@@ -243,4 +251,5 @@ Request = (
     | ForgetUnusedKeys
     | DropTransfer
     | AnnounceApps
+    | CallSubprotocol
 )

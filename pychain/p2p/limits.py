@@ -123,6 +123,14 @@ MAX_APPS: Final = 32
 MAX_APP_NAME: Final = 32
 """The most applications of a node, each of which is a process, and the longest name of an application."""
 
+MAX_SUBPROTOCOLS: Final = 16
+MAX_SUBPROTOCOL_NAME: Final = 32
+"""The most sub-protocols of a node, and the longest name of one. All names together take an eighth of hello's frame."""
+
+MAX_CUSTOM_KIND: Final = 255
+MAX_CUSTOM_BODY: Final = 64 * KIB
+"""The longest class name and the largest body of a `custom` message. A block never waits behind a long frame."""
+
 MAX_MANIFEST_BODY: Final = 256 * KIB
 """The largest body of a manifest. It fits an `UNASKED_FRAME`, and holds a spec with about 2,000 allocations."""
 
@@ -566,6 +574,10 @@ OBSERVED_RATE: Final = Rate(tokens=1, period_ns=seconds(60), burst=3)
 FAST_LINK_RATE: Final = Rate(tokens=1, period_ns=seconds(60), burst=3)
 """An honest peer sends at most one on each connection."""
 
+CUSTOM_RATE: Final = Rate(tokens=625, period_ns=seconds(1), burst=32_000)
+"""The burst covers a minute at `CUSTOM_PACE`, and the higher rate refills it. `MESSAGE_RATE` does not apply, so that a
+sub-protocol cannot use up the allowance of headers and transactions."""
+
 FEE_FILTER_RATE: Final = Rate(tokens=1, period_ns=seconds(1), burst=30)
 """An honest peer sends one in 10 s."""
 
@@ -599,6 +611,34 @@ PUSH_BLOCKS_PACE: Final = Rate(tokens=2, period_ns=seconds(1), burst=30)
 
 PING_PACE: Final = Rate(tokens=1, period_ns=seconds(1), burst=30)
 """Our pings to one peer, however often the operator requests one."""
+
+CUSTOM_PACE: Final = Rate(tokens=500, period_ns=seconds(1), burst=1_000)
+"""Our `custom` messages to one peer, of all sub-protocols together."""
+
+# --- sub-protocols
+
+CUSTOM_UNSENT_PAUSE: Final = 128 * KIB
+"""No `custom` message enters a connection that has this many unsent bytes. It is far below `UNSENT_PAUSE`, so the
+peer's requests are still served."""
+
+CUSTOM_RETRY_NS: Final = seconds(0.01)
+"""How often waiting `custom` messages are tried again. With the pause above, this allows 13 MB/s to one peer."""
+
+MAX_CUSTOM_QUEUED: Final = 10_000
+CUSTOM_QUEUE_BYTES: Final = 4 * MIB
+"""The most messages, and the most bytes of their bodies, that wait for one peer. That is 20 s at `CUSTOM_PACE`."""
+
+CUSTOM_QUEUES_BYTES: Final = 64 * MIB
+CUSTOM_QUEUE_SHARE_BYTES: Final = 256 * KIB
+"""While this much waits for all peers together, each queue is limited to its share. So peers that do not read can
+neither fill the memory nor crowd out the others."""
+
+MAX_SUBPROTOCOL_TIMERS: Final = 100_000
+"""The most waiting `call_later` of one sub-protocol, which may set a timer for each message of a peer."""
+
+SUBPROTOCOL_TIMERS_AT_ONCE: Final = 1_000
+SUBPROTOCOL_LEAST_DELAY_NS: Final = seconds(0.001)
+"""The most callbacks in one turn, and their shortest delay. So a callback that schedules itself lets time pass."""
 
 # --- sync
 

@@ -1,8 +1,8 @@
-"""The base class of sub-protocols, which are called managers.
+"""The base class of the parts of the peer protocol, which are called managers.
 
-To add a sub-protocol, write one subclass with its messages, and add it to the node's list of managers. That list is in
-`node.assembly`; code outside this package uses `NodeConfig.managers`. A manager sends through the `Wire` that it is
-given, and no call on the wire re-enters the manager.
+To add a part, write one subclass with its messages, and add it to the list of managers in `node.assembly`. Code outside
+this package uses a `Subprotocol` instead. A manager sends through the `Wire` that it is given, and no call on the wire
+re-enters the manager.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ Handler = Callable[[Peer, Any, Now], None]
 
 
 class Manager:
-    """The base class of a sub-protocol.
+    """The base class of a part of the peer protocol. For your own messages, use `Subprotocol` instead.
 
     The hooks do nothing by default, and a subclass overrides those that it needs.
     """

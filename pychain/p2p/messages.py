@@ -84,6 +84,7 @@ class MessageType(IntEnum):
     MEMBER_REPORTS = 25
     FAST_LINK = 26
     MEMPOOL_END = 27
+    CUSTOM = 28
 
 
 class Kind(IntEnum):
@@ -348,6 +349,14 @@ class FastLink(Fields, frozen=True):
     """Makes this connection a fast link, on which both sides relay transactions without the long delay."""
 
 
+class Custom(Fields, frozen=True):
+    """A message of a sub-protocol that both hellos have named. `kind` is the name of its class."""
+
+    protocol: Annotated[str, Meta(max_length=limits.MAX_SUBPROTOCOL_NAME)]
+    kind: Annotated[str, Meta(max_length=limits.MAX_CUSTOM_KIND)]
+    body: Annotated[bytes, Meta(max_length=limits.MAX_CUSTOM_BODY)]
+
+
 class Goodbye(Fields, frozen=True):
     """The last message on a connection, with the reason for closing it."""
 
@@ -384,6 +393,7 @@ Message: TypeAlias = (
     | MemberReports
     | FastLink
     | MempoolEnd
+    | Custom
 )
 
 _CLASSES: Final[dict[int, type[Fields]]] = {
@@ -414,6 +424,7 @@ _CLASSES: Final[dict[int, type[Fields]]] = {
     MessageType.MEMBER_REPORTS: MemberReports,
     MessageType.FAST_LINK: FastLink,
     MessageType.MEMPOOL_END: MempoolEnd,
+    MessageType.CUSTOM: Custom,
 }
 _RELAYED: Final = (Inv, Want, Txs, Headers)
 """The message types that a shared codec caches. Many nodes send identical ones, and none is as large as a block."""

@@ -50,6 +50,7 @@ TYPES = {
     "member_reports": 25,
     "fast_link": 26,
     "mempool_end": 27,
+    "custom": 28,
 }
 NAMES = {number: name for name, number in TYPES.items()}
 TRANSACTION, BLOCK, COMPACT_BLOCK = 1, 2, 3

@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain.api.events.ring import CHUNK_EVENTS, KEPT, MAX_CACHED_CHUNKS, Ring
-from pychain.api.events.views import KINDS, Kind, PeerEvent
+from pychain.api.events.views import KINDS, Kind, PeerEvent, SubprotocolEvent
 
-SMALL_CAPACITY: dict[Kind, int] = {"tip": 3, "reorg": 2, "tx": 5, "peer": 1}
+SMALL_CAPACITY: dict[Kind, int] = {"tip": 3, "reorg": 2, "tx": 5, "peer": 1, "subprotocol": 2}
 
 
 def peer_event(number: int) -> PeerEvent:
@@ -134,3 +134,17 @@ def test_foreign_future_or_malformed_event_id_is_rejected(text: str, number: int
 def test_event_id_parser_never_raises(text: str) -> None:
     ring: Any = Ring("run")
     assert ring.parse_event_id(text) in (None, 0)
+
+
+def test_large_events_are_bounded_by_their_bytes() -> None:
+    ring, event = Ring("run"), SubprotocolEvent(name="chat", data="x" * 65_534)
+    ring.add("tip", lambda: peer_event(1))
+    for _ in range(200):
+        ring.add("subprotocol", lambda: event, 65_536)
+
+    oldest = ring.last - 128  # 8 MiB
+    assert ring.covers(oldest, KINDS)
+    assert not ring.covers(oldest - 1, KINDS)
+    assert ring.covers(0, ("tip",))
+    assert len(event_numbers(ring.chunk(oldest, KINDS).data)) == 4  # 256 KiB
+    assert read_since(ring, oldest, KINDS) == list(range(oldest + 1, ring.last + 1))

@@ -70,6 +70,7 @@ every_message: st.SearchStrategy[Message] = st.one_of(
     st.builds(messages.PushBlocks, on=st.booleans()),
     st.builds(messages.Manifest, body=st.binary(max_size=64), signature=st.binary(min_size=64, max_size=64)),
     st.builds(messages.GetMempool, nonce=st.integers(0, 2**64 - 1)),
+    st.builds(messages.Custom, st.text(max_size=32), st.text(max_size=32), st.binary(max_size=64)),
     st.builds(messages.MempoolEnd, nonce=st.integers(0, 2**64 - 1)),
     st.builds(
         messages.AppDigests,

@@ -58,4 +58,5 @@ EXAMPLES: Final[dict[str, Message]] = {
     ),
     "fast_link": messages.FastLink(),
     "mempool_end": messages.MempoolEnd(1),
+    "custom": messages.Custom("chat", "Line", b"\x92\x07\xa2hi"),
 }

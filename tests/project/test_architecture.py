@@ -67,8 +67,15 @@ BANNED_IN_THE_CORE = {
 }
 """Clock, entropy, I/O and threads come to the core as arguments and leave it as effects."""
 
-EXEMPT = {("native/__init__.py", "os"), ("sim/memory.py", "pathlib"), ("wallet/conditions.py", "datetime")}
-"""These read PYCHAIN_KERNEL once, measure the process's own memory, and parse dates. None of that changes a result."""
+EXEMPT = {
+    ("native/__init__.py", "os"),
+    ("sim/memory.py", "pathlib"),
+    ("wallet/conditions.py", "datetime"),
+    ("p2p/subprotocol.py", "random"),
+    ("p2p/subprotocol_manager.py", "random"),
+}
+"""These read PYCHAIN_KERNEL once, measure the process's own memory, parse dates, and give users a generator that the
+node's entropy has seeded. None of that changes a result."""
 
 COMPILED_MODULE = "pychain.native._core"
 

@@ -18,7 +18,9 @@ from tests.support.concurrency import run_concurrently, selected_values
 from tests.support.examples import cases
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
-PROGRAMS = sorted(EXAMPLES.glob("*.py"))
+PLUGINS = [EXAMPLES / "chat.py"]
+"""A node loads these files. The tests of sub-protocols run them."""
+PROGRAMS = [file for file in sorted(EXAMPLES.glob("*.py")) if file not in PLUGINS]
 QUICK_PROGRAMS = [EXAMPLES / "dev_node.py", EXAMPLES / "simulate_partition.py"]
 PATIENCE_S = 120
 """An example takes a second or two, but much longer on a busy machine."""
@@ -68,4 +70,4 @@ def test_example_prints_its_documented_output(program: Path, ran: Callable[[Path
 
 def test_index_names_every_example() -> None:
     index = (EXAMPLES / "README.md").read_text("utf-8")
-    assert sorted(re.findall(r"\]\((\w+\.py)\)", index)) == [program.name for program in PROGRAMS]
+    assert sorted(re.findall(r"\]\((\w+\.py)\)", index)) == sorted(file.name for file in PROGRAMS + PLUGINS)

@@ -368,7 +368,8 @@ def test_http_guide_limits_match_the_code() -> None:
     assert f"{jsonrpc.MAX_BATCH_ANSWER_BYTES // 10**6} MB" in text
     assert f"{server.REQUEST_TIMEOUT_S} s; an idle connection stays for {server.KEEP_ALIVE_S} s" in text
     kept = [f"{ring.KEPT[kind]:,}" for kind in KINDS]
-    assert "last {} tips, {} reorganisations, {} transfers and {} peers".format(*kept) in " ".join(text.split())
+    counts = "last {} tips, {} reorganisations, {} transfers, {} peers and {} events of subprotocols".format(*kept)
+    assert f"{counts} (at most {ring.KEPT_BYTES >> 20} MiB)" in " ".join(text.split())
 
 
 def test_mining_guide_limits_match_the_code() -> None:

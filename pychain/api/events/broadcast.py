@@ -16,7 +16,7 @@ from pychain.api.events.ring import Ring
 from pychain.api.events.views import to_api_events
 from pychain.api.runtime import Task
 from pychain.base.time import NS, seconds
-from pychain.node.events import Event
+from pychain.node.events import Event, Published
 
 _log = logging.getLogger(__name__)
 
@@ -86,7 +86,7 @@ class Broadcaster:
     def _on_event(self, event: Event) -> None:
         """Add the public form of a node event to the ring, and wake the sending task if there are listeners."""
         for kind, make in to_api_events(event, self._queries, self._hrp):
-            self.ring.add(kind, make)
+            self.ring.add(kind, make, len(event.data) if type(event) is Published else 0)
         if self.listeners:
             self._wakeup.set()
 

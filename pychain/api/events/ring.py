@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import heapq
 import logging
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable
+from itertools import accumulate
 from typing import NamedTuple
 
 import msgspec
@@ -17,10 +19,13 @@ _log = logging.getLogger(__name__)
 
 RESET = "reset"
 
-KEPT: dict[Kind, int] = {"tip": 1024, "reorg": 64, "tx": 4096, "peer": 256}
+KEPT: dict[Kind, int] = {"tip": 1024, "reorg": 64, "tx": 4096, "peer": 256, "subprotocol": 4096}
 """How many events of each kind are kept, a few megabytes in all. A flood of one kind cannot evict the other kinds."""
+KEPT_BYTES = 8 * 1024 * 1024
+"""How many bytes of sub-protocols' data are kept, because one such event may have 64 KiB."""
 CHUNK_EVENTS = 256
-"""The maximum number of events in one write to a listener, about 80 KB."""
+CHUNK_BYTES = 256 * 1024
+"""One write to a listener ends after this many events, which are usually 80 KB, or after this much of such data."""
 MAX_CACHED_CHUNKS = 64
 """Listeners choose their positions, so without this bound the cache could grow for as long as no event comes."""
 
@@ -37,6 +42,7 @@ class _BufferedEvent(msgspec.Struct, gc=False):
 
     number: int
     make: Callable[[], EventView] | None
+    size: int
     text: bytes = b""
 
 
@@ -52,19 +58,24 @@ class Ring:
         self.last = 0
         self._kept: dict[Kind, deque[_BufferedEvent]] = {kind: deque() for kind in KINDS}
         self._last_evicted: dict[Kind, int] = dict.fromkeys(KINDS, 0)
+        self._sizes: dict[Kind, int] = dict.fromkeys(KINDS, 0)
         self._chunks: dict[tuple[int, tuple[Kind, ...]], Chunk] = {}
         """Rendered events, by the `since` and `kinds` of the request."""
 
-    def add(self, kind: Kind, make: Callable[[], EventView]) -> None:
-        """Append an event, and evict the oldest event of its kind if there are too many.
+    def add(self, kind: Kind, make: Callable[[], EventView], size: int = 0) -> None:
+        """Append an event, and evict the oldest events of its kind if there are too many.
 
         make: builds the event's data. It is called when the event is first sent, and never if nobody listens.
+        size: the bytes of the data, for a kind of event whose size varies widely.
         """
         self.last += 1
         kept = self._kept[kind]
-        kept.append(_BufferedEvent(self.last, make))
-        if len(kept) > KEPT[kind]:
-            self._last_evicted[kind] = kept.popleft().number
+        kept.append(_BufferedEvent(self.last, make, size))
+        self._sizes[kind] += size
+        while len(kept) > KEPT[kind] or self._sizes[kind] > KEPT_BYTES:
+            evicted = kept.popleft()
+            self._last_evicted[kind] = evicted.number
+            self._sizes[kind] -= evicted.size
         # A cached chunk may end at the previous last event, so it would now be incomplete.
         self._chunks.clear()
 
@@ -100,9 +111,10 @@ class Ring:
         return known
 
     def _render(self, since: int, kinds: tuple[Kind, ...]) -> Chunk:
-        """Merge the events of these kinds after `since` in order, and render the first `CHUNK_EVENTS` of them."""
+        """Merge the events of these kinds after `since` in order, and render as many as fit a chunk."""
         found = list(heapq.merge(*(self._events_after(since, kind) for kind in kinds)))
-        batch = found[:CHUNK_EVENTS]
+        sizes = list(accumulate(kept.size for _, _, kept in found[:CHUNK_EVENTS]))
+        batch = found[: min(CHUNK_EVENTS, bisect_left(sizes, CHUNK_BYTES) + 1)]
         # If nothing is left over, move the listener past the events of other kinds too.
         last = batch[-1][0] if len(batch) < len(found) else self.last
         return Chunk(b"".join(self._render_once(kept, kind) for _, kind, kept in batch), last)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 
 from pychain.api.types import Address, Amount, Bits, Bytes, Count, Difficulty, FeeRate, HashHex, Height, UnixTime
 from pychain.api.views.targets import bits_hex, difficulty
@@ -15,11 +15,11 @@ from pychain.chain.block import decode_empty_blocks
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import Transfer
 from pychain.ledger.mempool.pending import fee_rate
-from pychain.node.events import Event, NewTip, PeerDown, PeerUp, TransferAccepted, TransferDropped
+from pychain.node.events import Event, NewTip, PeerDown, PeerUp, Published, TransferAccepted, TransferDropped
 from pychain.node.queries import Queries
 
-Kind = Literal["tip", "reorg", "tx", "peer"]
-KINDS: tuple[Kind, ...] = ("tip", "reorg", "tx", "peer")
+Kind = Literal["tip", "reorg", "tx", "peer", "subprotocol"]
+KINDS: tuple[Kind, ...] = ("tip", "reorg", "tx", "peer", "subprotocol")
 MAX_BRANCH_BLOCKS = 1_000
 """The maximum number of blocks listed for each branch of a reorganisation, counted from the fork point."""
 
@@ -86,14 +86,21 @@ class PeerEvent(Struct, kw_only=True):
     reason: str | UnsetType = UNSET
 
 
+class SubprotocolEvent(Struct, kw_only=True):
+    """The event `subprotocol`: the sub-protocol `name` has published `data`."""
+
+    name: str
+    data: Annotated[Any, Meta(description="any JSON value of up to 65,536 bytes")]
+
+
 class ResetEvent(Struct, kw_only=True):
     """The event `reset`: the listener has missed events and must read the node's state again."""
 
     reason: str
 
 
-EventView = TipEvent | ReorgEvent | TxEvent | PeerEvent
-VIEWS = (TipEvent, ReorgEvent, TxEvent, PeerEvent)
+EventView = TipEvent | ReorgEvent | TxEvent | PeerEvent | SubprotocolEvent
+VIEWS = (TipEvent, ReorgEvent, TxEvent, PeerEvent, SubprotocolEvent)
 
 
 LazyEvent = tuple[Kind, Callable[[], EventView]]
@@ -119,6 +126,8 @@ def to_api_events(event: Event, queries: Queries, hrp: str) -> list[LazyEvent]:
             return [("peer", partial(PeerEvent, id=peer, addr=address, status="up", inbound=inbound, subver=agent))]
         case PeerDown(peer, address, reason):
             return [("peer", partial(PeerEvent, id=peer, addr=address, status="down", reason=reason))]
+        case Published(name, data):
+            return [("subprotocol", partial(SubprotocolEvent, name=name, data=Raw(data)))]
     return []
 
 

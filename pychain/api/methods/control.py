@@ -10,6 +10,7 @@ from pychain.api.context import Context
 from pychain.api.errors import Code, RpcError, raise_if_refused
 from pychain.api.method import Group, method_table
 from pychain.api.methods import accounts, applications, blockchain, dev, fees, mempool, mining, network
+from pychain.api.methods.subprotocols import subprotocol_groups
 from pychain.api.render import encode_in_thread
 from pychain.api.types import Height
 from pychain.api.unknown_methods import advice_for_unknown
@@ -31,6 +32,11 @@ GROUPS = (
     dev.group,
 )
 """All groups, in the order of the documentation."""
+
+
+def node_groups(context: Context) -> list[Group]:
+    """Returns the groups of one node, which include those of its sub-protocols."""
+    return [*GROUPS, *subprotocol_groups(context)]
 
 
 class ActiveCall(Struct, kw_only=True):
@@ -58,9 +64,10 @@ def help(context: Context, command: str | None = None) -> str:
     """Lists all methods, or describes the parameters, result and errors of the method `command`."""
     from pychain.api.reference.describe import method_text, overview_text  # Imported late, to start faster.
 
-    methods = method_table(GROUPS, dev=context.spec.dev)
+    groups = node_groups(context)
+    methods = method_table(groups, dev=context.spec.dev)
     if not command:
-        return overview_text(GROUPS, methods)
+        return overview_text(groups, methods)
     if command not in methods:
         instead = advice_for_unknown(command, methods)
         raise RpcError(Code.METHOD_NOT_FOUND, f"help: unknown method '{command[:MAX_NAME]}': {instead}")
@@ -70,14 +77,14 @@ def help(context: Context, command: str | None = None) -> str:
 @group.method(read_only=True, name="rpc.discover")
 async def discover(context: Context) -> dict[str, Any]:
     """Returns the OpenRPC document that describes all methods of this node."""
-    return await encode_in_thread(context.backend, lambda: openrpc(context.spec.dev))
+    return await encode_in_thread(context.backend, lambda: openrpc(context))
 
 
-def openrpc(dev: bool) -> dict[str, Any]:
-    """Build the OpenRPC document, with the development methods if `dev` is True. Takes about 20 ms, so use a thread."""
+def openrpc(context: Context) -> dict[str, Any]:
+    """Build the OpenRPC document of a node's methods. It takes about 20 ms, so use a thread."""
     from pychain.api.reference.json_schemas import openrpc_document  # Imported late, to start faster.
 
-    return openrpc_document(method_table(GROUPS, dev=dev))
+    return openrpc_document(method_table(node_groups(context), dev=context.spec.dev))
 
 
 @group.method(read_only=True)

@@ -15,6 +15,14 @@ _SIMPLE: dict[type[Info], str] = {
     inspect.BoolType: "boolean",
     inspect.NoneType: "null",
     inspect.AnyType: "anything",
+    # Only the methods of sub-protocols have the following types.
+    inspect.BytesType: "string in base64",
+    inspect.VarTupleType: "list",
+    inspect.TupleType: "list",
+    inspect.SetType: "list",
+    inspect.NamedTupleType: "list",
+    inspect.DataclassType: "object",
+    inspect.TypedDictType: "object",
 }
 
 
@@ -43,24 +51,27 @@ def rows(annotation: Any) -> Iterator[Row]:
     yield from dict.fromkeys(_fields(info, ""))  # fields that two kinds of object share are listed once
 
 
-def _fields(info: Info, path: str) -> Iterator[Row]:
-    """Yields a row for each field nested in a type, with `path` as the prefix of its path."""
+def _fields(info: Info, path: str, outer: tuple[type, ...] = ()) -> Iterator[Row]:
+    """Yields a row for each field nested in a type, with `path` as the prefix of its path.
+
+    outer: the enclosing Structs. One that contains itself is described only once.
+    """
     info = _strip_metadata(info)
     if isinstance(info, inspect.UnionType):
         for option in info.types:
-            yield from _fields(option, path)
+            yield from _fields(option, path, outer)
     elif isinstance(info, inspect.ListType):
-        yield from _fields(info.item_type, f"{path}[]")
+        yield from _fields(info.item_type, f"{path}[]", outer)
     elif isinstance(info, inspect.DictType):
-        yield from _fields(info.value_type, f"{path}{{}}")
-    elif isinstance(info, inspect.StructType):
+        yield from _fields(info.value_type, f"{path}{{}}", outer)
+    elif isinstance(info, inspect.StructType) and info.cls not in outer:
         dot = f"{path}." if path else ""
         if info.tag_field is not None:
             yield Row(f"{dot}{info.tag_field}", "string", f'"{info.tag}": {_doc(info)}')
         for field in info.fields:
             optional = "" if field.required or field.default is not NODEFAULT else ", or missing"
             yield Row(f"{dot}{field.encode_name}", _text(field.type) + optional, _meaning(field.type))
-            yield from _fields(field.type, f"{dot}{field.encode_name}")
+            yield from _fields(field.type, f"{dot}{field.encode_name}", (*outer, info.cls))
 
 
 def _text(info: Info) -> str:
@@ -74,11 +85,11 @@ def _text(info: Info) -> str:
         case inspect.DictType():
             return f"object of {_text(info.value_type)} by {_text(info.key_type)}"
         case inspect.StructType():
-            return "object"
+            return "list" if info.array_like else "object"
         case inspect.LiteralType():
             return " or ".join(f'"{value}"' for value in info.values)
         case _:
-            return _SIMPLE[type(info)]
+            return _SIMPLE.get(type(info), "value")
 
 
 def _meaning(info: Info) -> str:

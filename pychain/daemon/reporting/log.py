@@ -25,6 +25,7 @@ from pychain.node.events import (
     Notice,
     PeerDown,
     PeerUp,
+    Published,
     TransferAccepted,
     TransferDropped,
 )
@@ -39,6 +40,8 @@ LOG_FILE_BYTES = 10_000_000
 LOG_FILES_KEPT = 3
 """The number of rotated log files that are kept, which limits the log to 40 MB in total."""
 
+MAX_PUBLISHED_TEXT = 500
+"""The log shows this many characters of what a sub-protocol publishes."""
 _log = logging.getLogger("pychain.node")
 
 
@@ -183,6 +186,10 @@ def describe(event: Event) -> tuple[int, str, Fields]:
             fields = {"peer": peer, "address": address, "reason": reason}
             text = f"{name_peer(peer, member)} at {address} disconnected: {reason}"
             return logging.INFO, text, _with_member(fields, member)
+        case Published(name, data):
+            text = data.decode()
+            text = text if len(text) <= MAX_PUBLISHED_TEXT else f"{text[:MAX_PUBLISHED_TEXT]}..."
+            return logging.INFO, f"{name}: {printable(text)}", {"name": name}
         case Notice(notice_level, text):
             return getattr(logging, notice_level.upper()), text, {}
 

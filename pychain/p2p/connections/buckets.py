@@ -17,6 +17,7 @@ from pychain.p2p.messages import (
     Block,
     BlockTxs,
     CompactBlock,
+    Custom,
     Fields,
     Inv,
     MessageType,
@@ -48,6 +49,7 @@ MESSAGE_RATES: Final[dict[int, Rate]] = {
     MessageType.MEMBER_REPORTS: limits.MEMBER_REPORTS_RATE,
     MessageType.FAST_LINK: limits.FAST_LINK_RATE,
     MessageType.MEMPOOL_END: limits.GET_MEMPOOL_RATE,
+    MessageType.CUSTOM: limits.CUSTOM_RATE,
 }
 """The rate limit of each message type.
 
@@ -86,7 +88,7 @@ def _bucket(index: int, rate: Rate, items: str | None = None) -> _Bucket:
 _ITEM_FIELDS: Final[dict[type, str]] = {Inv: "hashes", Want: "hashes", Missing: "hashes", Txs: "transactions"}
 """For these messages, each item of the named field costs a token, because each item causes work."""
 _ALL: Final = _bucket(0, limits.MESSAGE_RATE)
-"""The overall bucket, for all message types together. Unknown and private types are charged only to this bucket."""
+"""The overall bucket, for all message types but `custom`. Unknown and private types are charged only to this bucket."""
 _MESSAGE_NS: Final = _ALL.token_ns
 _BUCKETS: Final[dict[type, _Bucket]] = {
     message: _bucket(number, MESSAGE_RATES[number], _ITEM_FIELDS.get(message))
@@ -119,6 +121,8 @@ class Buckets:
         # The type has no bucket of its own. Blocks pass here, because their handlers charge the unrequested ones.
         if bucket is None:
             return type(message) in _CHARGED_BY_HANDLER or self._spend(_ALL, 1, mono_ns)
+        if type(message) is Custom:
+            return self._spend(bucket, 1, mono_ns)
         full_at, index, items_of = self._full_at, bucket.index, bucket.items_of
         count = 1 if items_of is None else len(items_of(message))
         # Index 0 is the overall bucket.

@@ -135,3 +135,10 @@ class PeerDown(Struct, frozen=True, gc=False, omit_defaults=True):
     address: str
     reason: str
     member: str | None = None
+
+
+class Published(Struct, frozen=True, gc=False):
+    """Event: the sub-protocol `name` has published `data`, which is JSON on one line."""
+
+    name: str
+    data: bytes

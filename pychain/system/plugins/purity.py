@@ -37,9 +37,9 @@ class Guards(NamedTuple):
 
 
 _PLUGIN_GUARDS = Guards(
-    randomness="use `host.random`, or `random.Random` with a seed",
-    clock="use `host.now`, or the times in headers",
-    waiting="use `host.after`",
+    randomness="use `host.random`, a subprotocol's `self.random`, or `random.Random` with a seed",
+    clock="use `host.now`, the times in headers, or a subprotocol's `self.call_later`",
+    waiting="use `host.after`, or a subprotocol's `self.call_later`",
     allows_timing=True,
 )
 _OFFENCES = {

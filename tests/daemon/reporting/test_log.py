@@ -34,6 +34,7 @@ from pychain.node.events import (
     Notice,
     PeerDown,
     PeerUp,
+    Published,
     TransferAccepted,
     TransferDropped,
 )
@@ -60,6 +61,8 @@ EVENTS: list[tuple[Event, str, str]] = [
         "info",
         "peer 3 at /ip4/192.0.2.1/tcp/1 disconnected: timed out",
     ),
+    (Published("chat", b'"hi"'), "info", 'chat: "hi"'),
+    (Published("chat", b"1" * 501), "info", f"chat: {'1' * 500}..."),
     (Notice("warning", "mind the gap"), "warning", "mind the gap"),
 ]
 

@@ -1,0 +1,38 @@
+"""Loads the setting `plugins` of a node: consensus rules and sub-protocols."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from pychain.base.errors import ConfigError
+from pychain.base.registry import Plugin
+from pychain.consensus.fork_choice import FORK_CHOICE_RULES
+from pychain.consensus.retarget import RETARGET_RULES
+from pychain.p2p.subprotocol import SUBPROTOCOLS, Subprotocol, check_subprotocols
+from pychain.system.plugins import load_plugins, merge_plugins
+
+_REGISTRIES = (RETARGET_RULES, FORK_CHOICE_RULES, SUBPROTOCOLS)
+
+
+class NodePlugins(NamedTuple):
+    """The plug-ins of a node: `rules` for its `Rulebook`, and `subprotocols` for its `NodeConfig`."""
+
+    rules: tuple[Plugin, ...]
+    subprotocols: tuple[type[Subprotocol], ...]
+
+
+def load_node_plugins(references: Iterable[str], classes: Iterable[type] = ()) -> NodePlugins:
+    """Execute the plug-in files, and add the classes that a program has given.
+
+    Raises ConfigError if one is broken, or if they conflict.
+    """
+    plugins = [*load_plugins(references, *_REGISTRIES)]
+    for each in classes:
+        if not any(registry.holds(each) for registry in _REGISTRIES):
+            kinds = " or ".join(registry.kind for registry in _REGISTRIES)
+            raise ConfigError(f"plugins: the class {each.__qualname__} is not a {kinds}")
+        plugins.append(Plugin(each))
+    protocols = check_subprotocols(SUBPROTOCOLS.made(each.value) for each in plugins if SUBPROTOCOLS.holds(each.value))
+    rules = merge_plugins([each for each in plugins if not SUBPROTOCOLS.holds(each.value)], *_REGISTRIES)
+    return NodePlugins(rules, protocols)

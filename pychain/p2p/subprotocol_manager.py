@@ -1,0 +1,323 @@
+"""Runs a node's `Subprotocol`s: finds the peers that share them, paces their messages and contains their exceptions.
+
+Invariants:
+
+- A peer takes part only after its hello is accepted, which on a closed network proves its membership. It takes part
+  only in the protocols that both hellos name.
+- No exception of a user's code leaves this module after the start, because any peer could cause one.
+- Messages wait here, and enter a connection only while it has little unsent. So they never overflow its send queue,
+  and a block waits behind few of them.
+- The queues and the timers are bounded by `limits`, and the warnings by the number of lines in the user's code.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from heapq import heappop, heappush
+from random import Random
+from traceback import walk_tb
+from typing import Any, Final
+
+from msgspec import MsgspecError, Raw, json, msgpack
+
+from pychain.base.errors import ConfigError
+from pychain.base.rate import TokenBucket
+from pychain.base.time import NS, Now
+from pychain.base.warnings import HIDDEN, NodeWarning, WarningCode
+from pychain.ledger.jobs import Refused
+from pychain.p2p import limits
+from pychain.p2p.connections.peer import Peer, name_peer
+from pychain.p2p.connections.peers import Peers
+from pychain.p2p.connections.streams import Published
+from pychain.p2p.manager import Handler, Manager
+from pychain.p2p.messages import Custom, Fields, printable
+from pychain.p2p.subprotocol import Subprotocol, check_subprotocols, is_async, rpc_functions
+
+HELLO_NAME: Final = "subprotocols"
+_CONTAINED: Final = (Exception, SystemExit)
+"""What a user's code may raise without harm. Only Ctrl-C and its like pass through."""
+_MAX_ERROR_TEXT: Final = 500
+
+
+class SubprotocolManager(Manager):
+    """Exchanges the message `custom` for all sub-protocols of a node."""
+
+    talks = frozenset((Custom,))
+    polls_to_talk = True
+
+    def __init__(self, peers: Peers, protocols: Sequence[type[Subprotocol]], seed: bytes) -> None:
+        """Create an instance of each protocol. Raises ConfigError if a class is invalid or its `__init__` fails."""
+        self.protocols = check_subprotocols(protocols)
+        self.outbox = peers.outbox
+        self.queues = SendQueues(peers)
+        self.hello_value = {HELLO_NAME: Raw(msgpack.encode([each.name for each in self.protocols]))}
+        """The named value with which our hello announces the protocols."""
+        self._sessions = {each.name: Session(each, self, seed) for each in self.protocols}
+
+    def handlers(self) -> Mapping[type[Fields], Handler]:
+        return {Custom: self._on_custom}
+
+    def peer_ready(self, peer: Peer, now: Now) -> None:
+        names = _announced_names(peer)
+        shared = [session for name, session in self._sessions.items() if name in names]
+        # An earlier manager may have ended the connection, for example because the peer follows other rules.
+        if shared and peer.is_open:
+            self.queues.open(peer, now)
+            for session in shared:
+                session.on_connect(peer.peer_id)
+
+    def peer_closed(self, peer: Peer, now: Now) -> None:
+        self.queues.close(peer.peer_id)
+        for session in self._sessions.values():
+            session.on_disconnect(peer.peer_id)
+
+    def poll(self, now: Now) -> None:
+        for session in self._sessions.values():
+            session.run_timers(now)
+        self.queues.flush(now)
+
+    def deadline(self) -> int | None:
+        times = [self.queues.retry_ns, *[session.deadline() for session in self._sessions.values()]]
+        return min([each for each in times if each is not None], default=None)
+
+    def call(self, name: str, method: str, arguments: Sequence[object]) -> bytes | Refused:
+        """Call `rpc_METHOD` of a protocol. Returns its result as JSON, or its exception as a refusal."""
+        return self._sessions[name].call(method, arguments)
+
+    def warnings(self) -> list[NodeWarning]:
+        """Returns a warning for each place at which a protocol has failed since the start."""
+        return [each for session in self._sessions.values() for each in session.warnings.values()]
+
+    def _on_custom(self, peer: Peer, custom: Custom, now: Now) -> None:
+        session = self._sessions.get(custom.protocol)
+        if session is not None:
+            session.on_custom(peer, custom)
+
+
+def _announced_names(peer: Peer) -> list[str]:
+    """Returns the names of the protocols in a peer's hello. A malformed value counts as none."""
+    if peer.hello is None or HELLO_NAME not in peer.hello.named:
+        return []
+    try:
+        return msgpack.decode(peer.hello.named[HELLO_NAME], type=list[str])
+    except (MsgspecError, UnicodeError):
+        return []
+
+
+class Session:
+    """One running protocol: the user's instance, and the state that the node keeps for it."""
+
+    def __init__(self, protocol: type[Subprotocol], manager: SubprotocolManager, seed: bytes) -> None:
+        self.peers: tuple[int, ...] = ()
+        self.random = Random(seed + protocol.name.encode())
+        self.warnings: dict[str, NodeWarning] = {}
+        """The first warning about each place in the code, or about each other cause."""
+        self._protocol, self._name, self._manager = protocol, protocol.name, manager
+        self._decoders = {message.__name__: msgpack.Decoder(message) for message in protocol.messages}
+        self._rpc_functions = rpc_functions(protocol)
+        self._new_timers: list[tuple[int, Callable[[], object]]] = []
+        """The delays and callbacks that start at the next poll, because only a poll knows the time."""
+        self._timers: list[tuple[int, int, Callable[[], object]]] = []
+        """A heap of due times, serial numbers and callbacks."""
+        self._serial = 0
+        try:
+            self._instance = object.__new__(protocol)
+            self._instance._subprotocol_session = self
+            protocol.__init__(self._instance)
+        except _CONTAINED as error:
+            raise ConfigError(self._describe(error)[1]) from error
+
+    # --- calls of the user's code
+
+    def on_connect(self, peer_id: int) -> None:
+        self.peers += (peer_id,)
+        self._run_hook(self._instance.on_connect, peer_id)
+
+    def on_disconnect(self, peer_id: int) -> None:
+        if peer_id in self.peers:
+            self.peers = tuple([other for other in self.peers if other != peer_id])
+            self._run_hook(self._instance.on_disconnect, peer_id)
+
+    def on_custom(self, peer: Peer, custom: Custom) -> None:
+        """Decode a message for `on_message`. An unknown class is ignored, so that a protocol can gain messages."""
+        decoder = self._decoders.get(custom.kind)
+        if decoder is None or peer.peer_id not in self.peers:
+            return
+        try:
+            # The first pass allocates nothing. It proves that each list is as long as it claims, because the second
+            # would reserve the claimed length for each of many nested lists if the user's type has no bound.
+            msgpack.decode(custom.body, type=Raw)
+            message = decoder.decode(custom.body)
+        except _CONTAINED as error:  # a message's `__post_init__` may raise anything
+            problem = f"a malformed {custom.kind} from {name_peer(peer.peer_id, peer.member)} was dropped"
+            advice = "Check that all nodes define the same fields"
+            self._warn(custom.kind, f"subprotocol {self._name}: {problem} ({_text_of(error)}). {advice}")
+        else:
+            self._run_hook(self._instance.on_message, peer.peer_id, message)
+
+    def call(self, method: str, arguments: Sequence[object]) -> bytes | Refused:
+        try:
+            return _to_json(self._rpc_functions[method](self._instance, *arguments))
+        except _CONTAINED as error:
+            return Refused("subprotocol", self._describe(error)[1])
+
+    def run_timers(self, now: Now) -> None:
+        """Run some of the callbacks that are due, and start the new timers."""
+        for _ in range(limits.SUBPROTOCOL_TIMERS_AT_ONCE):
+            if not self._timers or self._timers[0][0] > now.mono_ns:
+                break
+            self._run_hook(heappop(self._timers)[2])
+        for delay_ns, callback in self._new_timers:
+            self._serial += 1
+            heappush(self._timers, (now.mono_ns + delay_ns, self._serial, callback))
+        self._new_timers.clear()
+
+    def deadline(self) -> int | None:
+        if self._new_timers:
+            return 0
+        return self._timers[0][0] if self._timers else None
+
+    def _run_hook(self, hook: Callable[..., object], *arguments: object) -> None:
+        try:
+            hook(*arguments)
+        except _CONTAINED as error:
+            self._warn(*self._describe(error))
+            # If the user keeps an exception and raises it again, its traceback would grow each time.
+            error.__traceback__ = None
+
+    # --- calls by the user's code, which `Subprotocol` describes
+
+    def send(self, peer_id: int, message: Fields) -> bool:
+        kind = type(message).__name__
+        if type(message) not in self._protocol.messages:
+            raise ValueError(f"{kind} cannot be sent, because it is not in {self._protocol.__qualname__}.messages")
+        body = _check_size(f"this {kind}", msgpack.encode(message))
+        queues = self._manager.queues
+        if peer_id not in self.peers or not queues.is_open(peer_id):
+            return False
+        if not queues.push(peer_id, Custom(self._name, kind, body)):
+            problem = f"messages to peer {peer_id} were dropped, because its queue was full"
+            self._warn(
+                "full queue", f"subprotocol {self._name}: {problem}. Send less, or retry if `send` returns False"
+            )
+            return False
+        self._manager.wake(0)
+        return True
+
+    def publish(self, data: object) -> None:
+        self._manager.outbox.publish(Published(self._name, _check_size("this event", _to_json(data))))
+
+    def call_later(self, delay_s: float, callback: Callable[[], object]) -> None:
+        if not callable(callback) or is_async(callback):
+            raise TypeError(f"the callback must be a function that is not `async def`, but is {callback!r}")
+        if not math.isfinite(delay_s):
+            raise ValueError(f"the delay must be a number of seconds, but is {delay_s}")
+        if len(self._timers) + len(self._new_timers) >= limits.MAX_SUBPROTOCOL_TIMERS:
+            raise RuntimeError(f"{limits.MAX_SUBPROTOCOL_TIMERS:,} calls are waiting already, which is the limit")
+        self._new_timers.append((max(limits.SUBPROTOCOL_LEAST_DELAY_NS, int(delay_s * NS)), callback))
+        self._manager.wake(0)
+
+    # --- failures
+
+    def _warn(self, cause: str, line: str) -> None:
+        if cause not in self.warnings:
+            self.warnings[cause] = NodeWarning(WarningCode.SUBPROTOCOL, line, f"subprotocol {self._name}: {HIDDEN}")
+            self._manager.outbox.check_warnings()
+
+    def _describe(self, error: BaseException) -> tuple[str, str]:
+        """Returns the place of an exception as `FILE:LINE: `, and one line that describes it.
+
+        The place is the innermost one in the modules that define the protocol, or else in any code that they called.
+        """
+        frames = [
+            (frame.f_globals.get("__name__"), f"{frame.f_code.co_filename}:{line}: ")
+            for frame, line in walk_tb(error.__traceback__)
+        ]
+        foreign = [(module, place) for module, place in frames if module not in (__name__, Subprotocol.__module__)]
+        modules = [base.__module__ for base in self._protocol.__mro__]
+        places = [place for module, place in foreign if module in modules] or [place for _, place in foreign]
+        place = places[-1] if places else ""
+        # An `ImpureError` names its place itself.
+        text = f"{type(error).__name__}: {_text_of(error).removeprefix(place)}".removesuffix(": ")
+        return place, f"subprotocol {self._name}: {place}{text}"
+
+
+def _text_of(error: BaseException) -> str:
+    """Returns the text of an exception as one short line, because it may quote a peer."""
+    try:
+        return printable(str(error), _MAX_ERROR_TEXT)
+    except _CONTAINED:  # for example, a KeyError whose key is nested too deeply to print
+        return ""
+
+
+def _to_json(data: Any) -> bytes:
+    """Encode data as valid JSON on one line."""
+    # The encoder copies a `Raw` value unchecked, and a peer may have chosen its bytes.
+    return json.encode(json.decode(json.encode(data)))
+
+
+def _check_size(what: str, data: bytes) -> bytes:
+    if len(data) > limits.MAX_CUSTOM_BODY:
+        raise ValueError(f"{what} has {len(data):,} bytes, and the limit is {limits.MAX_CUSTOM_BODY:,}; split it")
+    return data
+
+
+class _Queue:
+    """The messages that wait for one peer, and the size of their bodies."""
+
+    def __init__(self, peer: Peer, now: Now) -> None:
+        self.peer = peer
+        self.messages: deque[Custom] = deque()
+        self.size = 0
+        self.tokens = TokenBucket(limits.CUSTOM_PACE, now.mono_ns)
+
+
+class SendQueues:
+    """Sends each peer its messages in order, within the rate that peers accept, and as fast as it reads."""
+
+    def __init__(self, peers: Peers) -> None:
+        self._peers = peers
+        self._queues: dict[int, _Queue] = {}
+        self._size = 0
+        self.retry_ns: int | None = None
+        """When `flush` should be called again, or None if it left no message waiting."""
+
+    def open(self, peer: Peer, now: Now) -> None:
+        self._queues[peer.peer_id] = _Queue(peer, now)
+
+    def close(self, peer_id: int) -> None:
+        """Discard a peer's queue, if it has one."""
+        queue = self._queues.pop(peer_id, None)
+        if queue is not None:
+            self._size -= queue.size
+
+    def is_open(self, peer_id: int) -> bool:
+        """Whether the peer has a queue, and neither side has ended the connection."""
+        return peer_id in self._queues and self._queues[peer_id].peer.is_open
+
+    def push(self, peer_id: int, message: Custom) -> bool:
+        """Append a message to a peer's queue. Returns False if the queue is full."""
+        queue, size = self._queues[peer_id], len(message.body)
+        is_crowded = self._size + size > limits.CUSTOM_QUEUES_BYTES
+        room = limits.CUSTOM_QUEUE_SHARE_BYTES if is_crowded else limits.CUSTOM_QUEUE_BYTES
+        if len(queue.messages) >= limits.MAX_CUSTOM_QUEUED or queue.size + size > room:
+            return False
+        queue.messages.append(message)
+        queue.size += size
+        self._size += size
+        return True
+
+    def flush(self, now: Now) -> None:
+        """Send the messages that may be sent now."""
+        self.retry_ns = None
+        for peer_id, queue in self._queues.items():
+            messages, peer = queue.messages, queue.peer
+            while messages and peer.unsent() < limits.CUSTOM_UNSENT_PAUSE and queue.tokens.take(1, now.mono_ns):
+                message = messages.popleft()
+                queue.size -= len(message.body)
+                self._size -= len(message.body)
+                self._peers.send(peer_id, message)
+            if messages:
+                self.retry_ns = now.mono_ns + limits.CUSTOM_RETRY_NS

@@ -1,0 +1,422 @@
+"""A `Subprotocol` on one node with scripted peers, and on simulated networks."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any, ClassVar
+
+import pytest
+from msgspec import Raw, Struct, json, msgpack
+
+from pychain.api.errors import RpcError
+from pychain.base.errors import ConfigError
+from pychain.chain.spec import packaged_spec
+from pychain.consensus.rulebook import Rulebook
+from pychain.daemon.plugins import load_node_plugins
+from pychain.node import Fields, NodeConfig, Subprotocol
+from pychain.node.events import Notice, Published
+from pychain.node.requests import CallSubprotocol, Refused
+from pychain.p2p import limits
+from pychain.sim import World
+from tests.support.puppet import BLOCK, Puppet, message
+from tests.support.vocabulary import Blocks, NodeWithChain
+
+CHAT_FILE = str(Path(__file__).parents[2] / "examples" / "chat.py")
+(CHAT,) = load_node_plugins([CHAT_FILE]).subprotocols
+RULEBOOK = Rulebook(packaged_spec("dev"))
+LARGEST = 65_536 - 4
+"""A `Note` with this many characters has 65,536 bytes."""
+
+
+class Note(Fields, frozen=True):
+    text: str
+
+
+class Probe(Subprotocol):
+    """Records its hooks. `rpc_run` lets a test run any code inside the node."""
+
+    name = "probe"
+    messages: ClassVar[Sequence[type[Fields]]] = [Note]
+
+    def __init__(self) -> None:
+        self.calls: list[Any] = []
+
+    def rpc_run(self, code: Any) -> Any:
+        return code(self)
+
+    def on_connect(self, peer: int) -> None:
+        self.calls.append(("connect", peer, self.peers))
+
+    def on_message(self, peer: int, note: Any) -> None:
+        self.calls.append(note.text)
+
+    def on_disconnect(self, peer: int) -> None:
+        self.calls.append(("disconnect", peer, self.peers))
+
+
+def run(node: NodeWithChain, code: Any) -> Any:
+    """Calls `code` with the node's probe. Returns its result, or the text of its exception."""
+    answer = node.request(CallSubprotocol("probe", "run", (code,)))
+    assert isinstance(answer, bytes | Refused)
+    return answer.text if isinstance(answer, Refused) else json.decode(answer)
+
+
+def connect(node: NodeWithChain, names: object = ("probe",)) -> Puppet:
+    peer = node.connect_peer(ready=False)
+    peer.greet(named={"subprotocols": names})
+    return peer
+
+
+def note(text: object, protocol: str = "probe", kind: str = "Note") -> bytes:
+    return message("custom", protocol, kind, msgpack.encode([text]))
+
+
+def notes_to(peer: Puppet) -> list[str]:
+    return [msgpack.decode(body)[0] for _, _, body in peer.all("custom")]
+
+
+def logged_warnings(node: NodeWithChain) -> list[str]:
+    return [each.text for each in node.events if isinstance(each, Notice) and each.text.startswith("subprotocol")]
+
+
+def line_of_chats(seed: int = 1) -> World:
+    world = World(RULEBOOK, seed=seed)
+    for name, others in {"a": [], "b": ["a"], "c": ["b"]}.items():
+        world.add(name, others, config=NodeConfig(RULEBOOK, subprotocols=[CHAT]))
+    world.start()
+    world.run_for(5)
+    return world
+
+
+# --- who takes part
+
+
+def test_chat_reaches_every_node_that_runs_it_and_no_other() -> None:
+    world = line_of_chats()
+    plain = world.add("plain", ["a"])
+    plain.start()
+    world.run_for(5)
+    events = world.hosts["c"].api.events("subprotocol")
+
+    world.hosts["a"].api.call("chat.say", "hi")
+
+    assert next(events).data == {"name": "chat", "data": "hi"}
+    assert world.hosts["c"].api.call("chat.history") == ["hi"]
+    (peer,) = plain.node.queries.peers()
+    assert 28 not in peer.received.messages
+
+
+def test_simulation_with_a_subprotocol_repeats_for_its_seed() -> None:
+    def digest(seed: int) -> object:
+        world = line_of_chats(seed)
+        world.hosts["a"].api.call("chat.say", "hi")  # the line has a random id
+        world.run_for(1)
+        return world.trace.hexdigest()
+
+    assert digest(1) == digest(1)
+
+
+def test_hooks_follow_a_connection() -> None:
+    node = NodeWithChain(subprotocols=[Probe])
+    peer = connect(node, ["other", "probe"])
+
+    peer.send(note("one") + note("unknown class", kind="Later") + note("unknown protocol", "other") + note("two"))
+    peer.leave()
+
+    assert peer.all("hello")[0][-1]["subprotocols"] == ["probe"]
+    assert run(node, lambda p: p.calls) == [["connect", 1, [1]], "one", "two", ["disconnect", 1, []]]
+    assert run(node, lambda p: p.send(1, Note("late"))) is False
+    assert logged_warnings(node) == []
+
+
+@pytest.mark.parametrize(
+    "names", [[], ["other"], "probe", {"probe": 1}, ["probe", 1], None, Raw(b"\x91\xa1\xff")], ids=str
+)
+def test_peer_whose_hello_lacks_the_name_takes_no_part(names: object) -> None:
+    node = NodeWithChain(subprotocols=[Probe])
+    peer = connect(node, names)
+
+    peer.send(note("hello"))
+
+    assert run(node, lambda p: [p.calls, p.peers, p.send(peer.peer, Note("hello"))]) == [[], [], False]
+    assert peer.closed is None
+
+
+def test_message_before_hello_is_a_protocol_error() -> None:
+    node = NodeWithChain(subprotocols=[Probe])
+    peer = node.connect_peer(ready=False)
+
+    peer.send(note("early"))
+
+    assert peer.goodbye_code == "protocol_error"
+    assert run(node, lambda p: p.calls) == []
+
+
+# --- limits
+
+
+def test_burst_is_sent_in_order_at_the_pace_and_a_full_queue_refuses() -> None:
+    node = NodeWithChain(subprotocols=[Probe])
+    peer = connect(node)
+
+    accepted = run(node, lambda p: [p.send(peer.peer, Note(str(number))) for number in range(10_002)])
+
+    assert accepted == [True] * 10_000 + [False] * 2
+    assert len(logged_warnings(node)) == 1
+    assert len(notes_to(peer)) == 1_000
+    node.wait(2)
+    assert notes_to(peer) == [str(number) for number in range(2_000)]
+
+
+def test_minute_of_an_honest_peers_messages_is_no_offence_but_more_are() -> None:
+    node = NodeWithChain(subprotocols=[Probe])
+    peer = connect(node)
+
+    peer.send(note("x") * (1_000 + 60 * 500))
+    peer.say("ping", 7)
+
+    assert peer.misbehaviour_points == 0
+    assert peer.all("pong") == [[7]]
+    peer.send(note("x") * 1_100)
+    assert peer.goodbye_code == "misbehaviour"
+
+
+def test_peer_that_reads_slowly_keeps_its_connection_and_gets_blocks() -> None:
+    node, blocks = NodeWithChain(subprotocols=[Probe]), Blocks("genesis - a1")
+    node.sync(blocks.up_to("a1"))
+    peer = connect(node)
+    peer.reads = False
+
+    accepted = run(node, lambda p: [p.send(peer.peer, Note("x" * LARGEST)) for _ in range(70)])
+    node.wait(1)
+    peer.say("want", BLOCK, [blocks["a1"].hash])
+
+    assert accepted.count(True) == 64  # 4 MiB
+    assert len(notes_to(peer)) == 2  # 128 KiB
+    assert peer.received_blocks() == [blocks["a1"].raw]
+    peer.read()
+    node.wait(1)
+    assert len(notes_to(peer)) == 64
+
+
+def test_peers_that_do_not_read_neither_fill_the_memory_nor_crowd_out_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CUSTOM_QUEUES_BYTES", 5 << 20)
+    node = NodeWithChain(subprotocols=[Probe])
+    peers = [connect(node) for _ in range(4)]
+    for peer in peers:
+        peer.reads = False
+
+    def fill(probe: Probe, peers: list[Puppet]) -> list[int]:
+        return [sum(probe.send(peer.peer, Note("x" * LARGEST)) for _ in range(70)) for peer in peers]
+
+    assert run(node, partial(fill, peers=peers)) == [64, 16, 4, 4]
+    for peer in peers:
+        peer.leave()
+    assert run(node, partial(fill, peers=[connect(node)])) == [64]
+
+
+@pytest.mark.parametrize(
+    ("code", "error"),
+    [
+        (lambda p: p.send(1, Note("x" * (LARGEST + 1))), "ValueError: this Note has 65,537 bytes"),
+        (lambda p: p.send(1, Fields()), "ValueError: Fields cannot be sent"),
+        (lambda p: p.publish("x" * 65_535), "ValueError: this event has 65,537 bytes"),
+        (lambda p: p.publish(Raw(b"1\n\nevent: tip")), "DecodeError"),
+        (lambda p: p.publish(object()), "TypeError"),
+        (lambda p: p.call_later(float("nan"), print), "ValueError"),
+        (lambda p: p.call_later(1, None), "TypeError"),
+        (lambda p: [p.call_later(1, print) for _ in range(100_001)], "RuntimeError: 100,000 calls"),
+    ],
+)
+def test_wrong_call_raises_in_the_protocol(code: Any, error: str) -> None:
+    node = NodeWithChain(subprotocols=[Probe])
+
+    assert f"subprotocol probe: {__file__}:{code.__code__.co_firstlineno}: {error}" in run(node, code)
+    assert not any(isinstance(each, Published) for each in node.events)
+
+
+def test_timers_work_from_init_and_let_time_pass() -> None:
+    class Ticker(Probe):
+        def __init__(self) -> None:
+            self.ticks = 0
+            self.publish("started")
+            self.call_later(2, self.tick)
+
+        def tick(self) -> None:
+            self.ticks += 1
+            self.call_later(0, self.tick)
+
+    node = NodeWithChain(subprotocols=[Ticker])
+
+    node.wait(1.999)
+    assert run(node, lambda p: p.ticks) == 0
+    node.wait(0.010)
+    assert run(node, lambda p: p.ticks) == 10
+    assert Published("probe", b'"started"') in node.events
+
+
+def test_chat_forgets_its_oldest_lines() -> None:
+    node = NodeWithChain(subprotocols=[CHAT])
+    lines = [message("custom", "chat", "Line", msgpack.encode([number, str(number)])) for number in range(1_005)]
+
+    connect(node, ["chat"]).send(b"".join(lines))
+
+    assert node.request(CallSubprotocol("chat", "history", ())) == json.encode([str(n) for n in range(5, 1_005)])
+
+
+# --- exceptions
+
+
+class UnprintableError(Exception):
+    def __str__(self) -> str:
+        raise RecursionError
+
+
+@pytest.mark.parametrize("error", [KeyError("a\nb"), OSError("a\nb"), SystemExit(1), UnprintableError()], ids=type)
+def test_exception_in_a_hook_warns_once_for_each_place(error: BaseException) -> None:
+    class Broken(Probe):
+        def on_connect(self, peer: int) -> None:
+            self.call_later(1, lambda: 1 / 0)
+            raise error
+
+        def on_message(self, peer: int, note: Any) -> None:
+            raise error
+
+        def on_disconnect(self, peer: int) -> None:
+            raise error
+
+    node = NodeWithChain(subprotocols=[Broken])
+    first, second = connect(node), connect(node)
+
+    first.send(note("one") + note("two"))
+    second.leave()
+    node.wait(2)
+
+    warnings = logged_warnings(node)
+    assert [f": {type(error).__name__}" in each for each in warnings] == [True, True, True, False]
+    assert all(f"{__file__}:" in each and "\n" not in each for each in warnings)
+    assert node.node.queries.warnings() == warnings
+    assert (first.closed, first.misbehaviour_points) == (None, 0)
+
+
+@pytest.mark.parametrize(
+    "body", [b"", b"\x91\x07", b"\x91\xa1\xff", b"\x91\xa1a!", b"\x92\xa1a" + b"\x91" * 60_000], ids=len
+)
+def test_malformed_body_is_dropped_with_one_warning(body: bytes) -> None:
+    node = NodeWithChain(subprotocols=[Probe])
+    peer = connect(node)
+
+    peer.send(message("custom", "probe", "Note", body) * 2 + note("good"))
+
+    (warning,) = logged_warnings(node)
+    assert "a malformed Note from peer 1" in warning
+    assert run(node, lambda p: p.calls[1:]) == ["good"]
+    assert peer.misbehaviour_points == 0
+
+
+# --- definitions
+
+
+async def waiting(self: object) -> None:
+    pass
+
+
+def unknown_type(self: object, value: Path) -> None:
+    pass
+
+
+@pytest.mark.parametrize(
+    ("members", "error"),
+    [
+        *[({"name": name}, "Mine.name is") for name in (None, "", "rpc", "Chat", "a.b", "a\n", "a" * 33)],
+        ({"messages": Note}, "Mine.messages must be a list"),
+        ({"messages": [int]}, "Mine.messages must be a list"),
+        ({"messages": [Note, type(Note)("Note", (Fields,), {})]}, "each needs its own name"),
+        ({"messages": [type(Note)("Odd", (Fields,), {"__annotations__": {"x": "Missing"}})]}, "fields of Odd"),
+        ({"on_message": waiting}, "Mine.on_message is `async def`"),
+        ({"rpc_x": waiting}, "Mine.rpc_x is `async def`"),
+        ({"rpc_x": lambda self, *values: None}, "Mine.rpc_x must be a plain method"),
+        ({"rpc_x": staticmethod(lambda value: None)}, "Mine.rpc_x must be a plain method"),
+        ({"rpc_x": unknown_type}, "Mine.rpc_x needs annotations"),
+        ({"rpc_x": lambda self, value=print: None}, "Mine.rpc_x needs annotations"),
+        ({"__init__": lambda self: 1 / 0}, r"test_subprotocols.py:\d+: ZeroDivisionError"),
+        ({"__init__": lambda self: setattr(self, "peers", {})}, "AttributeError.*peers"),
+        ({"name": "probe"}, "two of subprotocol 'probe'"),
+    ],
+)
+def test_mistake_in_a_definition_fails_the_start(members: dict[str, Any], error: str) -> None:
+    mine = type("Mine", (Subprotocol,), {"name": "mine", **members})
+
+    with pytest.raises(ConfigError, match=error):
+        NodeWithChain(subprotocols=[Probe, mine])
+
+
+def test_node_runs_sixteen_protocols_and_no_more() -> None:
+    protocols = [type("Mine", (Subprotocol,), {"name": f"p{number:031}"}) for number in range(17)]
+
+    NodeWithChain(subprotocols=[*protocols[:16], protocols[0]])
+    with pytest.raises(ConfigError, match="at most 16"):
+        NodeWithChain(subprotocols=protocols)
+
+
+@pytest.mark.parametrize(
+    ("source", "error"),
+    [
+        ("name = 'rpc'", r"mine.py:2: Mine.name is 'rpc'"),
+        ("name = 'chat'", "two of subprotocol 'chat'.*chat.py.*mine.py"),
+        ("name = 'mine'\n    def __init__(self): __import__('random').random()", r"mine.py:4: .*`self.random`"),
+        ("name = 'mine'\n    def __init__(self): __import__('time').sleep(1)", r"mine.py:4: .*`self.call_later`"),
+    ],
+)
+def test_error_in_a_plugin_names_its_file(tmp_path: Path, source: str, error: str) -> None:
+    file = tmp_path / "mine.py"
+    file.write_text(f"from pychain.node import Subprotocol\nclass Mine(Subprotocol):\n    {source}\n")
+
+    with pytest.raises(ConfigError, match=error):
+        NodeWithChain(subprotocols=load_node_plugins([CHAT_FILE, str(file)]).subprotocols)
+
+
+# --- methods of the API
+
+
+class Tree(Struct):
+    branches: list[Tree]
+
+
+@dataclass
+class Point:
+    x: int
+
+
+class Typed(Subprotocol):
+    name = "typed"
+
+    def rpc_join(
+        self, text: str, data: bytes = b"", pair: tuple[int, int] = (1, 2), point: Point | None = None
+    ) -> Tree:
+        """Returns a tree."""
+        return Tree([Tree([])] * len(text))
+
+    def rpc_fail(self, anything):  # type: ignore[no-untyped-def]
+        raise KeyError(anything)
+
+
+def test_methods_are_checked_and_described_by_their_annotations() -> None:
+    world = World(RULEBOOK, seed=1)
+    api = world.add("a", config=NodeConfig(RULEBOOK, subprotocols=[Typed])).api
+    world.start()
+
+    assert api.call("typed.join", text="x", point={"x": 1}) == {"branches": [{"branches": []}]}
+    with pytest.raises(RpcError, match=r"typed\.join text"):
+        api.call("typed.join", 42)
+    with pytest.raises(RpcError, match=r"test_subprotocols.py:\d+: KeyError: 7"):
+        api.call("typed.fail", 7)
+    assert "== typed ==\ntyped.fail anything\ntyped.join text" in api.call("help")
+    assert "Returns a tree." in api.call("help", "typed.join")
+    assert "anything" in api.call("help", "typed.fail")
+    (described,) = [each for each in api.call("rpc.discover")["methods"] if each["name"] == "typed.join"]
+    assert described["params"][0] == {"name": "text", "required": True, "schema": {"type": "string"}}
+    assert api.call("getblockchaininfo")["warnings"] == ""
