@@ -13,13 +13,17 @@ from typing import Any
 
 import pytest
 
+from pychain.chain.address import encode_address
+from pychain.chain.spec import packaged_spec
 from pychain.wallet.keys import dev_key
+from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.visitor import ADMIN, BrowserClient, ClosedNetworkNode, transfer
 from tests.daemon.process import Daemon, DaemonProcess, daemon_command
+from tests.node.test_subprotocols import CHAT_FILE
 from tests.support.ports import reserve_port
 
 ROOT = Path(__file__).parents[2]
-COMMITS = {"0.1": "4330133", "0.2": "f4a4d80", "0.4": "566d809b"}
+COMMITS = {"0.1": "4330133", "0.2": "f4a4d80", "0.4": "566d809b", "0.6": "8bee5235"}
 """The commit of each release that these tests check out."""
 RELEASE_0_1, RELEASE_0_2 = "0.1", "0.2"
 PRELUDE = """
@@ -141,3 +145,29 @@ def test_named_account_and_its_revocation_are_relayed_by_a_0_4_node(start: Start
         assert (admin.call("getconnectioncount"), member.call("getconnectioncount")) == (1, 1)
         admin.revoke("anna")
         member.process.wait_until(lambda: visitor.get("/api/v1/status").status == 401)
+
+
+@pytest.mark.wide
+def test_release_0_6_stays_a_full_peer_of_nodes_with_a_subprotocol(start: Start) -> None:
+    first = start("first", plugins=[CHAT_FILE], connect_only=True)
+    old = start("old", "0.6", connect=[first.p2p], connect_only=True)
+    last = start("last", plugins=[CHAT_FILE], connect=[old.p2p], connect_only=True)
+    assert "/pychain:0.6." in old.rpc("getnetworkinfo")["subversion"]
+    old.wait_until(lambda: old.rpc("getconnectioncount") == 2)
+    peer_ids = [peer["id"] for peer in old.rpc("getpeerinfo")]
+    spec, recipient = packaged_spec("dev"), dev_key(1).public_key
+
+    # Blocks and transfers pass through the old node in both directions, while both ends chat.
+    for sequence, (node, other) in enumerate(((first, last), (last, first))):
+        node.rpc("chat.say", node.p2p)
+        payment = sign_transfer(dev_key(0), spec.genesis_hash, sequence, Payment(recipient, 1))
+        txid = node.rpc("sendrawtransaction", payment.raw.hex())
+        other.wait_until(lambda other=other, txid=txid: txid in other.rpc("getrawmempool"))  # type: ignore[misc]
+        (mined,) = node.rpc("generatetoaddress", 1, encode_address(spec.hrp, recipient))
+        other.wait_until(lambda other=other, mined=mined: other.rpc("getbestblockhash") == mined)  # type: ignore[misc]
+
+    assert [(peer["id"], peer["misbehaviour"]) for peer in old.rpc("getpeerinfo")] == [(each, 0) for each in peer_ids]
+    for node in (first, last):
+        assert node.rpc("chat.history") == [node.p2p]
+        (peer,) = node.rpc("getpeerinfo")
+        assert "custom" not in peer["messagessent"]

@@ -14,6 +14,7 @@ from tests.fuzz import (
     relay_decoders,
     service_decoders,
     storage_decoders,
+    subprotocol_decoders,
 )
 
 
@@ -37,6 +38,7 @@ HARNESSES = {
     "frames": Harness(peer_decoders.frames, peer_decoders.frame_examples),
     "messages": Harness(peer_decoders.any_message, peer_decoders.message_examples),
     "compact": Harness(peer_decoders.compact, peer_decoders.compact_examples),
+    "custom": Harness(subprotocol_decoders.custom, subprotocol_decoders.custom_examples),
     "multistream": Harness(libp2p_decoders.multistream, libp2p_decoders.multistream_examples),
     "yamux": Harness(libp2p_decoders.yamux, libp2p_decoders.yamux_examples, max_bytes=512),
     "protobufs": Harness(libp2p_decoders.protobufs, libp2p_decoders.protobuf_examples, max_bytes=512),

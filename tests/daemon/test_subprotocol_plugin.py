@@ -1,0 +1,106 @@
+"""Real nodes that load examples/chat.py as a plugin: the terminal, the API's users, and a closed network."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from msgspec import msgpack
+from nacl.signing import SigningKey
+
+from pychain.api.http.guard import credential
+from pychain.client import BlockingClient, ClientError, endpoint_of
+from tests.cli.run import Shell
+from tests.daemon.process import Daemon, DaemonProcess
+from tests.daemon.test_closed_node import (
+    ADMIN,
+    GENESIS,
+    HIGH_SERIAL,
+    NETWORK_KEY_SEED,
+    manifest_serial,
+    signed_manifest,
+)
+from tests.node.test_subprotocols import CHAT_FILE
+from tests.support import puppet
+from tests.support.membership import Credential
+from tests.support.wire_client import WireClient
+
+pytestmark = pytest.mark.wide
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DaemonProcess]:
+    readers = [f"reader:{credential('lamp')}"]
+    datadir = tmp_path_factory.mktemp("chat") / "node"
+    with Daemon(datadir, network="dev", plugins=[CHAT_FILE], api_readers=readers).wait_ready() as daemon:
+        yield daemon
+
+
+def test_line_typed_in_a_terminal_is_in_every_log(
+    node: DaemonProcess, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    shell = Shell(capsys, "--network", "dev", "--datadir", str(node.datadir))
+
+    with Daemon(tmp_path / "other", network="dev", plugins=[CHAT_FILE], connect=[node.p2p]).wait_ready() as other:
+        shell.ok("rpc", "chat.say", "42")  # valid JSON, but the method wants text
+        shell.ok("rpc", "--named", "chat.say", "text=[1]")
+        shell.ok("rpc", "chat.say", "a\n\x9b")
+
+        for each in (node, other):
+            each.wait_until(lambda each=each: 'chat: "a\\n\\x9b"' in each.log)  # type: ignore[misc]
+            assert 'chat: "42"' in each.log
+        assert other.rpc("chat.history") == ["42", "[1]", "a\n\x9b"]
+
+
+def test_read_only_user_cannot_call_a_subprotocol(node: DaemonProcess) -> None:
+    with BlockingClient(replace(endpoint_of(node.datadir), user="reader", password="lamp")) as reader:
+        assert "chat.history" in reader.call("help")
+        with pytest.raises(ClientError, match="can only read"):
+            reader.call("chat.history")
+
+
+def test_failing_init_ends_the_start_with_one_line(tmp_path: Path) -> None:
+    file = tmp_path / "broken.py"
+    file.write_text(Path(CHAT_FILE).read_text("utf-8").replace("self.seen = {}", "self.seen = 1 / 0"))
+
+    with Daemon(tmp_path / "node", network="dev", plugins=[str(file)]) as daemon:
+        assert daemon.wait() != 0
+        assert f"subprotocol chat: {file}:" in daemon.log
+        assert "Traceback" not in daemon.log
+
+
+def greet(node: DaemonProcess, member: str | None, protocols: list[str]) -> WireClient:
+    """Connects, and sends a hello, a line of chat with the member's name, and a ping."""
+    key = SigningKey.generate()
+    named: dict[str, object] = {"subprotocols": protocols}
+    if member is not None:
+        named["member"] = Credential.issue(NETWORK_KEY_SEED, GENESIS, member).member(
+            key.verify_key.encode(), HIGH_SERIAL
+        )
+    line = puppet.message("custom", "chat", "Line", msgpack.encode([len(str(member)), str(member)]))
+    peer = WireClient(node.p2p, key)
+    peer.send(puppet.hello(GENESIS, named=named) + line + puppet.message("ping", 1))
+    return peer
+
+
+def test_only_members_take_part_on_a_closed_network(tmp_path: Path) -> None:
+    ADMIN.write_directory(tmp_path / "node", 0)
+    with Daemon(tmp_path / "node", plugins=[CHAT_FILE]).wait_ready() as node:
+        node.rpc("submitmanifest", *[part.hex() for part in signed_manifest(manifest_serial(node) + 1, ("revoked",))])
+        node.rpc("chat.say", "secret")
+
+        for name, code in ((None, "not_member"), ("revoked", "revoked")):
+            with greet(node, name, ["chat"]) as outsider:
+                assert [(each.name, each.fields[0]) for each in outsider.messages()] == [("goodbye", code)]
+        # `network join` proves its invitation in the same way, and names no protocol.
+        with greet(node, "joiner", []) as joiner:
+            joiner.receive_until("pong")
+            with greet(node, "ben", ["chat"]) as member:
+                assert b"secret" in member.receive_until("custom").fields[2]
+                node.wait_until(lambda: "ben" in node.rpc("chat.history"))
+            node.rpc("disconnectnode", "", min(peer["id"] for peer in node.rpc("getpeerinfo")))
+            assert "custom" not in [each.name for each in joiner.messages()]
+
+        assert node.rpc("chat.history") == ["secret", "ben"]
