@@ -1,10 +1,8 @@
 """Warnings: conditions of a node that need its operator, and that last until they are mended.
 
 The part that knows a condition owns its code, and has a method `warnings` that describes the present state. It does
-not log. A `WarningBoard` lists these methods, and the log, the API and the metrics all read it. The node has a board
-for its chain and its peers (`node/assembly.py`), and the process has one for everything else.
-
-A new code needs a row in docs/operations/README.md and a case in tests/api/test_warning_codes.py.
+not log. A `WarningBoard` lists these methods, and the log and the API read it. The node's board, for its chain and its
+peers, is in `node/assembly.py`.
 """
 
 from __future__ import annotations
@@ -29,8 +27,6 @@ class WarningCode(StrEnum):
     BLOCKS_DISCONNECTED = "blocks-disconnected"
     NEEDS_UPDATE = "needs-update"
     # mining
-    NO_BLOCKS = "no-blocks"
-    BLOCKS_TOO_FAST = "blocks-too-fast"
     MINING_WAITS = "mining-waits"
     # peers
     NO_PEERS = "no-peers"
@@ -38,29 +34,14 @@ class WarningCode(StrEnum):
     BLOCKS_TOO_NEW = "blocks-too-new"
     OLD_PEERS = "old-peers"
     OTHER_RULES = "other-rules"
-    SHARED_IDENTITY = "shared-identity"
     # closed networks
     MEMBERSHIP_REFUSED = "membership-refused"
     MANIFEST = "manifest"
     SPEC_AWAITS_RESTART = "spec-awaits-restart"
-    SPEC_UNUSED = "spec-unused"
-    STRATUM_OPEN = "stratum-open"
     # damage
     DAMAGED_BLOCK = "damaged-block"
     SUSPECT_BLOCK = "suspect-block"
-    WRONG_BALANCES = "wrong-balances"
     UNREADABLE_TABLE = "unreadable-table"
-    # the machine
-    CORE_MISSING = "core-missing"
-    CORE_FAULT = "core-fault"
-    UNSAFE_DATADIR = "unsafe-datadir"
-    ADDRESS_LOST = "address-lost"
-    CERTIFICATE = "certificate"
-    # applications
-    APP_STALLED = "app-stalled"
-    APP_NOT_LOADED = "app-not-loaded"
-    APP_CHANGED = "app-changed"
-    APP_DIFFERS = "app-differs"
     # plug-ins
     SUBPROTOCOL = "subprotocol"
 

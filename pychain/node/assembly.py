@@ -12,7 +12,7 @@ from pychain.base.deadlines import Deadlines
 from pychain.base.entropy import Entropy, Random
 from pychain.base.networks import PACKAGED_NETWORKS
 from pychain.base.time import Now, seconds
-from pychain.base.warnings import NodeWarning, WarningBoard, WarningCode
+from pychain.base.warnings import WarningBoard
 from pychain.ledger.effort import Effort
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mining import Mining, Pace
@@ -445,9 +445,7 @@ class Parts:
             self.tables.warnings,
             self.sync.targets.warnings,
             self.network_warnings.legacy_peers.warnings,
-            lambda: [
-                NodeWarning(WarningCode.OTHER_RULES, t, is_logged=True) for t in self.upgrade_signalling.warnings()
-            ],
+            self.upgrade_signalling.warnings,
             self.clocks.warnings,
             self.network_warnings.warnings,
             self.mining.warnings,

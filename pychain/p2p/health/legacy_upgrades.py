@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from pychain.base.rolling import drop_oldest
 from pychain.base.time import NS, Now
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.chain.upgrades import UpgradeDigest, Upgrades
 from pychain.ledger.legacy_rules import LegacyRules
 from pychain.p2p.messages import MEMBER_VALUE, GoodbyeCode, Hello
@@ -73,8 +74,8 @@ class LegacyUpgrades:
         when = f"the rules of this network change at block {height}, in {height - next_height + 1} blocks"
         self._hang_up(peer_id, GoodbyeCode.OTHER_RULES, f"{when}: get its new chain spec, and update")
 
-    def warnings(self, peers: Sequence[OldVersion], near: int) -> list[str]:
+    def warnings(self, peers: Sequence[OldVersion], near: int) -> list[NodeWarning]:
         """Returns the warnings about peers that reject the active chain, or will do so up to the height `near`."""
         of_0_3 = sum([each.is_strict for each in peers])
         of_0_2 = sum([each.lacks_mark and each.is_silent for each in peers])
-        return self._rules.peer_warnings(of_0_3, of_0_2, near)
+        return [NodeWarning(WarningCode.OTHER_RULES, text) for text in self._rules.peer_warnings(of_0_3, of_0_2, near)]

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Annotated, Final
 import msgspec
 
 from pychain.base.time import NS, Now
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.chain.upgrades import MAX_UPGRADES, UpgradeDigest, Upgrades, first_differing_height
-from pychain.ledger.events import Notice
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.outcomes import Outcomes
 from pychain.p2p.connections.peer import Peer
@@ -114,7 +114,6 @@ class UpgradeSignalling(Manager):
         self._gone: dict[int, _DivergentPeer] = {}
         """Peers with other rules that have left, by the id of their last connection, the oldest first."""
         self._expiry: Timers[int] = Timers()
-        self._published: list[str] = []
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         """Compare a new peer's upgrades with ours, replacing what was remembered from its earlier connections."""
@@ -147,7 +146,7 @@ class UpgradeSignalling(Manager):
         """Forget the peers that have not been seen for a day."""
         for peer_id in self._expiry.due(now.mono_ns):
             del self._gone[peer_id]
-            self._publish()
+            self._outbox.check_warnings()
 
     def deadline(self) -> int | None:
         return self._expiry.deadline()
@@ -155,6 +154,7 @@ class UpgradeSignalling(Manager):
     def _forget(self, peer_id: int) -> None:
         del self._gone[peer_id]
         self._expiry.cancel(peer_id)
+        self._outbox.check_warnings()
 
     def _compare(self, hello: Hello) -> _Difference | None:
         """Returns how a peer's rules differ from ours, or None if they are the same."""
@@ -181,7 +181,7 @@ class UpgradeSignalling(Manager):
             self._enforce_upgrades(now)
 
     def _enforce_upgrades(self, now: Now) -> None:
-        """Disconnect the peers that lack an upgrade which is about to activate, and log new warnings.
+        """Disconnect the peers that lack an upgrade which is about to activate.
 
         Call this when the tip has changed or a peer has connected.
         """
@@ -195,17 +195,10 @@ class UpgradeSignalling(Manager):
                 self._hang_up(peer_id, GoodbyeCode.OTHER_RULES, text)
             elif other.difference.old.is_silent:
                 self._legacy.announce_upgrade(peer_id, other.host, height, next_height, now)
-        self._publish()
+        if self._connected or self._gone:
+            self._outbox.check_warnings()
 
-    def _publish(self) -> None:
-        """Log the warnings that are new."""
-        lines = self.warnings()
-        for line in lines:
-            if line not in self._published:
-                self._outbox.publish(Notice("warning", line))
-        self._published = lines
-
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[NodeWarning]:
         """Returns a warning for each way in which peers' rules differ from ours, now or within `NOTICE_BLOCKS`."""
         if not (self._connected or self._gone):
             return []
@@ -232,4 +225,5 @@ class UpgradeSignalling(Manager):
             count = f"peers with other rules than this node from block {min(conflicting)} on: {len(conflicting)}"
             compare = "Compare [upgrades] in their chain spec with yours, and get the network's newest one"
             lines.append(f"{count}. {compare if is_open else RESTART_ADVICE}")
-        return [*lines, *self._legacy.warnings([each.old for each in differences], near)]
+        warnings = [NodeWarning(WarningCode.OTHER_RULES, line) for line in lines]
+        return [*warnings, *self._legacy.warnings([each.old for each in differences], near)]
