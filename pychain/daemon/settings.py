@@ -27,7 +27,7 @@ from pychain.ledger.mempool import DEFAULT_MAX_BYTES, MempoolLimits, network_lim
 from pychain.ledger.mempool.pool import DEFAULT_MAX_IDEMPOTENCY_KEYS
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
 from pychain.p2p.limits import MAX_APPS, PING_INTERVAL_NS
-from pychain.p2p.netaddress import NO_PROXY, AddressError, NetAddress
+from pychain.p2p.netaddress import NO_PROXY, NO_WEBSOCKET, AddressError, NetAddress
 from pychain.system.layout import CONFIG_FILE
 from pychain.system.networks import (
     Location,
@@ -432,7 +432,7 @@ def resolve(options: Options, location: Location | None = None) -> Settings:
     if proxy is None:
         _refuse_onion_peers(connect, relayed)
     bootstrap = tuple(_parse_endpoint("bootstrap", text, spec) for text in options.bootstrap)
-    relays = tuple(_parse_endpoint("relay", text, spec) for text in options.relay)
+    relays = tuple(_parse_tcp_endpoint("relay", text, spec) for text in options.relay)
     _check_libp2p(options, spec, has_relayed_peers=bool(relayed))
     listen = _listen_hosts(options, spec)
     _check_allowed_hosts(options.api_allowed_hosts)
@@ -492,7 +492,7 @@ def _parse_manual_peers(texts: list[str], spec: ChainSpec) -> tuple[tuple[Endpoi
 
 def _parse_seeds(spec: ChainSpec, *, has_proxy: bool) -> tuple[NetAddress, ...]:
     """Parse the chain spec's seeds. Onion seeds are skipped if there is no proxy to reach them."""
-    seeds = [_parse_endpoint("the chain spec's seeds", text, spec).address for text in spec.seeds]
+    seeds = [_parse_tcp_endpoint("the chain spec's seeds", text, spec).address for text in spec.seeds]
     return tuple(seed for seed in seeds if has_proxy or not seed.is_onion)
 
 
@@ -711,6 +711,14 @@ def _parse_endpoint(label: str, text: str, spec: ChainSpec) -> Endpoint:
         return Endpoint.parse(strip_invisible(text).strip(), spec.p2p_port or None)
     except AddressError as error:
         raise ConfigError(f"{label}: {error}") from None
+
+
+def _parse_tcp_endpoint(label: str, text: str, spec: ChainSpec) -> Endpoint:
+    """Like `_parse_endpoint`, but a WebSocket's address is refused."""
+    endpoint = _parse_endpoint(label, text, spec)
+    if endpoint.address.scheme:
+        raise ConfigError(f"{label}: {NO_WEBSOCKET}")
+    return endpoint
 
 
 def _parse_external(text: str) -> NetAddress:

@@ -184,6 +184,7 @@ def test_mistyped_variables_are_named() -> None:
         ({"connect": ["nobody:port"]}, {}, "connect: 'nobody:port' is not an address"),
         ({"connect": ["/ip4/192.0.2.1/tcp/1/p2p-circuit"]}, {}, "it must name the relay's peer id"),
         ({"connect": [RELAYED], "libp2p": False}, {}, "connect: libp2p is switched off"),
+        ({"relay": [f"wss://relay.example/p2p/{PEER_ID}"]}, {}, "relay: a WebSocket address is not supported"),
         ({"external": ["nobody:port"]}, {}, "external: 'nobody:port' is not an address"),
         ({"external": ["0.0.0.0"]}, {}, "external: nobody can connect to 0.0.0.0"),
         ({"external": ["192.0.2.1"], "listen": []}, {}, "external: this node accepts no connections"),
