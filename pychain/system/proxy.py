@@ -111,7 +111,7 @@ class ProxyClient:
         except ProxyError as error:
             self._is_unreachable = False
             answer = "".join([each if " " <= each <= "~" else "?" for each in str(error)[:_MAX_ANSWER]])
-            advice = _HTTP_ADVICE.get(error.error_code, "") if proxy.is_http else ""
+            advice = _HTTP_ADVICE.get(error.error_code or 0, "") if proxy.is_http else ""
             raise OSError(f"the proxy did not connect: {answer}{advice}") from None
         self._is_unreachable = False
         return stream

@@ -132,9 +132,7 @@ def test_hooks_follow_a_connection() -> None:
     assert logged_warnings(node) == []
 
 
-@pytest.mark.parametrize(
-    "names", [[], ["other"], "probe", {"probe": 1}, ["probe", 1], None, Raw(b"\x91\xa1\xff")], ids=str
-)
+@pytest.mark.parametrize("names", [[], ["other"], "probe", {"probe": 1}, ["probe", 1], None, Raw(b"\x91\xa1\xff")])
 def test_peer_whose_hello_lacks_the_name_takes_no_part(names: object) -> None:
     node = NodeWithChain(subprotocols=[Probe])
     peer = connect(node, names)

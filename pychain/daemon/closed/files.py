@@ -237,7 +237,7 @@ def has_original_key(datadir: Path) -> bool:
 def _read(path: Path, kind: type[D]) -> D:
     """Read one of the documents. Raises NewerFormatError if it is too new, and DamagedFileError otherwise."""
     name = _FILE_NAMES[kind]
-    versions = (kind, kind) if name == MEMBER_FILE else (kind,)
+    versions: tuple[type[D], ...] = (kind, kind) if name == MEMBER_FILE else (kind,)
     try:
         return decode_document(read_bytes(path, MAX_FILE_BYTES), _FORMATS[name], f"{path} was", *versions)
     except NewerFormatError:
