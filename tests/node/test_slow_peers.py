@@ -157,17 +157,3 @@ def test_transactions_that_arrive_slowly_complete_their_compact_block() -> None:
     peer.send(data[100:])
     assert node.tip == block.hash
     assert peer.wanted(BLOCK) == []
-
-
-def test_request_that_a_later_block_has_overtaken_is_repeated() -> None:
-    blocks = Blocks("genesis - a1..a40")
-    node = NodeWithChain()
-    peer = node.connect_chain_peer(blocks.up_to("a40"), ignores={"want"})
-    lost, *others = peer.wanted(BLOCK)
-    peer.serve(others[0])
-    peer.serve(peer.wanted(BLOCK)[-1])
-
-    node.wait(2 * TIMEOUT_S + 1)
-
-    assert peer.wanted(BLOCK).count(lost) == 2
-    assert peer.closed is None

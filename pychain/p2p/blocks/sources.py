@@ -166,7 +166,7 @@ class Source:
         """Whether an earlier request will still bring the whole block, so that another would only bring a copy."""
         peer = self.peer
         if peer.owes(block_hash, MessageType.BLOCK):
-            return not peer.has_skipped(block_hash)
+            return True
         is_completing = peer.arriving(MessageType.BLOCK_TXS) > 0 and block_hash not in self.full_only
         return is_completing and peer.owes(block_hash, MessageType.BLOCK_TXS)
 

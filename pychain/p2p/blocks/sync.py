@@ -18,7 +18,6 @@ Invariants:
 - No peer can delay what another peer delivers. A timeout, a `missing` or a wrong body ends only the request to that
   peer, and lowers its rank. The retry timer belongs to the block, and only the block's arrival stops it.
 - A peer gets no `want` for a block that it still has to send in full. If it is chosen again, only a timeout starts.
-  The exception is a block that it has skipped, because peers answer in the order of the requests.
 - A peer is asked only for blocks on a chain whose headers it has sent.
 - `_plan` is only a cache. Each entry is checked again before it is requested, so the plan can be dropped at any time.
 """
@@ -498,7 +497,7 @@ class SyncManager(Manager):
         mark = slow.in_flight[overdue[0]]
         slow.record_pace(slow.peer.block_bytes() - mark.peer_bytes, now.mono_ns, self._timeout_ns)
         # A request cannot be withdrawn, so each block that moves to another peer is downloaded twice.
-        moved = list(filter(slow.peer.has_skipped, overdue))
+        moved: list[bytes] = []
         if self._can_others_do_better(slow, overdue[0], now):
             if slow.has_shared or overdue[0] == slow.oldest_renewed:
                 slow.record_outpaced()

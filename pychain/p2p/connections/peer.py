@@ -15,9 +15,8 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from itertools import takewhile
 from typing import Final
 
 from msgspec import Struct
@@ -264,10 +263,6 @@ class Peer:
         forms = self._large_answers.due.get(block_hash, ())
         return bool(forms) if form is None else form in forms
 
-    def has_skipped(self, block_hash: bytes) -> bool:
-        """Whether a block's request is unanswered, although the peer has sent a block that was requested later."""
-        return block_hash in self._large_answers.skipped
-
     def arriving(self, kind: MessageType) -> int:
         """Returns how many bytes of an incomplete message of this type have arrived, or 0 if there is none."""
         return self._reader.pending_of(kind)
@@ -498,8 +493,6 @@ class LargeResponses:
     def __init__(self) -> None:
         self.due: dict[bytes, tuple[int, ...]] = {}
         """Maps a block hash to the message types that were requested for it, oldest first. No tuple is empty."""
-        self.skipped: dict[bytes, None] = {}
-        """The blocks of `due` that were requested before the last block that has arrived."""
         self.received_bytes = 0
         """The bytes of all blocks, and transactions of blocks, that have answered a request."""
 
@@ -510,20 +503,15 @@ class LargeResponses:
             if message.kind is _TRANSACTION:
                 return False
             form = (_BLOCK if message.kind is Kind.BLOCK else _COMPACT_BLOCK,)
-            # A repeated request moves to the end, so that `due` stays in the order of the latest requests.
-            due.update({each: due.pop(each, ())[-_MAX_FORMS:] + form for each in message.hashes})
-            for each in message.hashes if self.skipped else ():
-                self.skipped.pop(each, None)
+            due.update({each: due[each][-_MAX_FORMS:] + form if each in due else form for each in message.hashes})
         elif isinstance(message, GetBlockTxs):
             due[message.block] = (*due.get(message.block, ())[-_MAX_FORMS:], _BLOCK_TXS)
         # A peer that never responds must not make this table grow without bound.
         drop_oldest(due, keep=limits.SYNC_BLOCKS_MAX)
         return True
 
-    def record_blocks(self, hashes: Sequence[bytes], raws: Iterable[bytes]) -> None:
+    def record_blocks(self, hashes: Iterable[bytes], raws: Iterable[bytes]) -> None:
         """Remove the pending requests that these full blocks answer."""
-        if hashes[0] in self.due:
-            self.skipped = dict.fromkeys(takewhile(hashes[0].__ne__, self.due))
         for block_hash, raw in zip(hashes, raws, strict=True):
             if self._settle(block_hash, (_BLOCK, _COMPACT_BLOCK)):
                 self.received_bytes += len(raw)
