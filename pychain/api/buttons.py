@@ -14,7 +14,7 @@ from http import HTTPStatus
 import msgspec
 
 from pychain.api.context import Context
-from pychain.api.http.guard import is_local
+from pychain.api.http.locality import is_local
 from pychain.api.http.message import JSON, NO_SNIFF, Outcome, Request, Response, RouteDef, text_response
 from pychain.api.jsonrpc import JsonRpc
 from pychain.api.method import method_table

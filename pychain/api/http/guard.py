@@ -18,21 +18,9 @@ from ipaddress import ip_address
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from pychain.api.http.message import Request
+from pychain.api.http.locality import is_loopback_name, parse_host_header
 from pychain.base.errors import ConfigError
 
-_LOOPBACK_NAMES = ("localhost", "localhost.localdomain", "ip6-localhost")
-_FORWARDING_HEADERS = (
-    b"forwarded",
-    b"via",
-    b"x-forwarded-for",
-    b"x-forwarded-host",
-    b"x-forwarded-proto",
-    b"x-real-ip",
-    b"cf-connecting-ip",
-)
-MAX_HOST_BYTES = 300
-"""A DNS name has at most 255 characters; a port follows."""
 MAX_ACCEPTED = 64
 """The size of the cache of valid Authorization headers. One user's header can be spelled in several ways."""
 _CREDENTIAL = re.compile(r"[0-9A-Fa-f]{2,128}\$[0-9A-Fa-f]{64}")
@@ -58,7 +46,7 @@ class HostGuard:
         """
         if host in self._known:
             return True
-        name = _parse_host_header(host)
+        name = parse_host_header(host)
         if name is None:
             return False
         if not self._is_always_allowed(name):
@@ -70,53 +58,7 @@ class HostGuard:
 
     def _is_always_allowed(self, name: str) -> bool:
         """Returns True if a host is loopback or was configured."""
-        return name in self._allowed or name.endswith(self._wildcard_suffixes) or _is_loopback(name)
-
-
-def is_local(request: Request) -> bool:
-    """Returns True if a request is from a person or program at this machine. This is the only definition of "local".
-
-    A proxy on this machine connects from loopback too, and may replace the Host, so every sign of a proxy counts. A
-    client that forges one only loses rights.
-    """
-    if request.remote or request.is_proxied or any(name in request.headers for name in _FORWARDING_HEADERS):
-        return False
-    # With only `proxy_pass`, nginx replaces the Host and adds no header. It then uses HTTP/1.0, which no browser does.
-    if request.is_http_1_0:
-        return False
-    name = _parse_host_header(request.headers.get(b"host", b""))
-    return name is not None and _is_loopback(name)
-
-
-def has_host(request: Request, name: str) -> bool:
-    """Returns True if the request's Host header has this name or address, with any port."""
-    return _parse_host_header(request.headers.get(b"host", b"")) == name
-
-
-def _is_loopback(name: str) -> bool:
-    try:
-        return name in _LOOPBACK_NAMES or ip_address(name).is_loopback
-    except ValueError:
-        return False
-
-
-def _parse_host_header(host: bytes) -> str | None:
-    """Returns the name or address in a Host header, in lower case and without the port, or None if it is malformed."""
-    if len(host) > MAX_HOST_BYTES or not host.isascii():
-        return None
-    text = host.decode().lower()
-    if text.startswith("["):
-        name, bracket, port = text[1:].partition("]")
-        if not bracket or (port and not port.startswith(":")):
-            return None
-    elif text.count(":") > 1:  # an IPv6 address without its brackets, as bitcoin-cli sends it
-        name, port = text, ""
-    else:
-        name, _, port = text.partition(":")
-    if not all(character in "0123456789:" for character in port):
-        return None
-    # A trailing dot only marks a DNS name as fully qualified, so `localhost.` is the same host as `localhost`.
-    return name.rstrip(".")
+        return name in self._allowed or name.endswith(self._wildcard_suffixes) or is_loopback_name(name)
 
 
 def _is_same_address(name: str, local: str) -> bool:

@@ -21,8 +21,9 @@ from http import HTTPStatus
 from typing import Protocol
 
 from pychain.api.errors import Code
-from pychain.api.http.guard import MAX_HOST_BYTES, BasicAuth, HostGuard, has_host, is_local
+from pychain.api.http.guard import BasicAuth, HostGuard
 from pychain.api.http.limiter import RateLimiter
+from pychain.api.http.locality import MAX_HOST_BYTES, has_host, is_local
 from pychain.api.http.message import (
     FAILED_LOGIN_DELAY_S,
     JSON,
