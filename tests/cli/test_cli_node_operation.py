@@ -157,7 +157,7 @@ def test_doctor_finds_problems_without_a_running_node(capsys: pytest.CaptureFixt
         result = shell("doctor", "--json")
         assert result.code == 1
         found = {each["check"]: each for each in result.json if not each["ok"]}
-    assert found.keys() == {"data", "wallets", "last run", f"port {port}"}
+    assert found.keys() == {"data", "wallets", "keys", "last run", f"port {port}"}
     assert all(each["advice"] for each in found.values())
     assert f"by pid {os.getpid()}" in found[f"port {port}"]["message"]
 

@@ -324,6 +324,7 @@ WELL_FORMED: dict[str, bytes] = {
     "manifest": puppet.message("manifest", b"", bytes(64)),
     "get_mempool": puppet.message("get_mempool"),
     "inv_ack": puppet.message("inv_ack", 1),
+    "custom": puppet.message("custom", "chat", "Line", b""),
     "clock": puppet.message("clock", 1_800_000_000, False),
     "member_reports": puppet.message("member_reports", []),
     "fast_link": puppet.message("fast_link"),

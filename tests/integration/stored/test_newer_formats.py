@@ -70,7 +70,7 @@ def test_file_of_a_newer_version_is_refused_and_kept(
 
 
 def test_documented_store_and_table_versions_match_the_code() -> None:
-    known = {"store": SCHEMA, "members": 1, "member reports": 1, "keys": 1, "invitation": 1, "application tables": 2}
+    known = {"store": SCHEMA, "members": 1, "member reports": 1, "keys": 1, "invitation": 2, "application tables": 2}
     known |= TABLES
     assert {name: version for name, version in FORMATS.items() if not name.startswith("pychain-")} == known
 
