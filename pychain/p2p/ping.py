@@ -12,7 +12,7 @@ from pychain.base.time import NS, Now, earliest
 from pychain.p2p.connections.peer import Peer, is_progress
 from pychain.p2p.limits import PING_INTERVAL_NS, PING_PACE, PING_TIMEOUT_NS, PINGS_LEFT_OUT
 from pychain.p2p.manager import Handler, Manager
-from pychain.p2p.messages import Fields, GoodbyeCode, Ping, Pong
+from pychain.p2p.messages import Fields, GoodbyeCode, MessageType, Ping, Pong
 from pychain.p2p.wire import Wire
 
 
@@ -30,6 +30,8 @@ class _PingState(Struct):
     block_bytes: int = 0
     read_bytes: int = 0
     """When the pong's timeout began: the bytes of requested blocks from the peer, and the bytes that it had read."""
+    header_bytes: int = 0
+    """The most bytes of an incomplete `headers` at an earlier timeout of the pending ping. They count only once."""
     queued_until: int = 0
     """The number of bytes that the peer has to read before it gets the pending ping."""
 
@@ -37,7 +39,8 @@ class _PingState(Struct):
         """Whether the ping or its pong has waited behind data that kept moving during the timeout."""
         peer = self.peer
         read = min(peer.sent.bytes - peer.unsent(), self.queued_until) - self.read_bytes
-        return is_progress(max(read, peer.block_bytes() - self.block_bytes), PING_TIMEOUT_NS)
+        headers = peer.arriving(MessageType.HEADERS) - self.header_bytes
+        return is_progress(max(read, headers, peer.block_bytes() - self.block_bytes), PING_TIMEOUT_NS)
 
 
 class PingManager(Manager):
@@ -142,7 +145,7 @@ class PingManager(Manager):
         peer_id = state.peer.peer_id
         state.nonce = int.from_bytes(self._entropy.bytes(8), "big")
         state.peer.round_trip.pending_since_ns = now.mono_ns
-        state.skipped = 0
+        state.skipped = state.header_bytes = 0
         state.queued_until = state.peer.sent.bytes
         self._start_timeout(state, now)
         self._wire.send(peer_id, Ping(state.nonce))
@@ -150,6 +153,7 @@ class PingManager(Manager):
     def _start_timeout(self, state: _PingState, now: Now) -> None:
         peer = state.peer
         state.block_bytes, state.read_bytes = peer.block_bytes(), peer.sent.bytes - peer.unsent()
+        state.header_bytes = max(state.header_bytes, peer.arriving(MessageType.HEADERS))
         self._pending[peer.peer_id] = due_ns = now.mono_ns + PING_TIMEOUT_NS
         self.wake(due_ns)
 

@@ -31,6 +31,7 @@ from tests.support.vocabulary import Blocks, NodeWithChain
 
 SPACING_S = 10
 TIMEOUT_S = 20
+PING_TIMEOUT_S = 45
 SPEC = spec_of(SPACING_S)
 FAST = 10_000_000
 LARGE = (0,) * 100 + (520,) * 8 + (0,) * 20
@@ -157,3 +158,44 @@ def test_transactions_that_arrive_slowly_complete_their_compact_block() -> None:
     peer.send(data[100:])
     assert node.tip == block.hash
     assert peer.wanted(BLOCK) == []
+
+
+def test_peer_that_paused_once_still_takes_over_from_a_trickling_one() -> None:
+    blocks = Blocks("genesis - a1..a90")
+    node = NodeWithChain()
+    slow = node.connect_chain_peer(blocks.up_to("a90"), ignores={"want"})
+    for block in blocks.up_to("a30"):  # this raises its quota
+        slow.serve(block.hash)
+    backlog = iter(slow.wanted(BLOCK)[30:])
+    fast = node.connect_chain_peer(blocks.up_to("a90"), ignores={"want"})
+    first, *rest = fast.wanted(BLOCK)
+
+    # During the first timeout both peers deliver one block, so they seem equally slow.
+    fast.serve(first)
+    slow.serve(next(backlog))
+    node.wait(TIMEOUT_S + 1)
+    fast.silent.clear()
+    for block_hash in rest:
+        fast.serve(block_hash)
+    for _ in range(4):
+        slow.serve(next(backlog))
+        node.wait(TIMEOUT_S)
+
+    assert node.height == 90
+
+
+def test_pong_may_wait_behind_slow_headers_only_once() -> None:
+    headers = frame(messages.encode(messages.Headers((Blocks("genesis - a1")["a1"].raw[:80],) * 2000)))
+    node = NodeWithChain()
+    peer = node.connect_peer()
+    peer.polite = False
+    pings = len(peer.all("ping"))
+    while len(peer.all("ping")) == pings:
+        node.wait(1)
+
+    peer.send(headers[:-1])
+    node.wait(PING_TIMEOUT_S + 1)
+    assert peer.closed is None
+
+    node.wait(PING_TIMEOUT_S)
+    assert peer.goodbye_code == "timeout"
