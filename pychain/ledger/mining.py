@@ -35,8 +35,9 @@ LATE_S = 60
 WAITS_FOR_PEER = "mining is paused until a peer is connected; use --mine-alone to mine without peers"
 WAITS_FOR_MEMBER = (
     "this node was restored from a backup, and does not mine until it has caught up with a member, because its blocks "
-    "could replace theirs. Start a member's node, or connect to one with `pychain peers add HOST:PORT`. If no member "
-    "has later blocks, use --mine-alone"
+    "could replace theirs. Do not pay until then, because their blocks may conflict with the transfer. Start a "
+    "member's node, or connect to one with `pychain peers add HOST:PORT`. If no member has later blocks, use "
+    "--mine-alone"
 )
 CAUGHT_UP = "this restored node has caught up with a member, and may mine again"
 """At this notice the daemon records that later starts need not wait."""

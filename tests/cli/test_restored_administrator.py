@@ -103,9 +103,13 @@ def test_restored_node_mines_on_the_members_chain_also_after_a_restart(shell: Sh
         last = anna.rpc("generatetoaddress", 3, payee)[-1]
         assert WAITS_FOR_MEMBER in node.rpc("getblockchaininfo")["warnings"]
         assert node.height == 0
+        # External miners get no work, and clients know that a payment may use an outdated sequence.
+        assert "was restored" in shell.fails(EXIT_FAILURE, "rpc", "getblocktemplate", "--datadir", "new")
+        assert node.rpc("getblockchaininfo")["peer_outage"] is not None
         shell.ok("peers", "add", anna.p2p, "--datadir", "new")
         node.wait_until(lambda: node.height > 3)
         assert node.rpc("getblockhash", 3) == last
+        assert node.rpc("getblocktemplate")["height"] > 3
         assert WAITS_FOR_MEMBER not in node.rpc("getblockchaininfo")["warnings"]
         node.stop()
     assert not Path("new", CATCH_UP_MARKER).exists()

@@ -25,6 +25,7 @@ from pychain.chain.block import Block, decode_block
 from pychain.chain.hashes import HASH_BYTES, hash_hex, parse_hash_hex
 from pychain.chain.header import PREV_HASH, decode_header
 from pychain.chain.transaction import MIN_EXTRA_BYTES, Transfer
+from pychain.ledger.mining import WAITS_FOR_MEMBER
 from pychain.ledger.template import BlockTemplate
 from pychain.ledger.tree import Entry
 from pychain.node.requests import GetTemplate, Refused, SetMining, SubmitBlock, SubmitHeader
@@ -172,7 +173,7 @@ async def setmining(context: Context, address: Address | None) -> None:
     errors=BAD_ADDRESS
     | {
         Code.MISC_ERROR: "no address was given, and the node has no mining address",
-        Code.IN_INITIAL_DOWNLOAD: "the node is still syncing",
+        Code.IN_INITIAL_DOWNLOAD: "the node is still syncing, or waits for a member after a restore",
         Code.DESERIALIZATION_ERROR: "the proposed block cannot be decoded",
     },
     waits=True,
@@ -201,6 +202,8 @@ async def getblocktemplate(
         raise RpcError(Code.MISC_ERROR, "there is no address to pay: give one, or set the node's mining address")
     if queries.sync().behind:
         raise RpcError(Code.IN_INITIAL_DOWNLOAD, f"{queries.spec.name} is still syncing")
+    if queries.must_catch_up:
+        raise RpcError(Code.IN_INITIAL_DOWNLOAD, WAITS_FOR_MEMBER)
     if request.longpollid is not None:
         await wait_for_template(context.backend, request.longpollid)
     template = await _get_template(context)

@@ -208,8 +208,8 @@ class StratumServer:
                     await self._template_wanted.wait()
             self._template_wanted.clear()
             mines = any(session.is_ready for session in self._connections.values())
-            # Without a miner nobody needs a template, and during a sync the template would build on an outdated tip.
-            self._jobs.set_template(await self._fetch_template() if mines and not self._queries.sync().behind else None)
+            is_tip_outdated = self._queries.sync().behind or self._queries.must_catch_up
+            self._jobs.set_template(await self._fetch_template() if mines and not is_tip_outdated else None)
             await self._for_each_session(Session.send_current_work)
             async with self._jobs_sent:
                 self._jobs_sent.notify_all()

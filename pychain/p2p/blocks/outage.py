@@ -41,7 +41,8 @@ class PeerOutage:
     @property
     def name(self) -> str | None:
         """A text that is different for each outage. It is None outside an outage, and on a node that runs alone."""
-        return self._name if self._has_had_peer or self.expects_peers() else None
+        is_restored = self.on_first_catch_up is not None
+        return self._name if self._has_had_peer or is_restored or self.expects_peers() else None
 
     def forget_peers(self) -> None:
         """Count as a node that never had a peer. A revert calls this, because it discards their blocks."""
