@@ -110,7 +110,7 @@ Write it as code there, and a member in the same section as its class. Otherwise
 To decide again about a recorded member:          python -m tests.surface --unreleased NAME..."""
 SHOWN = 40
 """The most items that a report names for one kind of change."""
-HEADING = "### Check your programs\n\n"
+HEADING = "### Changed\n\n"
 CHANGELOG_WIDTH = 140
 
 

@@ -211,9 +211,9 @@ def test_additions_are_compatible_but_changed_defaults_or_types_are_not() -> Non
 
 
 def test_changelog_line_goes_into_the_newest_section() -> None:
-    text = "# Changelog\n\n## [Unreleased]\n\n### New\n\n- One.\n\n## [0.1.0]\n\n### Check your programs\n\n- Old.\n"
+    text = "# Changelog\n\n## [Unreleased]\n\n### Added\n\n- One.\n\n## [0.1.0]\n\n### Changed\n\n- Old.\n"
     once = with_line(text, "Two.")
-    assert once == text.replace("### New", "### Check your programs\n\n- Two.\n\n### New")
+    assert once == text.replace("### Added", "### Changed\n\n- Two.\n\n### Added")
     assert with_line(once, "Three.") == once.replace("- Two.", "- Three.\n- Two.")
 
 
