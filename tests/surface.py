@@ -392,11 +392,9 @@ def is_member(name: str, now: Surface) -> bool:
 
 
 def manual() -> list[str]:
-    """Returns the handwritten pages of docs/, without the bare list of names in docs/promises.md."""
-    pages = {path: path.read_text("utf-8") for path in sorted((ROOT / "docs").rglob("*.md"))}
-    promises = ROOT / "docs" / "promises.md"
-    pages[promises] = re.sub(r"(?m)^\|.*", "", pages[promises])
-    return [text for text in pages.values() if "<!-- Written by" not in text]
+    """Returns the handwritten pages of docs/."""
+    pages = [path.read_text("utf-8") for path in sorted((ROOT / "docs").rglob("*.md"))]
+    return [text for text in pages if "<!-- Written by" not in text]
 
 
 def undescribed(before: Surface, now: Surface, pages: Sequence[str]) -> list[str]:

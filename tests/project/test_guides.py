@@ -185,8 +185,6 @@ BY_HAND = {
             "sudo /opt/pychain/bin/pychain network join --datadir /var/lib/pychain",
             "sudo systemctl enable --now pychain",
             "sudo /opt/pychain/bin/pychain status --datadir /var/lib/pychain",
-            "sudo /opt/pychain/bin/pip install --upgrade .",
-            "sudo systemctl restart pychain",
         ],
         "a damaged block and an earlier backup": [
             "pychain restore node.tar --datadir spare",

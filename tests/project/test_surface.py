@@ -16,7 +16,6 @@ import pytest
 from pychain.cli.main import cli
 from pychain.client import Client
 from tests.surface import (
-    GIVEN,
     HELP_BROKEN,
     HELP_NEW,
     HELP_UNDESCRIBED,
@@ -36,6 +35,7 @@ from tests.surface import (
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "promises.md").read_text("utf-8")
+PUBLIC = {name for name, facts in recorded().items() if facts != INTERNAL}
 BEFORE_THE_RULE = "6bbecf4d"
 """The commit of 0.5.0, the last release in which a Python name could become public without a page."""
 
@@ -156,20 +156,19 @@ def test_new_name_cannot_be_recorded_until_a_page_describes_it() -> None:
     assert updated({}, now, ["`retry` repeats a call."]) == now
 
 
-def test_generated_pages_and_the_list_of_names_describe_nothing() -> None:
-    assert not [page for page in manual() if page.startswith("# pychain.client") or "`BlockingClient` `Client`" in page]
+def test_generated_pages_describe_nothing() -> None:
+    assert not [page for page in manual() if page.startswith("# pychain.client")]
 
 
-def test_record_has_every_name_on_the_promises_page() -> None:
-    public = {name for name, facts in recorded().items() if facts != INTERNAL}
-    table = re.findall(r"^\| `(pychain\.\w+)` \|.*\|(.*)\|$", PAGE, re.MULTILINE)
-    assert sorted(package for package, _ in table) == [f"pychain.{package_name}" for package_name in PUBLIC_PACKAGES]
-    promised = {f"{package}.{name}" for package, names in table for name in re.findall(r"`(\w+)`", names)}
-    promised |= set(re.findall(r"`(pychain\.\w+\.[\w.]+)`", PAGE))
-    promised |= {f"pychain.ledger.Ledger.{name}" for name in ("submit", "turn", "take", "wants_turn", "tip")}
+def test_promises_page_lists_the_public_packages() -> None:
+    listed = re.findall(r"^\| `pychain\.(\w+)` \|", PAGE, re.MULTILINE)
+    assert sorted(listed) == sorted(PUBLIC_PACKAGES)
+
+
+def test_record_has_the_promised_items_outside_the_public_packages() -> None:
+    promised = {f"pychain.ledger.Ledger.{name}" for name in ("submit", "turn", "take", "wants_turn", "tip")}
     promised |= {"pychain.native.sha256d", "pytest fixture pychain_network", "chain spec upgrades.shared_accounts"}
-    assert promised - public == set()
-    assert [name for name in GIVEN.split() if f"`pychain.{name}`" not in PAGE] == []
+    assert promised - PUBLIC == set()
 
 
 def test_surface_check_detects_new_members_and_ignores_help_texts(
@@ -235,7 +234,7 @@ def test_lazy_exports_match_the_names_for_type_checkers(package_name: str) -> No
     assert set(package.__all__) <= set(dir(package))
     for name, module in shown.items():
         assert getattr(package, name) is getattr(import_module(str(module)), name)
-        assert f"`{name}`" in PAGE, f"docs/promises.md does not name {name}"
+        assert f"{package.__name__}.{name}" in PUBLIC, "record it: .ci/generate"
     with pytest.raises(AttributeError, match="has no attribute 'nothing'"):
         _ = package.nothing
 
@@ -259,13 +258,10 @@ def imports_shown() -> Iterator[tuple[str, str, str]]:
 
 
 def test_documents_and_examples_import_what_is_promised() -> None:
-    exports = {
-        f"pychain.{package_name}": import_module(f"pychain.{package_name}").__all__ for package_name in PUBLIC_PACKAGES
-    }
+    promised = PUBLIC | {f"pychain.{package_name}" for package_name in (*PUBLIC_PACKAGES, "native")}
     shown = list(imports_shown())
     assert len(shown) > 100
-    wrong = [each for each in shown if each[2] not in exports.get(each[1], ()) and f"`{each[1]}.{each[2]}`" not in PAGE]
-    assert not wrong
+    assert [(file, module, name) for file, module, name in shown if f"{module}.{name}" not in promised] == []
 
 
 @pytest.mark.wide

@@ -22,9 +22,8 @@ from tests.node.test_saved_tables import TABLES
 from tests.support.document import Document
 from tests.support.puppet import forge_chain
 
-FORMATS = {
-    name: int(version) for name, version, *_ in Document("operations/README.md").rows("Formats", "format", "version")
-}
+FORMATS = {name: int(version) for name, version, *_ in Document("upgrading.md").rows("Formats", "format", "version")}
+"""The documented versions. Every other format has version 1."""
 PAYEE = encode_address(packaged_spec("dev").hrp, dev_key(5).public_key)
 
 
@@ -57,7 +56,7 @@ def test_file_of_a_newer_version_is_refused_and_kept(
     """The same unknown fields are reported as malformed in the current version, and as newer in the next version."""
     path = tmp_path / file
     path.parent.mkdir(exist_ok=True)
-    version = FORMATS[f"pychain-{name}"]
+    version = FORMATS.get(f"pychain-{name}", 1)
     for number, message in (
         (version, ": not "),
         (version + 1, f" written by a newer pychain (format {version + 1})\n"),
@@ -70,8 +69,8 @@ def test_file_of_a_newer_version_is_refused_and_kept(
 
 
 def test_documented_store_and_table_versions_match_the_code() -> None:
-    known = {"store": SCHEMA, "members": 1, "member reports": 1, "keys": 1, "invitation": 2, "application tables": 2}
-    known |= TABLES
+    known = {"store": SCHEMA, "invitation": 2, "application tables": 2}
+    known |= {name: version for name, version in TABLES.items() if version > 1}
     assert {name: version for name, version in FORMATS.items() if not name.startswith("pychain-")} == known
 
 
