@@ -52,3 +52,10 @@ class _MovedModuleFinder:
 
 
 sys.meta_path.append(_MovedModuleFinder)
+
+if TYPE_CHECKING:
+    from pychain.daemon.embedded import NodeError as NodeError
+    from pychain.daemon.embedded import RunningNode as RunningNode
+    from pychain.daemon.embedded import open_node as open_node
+else:
+    __getattr__, __dir__ = lazy_exports(__name__, {"pychain.daemon.embedded": "NodeError RunningNode open_node"})

@@ -231,11 +231,12 @@ async def _serve(settings: Settings, directory: DataDirectory, supervisor: Super
 class Controls:
     """How its owner controls a daemon.
 
-    shares_log: True if other nodes may log to the same place, so that lines about events must name this node.
+    is_embedded: True if the process belongs to another program. Lines about events then name this node, because other
+        nodes may share the log, and notification commands end with the node.
     """
 
-    def __init__(self, *, shares_log: bool = False) -> None:
-        self.shares_log = shares_log
+    def __init__(self, *, is_embedded: bool = False) -> None:
+        self.is_embedded = is_embedded
         self.stop_wanted = asyncio.Event()
         """Ends `Daemon.wait_for_stop`."""
         self.reload_wanted = asyncio.Event()
@@ -422,7 +423,7 @@ class Daemon:
     def _listen_to_events(self) -> None:
         """Log the node's events, and handle the events that follow a restore."""
         prefix = ""
-        if self._controls.shares_log:
+        if self._controls.is_embedded:
             ready = self.ready_info()
             prefix = f"{ready.p2p or ready.api}: "
         self._events.listen(EventLog(prefix=prefix).log, *logged_kinds())
@@ -500,6 +501,8 @@ class Daemon:
                 self._settings.watched,
                 options.notify_timeout_s,
             )
+            if self._controls.is_embedded:
+                self._stack.push_async_callback(notifier.end_commands)
             self._stack.callback(notifier.close)
 
     def live_view(self) -> LiveView:
@@ -511,6 +514,11 @@ class Daemon:
         log = self._directory.path / LOG_FILE
         interval_s = self.context.queries.mine_interval_s or 0
         return LiveView(self.context, self.ready_info(), log, interval_s, self._engine.node.config.external)
+
+    @property
+    def ended(self) -> asyncio.Future[str | None]:
+        """Completes when the node has stopped, with None after a clean stop or else an error message."""
+        return self._driver.ended
 
     async def wait_for_stop(self) -> None:
         """Wait until a stop is requested, or the node has stopped by itself."""

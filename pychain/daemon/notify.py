@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from asyncio.subprocess import Process
 from collections import deque
 from collections.abc import Collection
 from functools import partial
@@ -15,7 +14,7 @@ from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import Transaction, Transfer
 from pychain.node.events import Event, NewTip, TransferAccepted
-from pychain.system.shell import start_command, stop_command, wait_for_exit
+from pychain.system.shell import Process, start_command, stop_command, wait_for_exit
 
 PLACEHOLDER = "%s"
 """The placeholder in a command for the block hash or txid."""
@@ -32,6 +31,8 @@ MAX_ABSENCE_S = 14 * 86_400
 """
 RETRY_S = 1.0
 """Seconds to wait before retrying a command that could not be started."""
+GRACE_S = 2.0
+"""Seconds that `end_commands` gives a command to finish by itself."""
 
 _log = logging.getLogger(__name__)
 
@@ -76,6 +77,8 @@ class Notifier:
         """The queued commands, each with its block hash or txid."""
         self._running = 0
         self._slow = 0
+        self._processes: dict[Process, _Command] = {}
+        self._is_closed = False
         tip = backend.queries.tip
         self._initial_sync_done = tip.height > 0 and backend.clock.now().wall_s - tip.header.time < MAX_ABSENCE_S
         """True once the initial sync is over, so that transactions in new blocks are notified."""
@@ -92,8 +95,13 @@ class Notifier:
                 len(self._waiting),
                 len(self._blocks),
             )
+        self._is_closed = True
         self._waiting.clear()
         self._blocks.clear()
+
+    async def end_commands(self) -> None:
+        """Wait for the running commands, and stop those that take longer than `GRACE_S`. Call `close` first."""
+        await asyncio.gather(*[_end_process(process, command) for process, command in self._processes.items()])
 
     def _on_event(self, event: Event) -> None:
         """Queue the commands that a new tip or an accepted transfer calls for."""
@@ -155,7 +163,10 @@ class Notifier:
         The command occupies one of the `MAX_RUNNING` slots until it exits. After `SLOW_S` it gives up its slot and runs
         on, so that it cannot block the queue, unless `MAX_SLOW` commands have already done so.
         """
-        process = await _start_process(command)
+        process = await self._start_process(command)
+        if process is None:
+            return
+        self._processes[process] = command
         # `wait_for_exit` returns None if the process is still running.
         code = await wait_for_exit(process, min(SLOW_S, self._timeout_s))
         is_slow = code is None and self._timeout_s > SLOW_S and self._slow < MAX_SLOW
@@ -170,6 +181,7 @@ class Notifier:
             await stop_command(process)
         elif code:
             _log.warning("%s failed with exit code %d", command, code)
+        del self._processes[process]
         if is_slow:
             self._slow -= 1
         else:
@@ -180,15 +192,22 @@ class Notifier:
         self._running -= 1
         self._start_queued()
 
+    async def _start_process(self, command: _Command) -> Process | None:
+        """Start a shell command, retrying until the system can create the process. Returns None after `close`."""
+        while not self._is_closed:
+            try:
+                return start_command(command.line)
+            except OSError as error:
+                _log.warning("%s cannot be started yet: %s", command, error.strerror)
+                await asyncio.sleep(RETRY_S)
+        _log.warning("stopping: %s was not run", command)
+        return None
 
-async def _start_process(command: _Command) -> Process:
-    """Start a shell command, retrying until the system can create the process."""
-    while True:
-        try:
-            return await start_command(command.line)
-        except OSError as error:
-            _log.warning("%s cannot be started yet: %s", command, error.strerror)
-            await asyncio.sleep(RETRY_S)
+
+async def _end_process(process: Process, command: _Command) -> None:
+    if await wait_for_exit(process, GRACE_S) is None:
+        _log.warning("%s is being stopped with the node", command)
+        await stop_command(process)
 
 
 def _involved_accounts(transaction: Transaction) -> tuple[bytes, ...]:

@@ -17,6 +17,7 @@ import msgspec
 from pychain.api.http.guard import Credential, parse_credential
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import clean_pasted, explain_value_error, strip_invisible
+from pychain.base.text import did_you_mean
 from pychain.base.time import NS
 from pychain.chain.address import decode_address
 from pychain.chain.spec import PACKAGED_NETWORKS, ChainSpec, MineLoad, packaged_spec, parse_spec
@@ -616,6 +617,36 @@ def _explain_unnamed_spec() -> Iterator[None]:
 
 
 # --- sources of values
+
+
+def check_keyword_names(names: Iterable[str]) -> None:
+    """Raises TypeError if a keyword that a program has given is not a setting."""
+    for name in names:
+        if name not in _TYPES:
+            raise TypeError(f"'{name}' is not a setting{did_you_mean(name, _TYPES)}")
+
+
+def from_keywords(keywords: Mapping[str, object]) -> tuple[dict[str, Any], tuple[type, ...]]:
+    """Type-check the settings that a program has given. Paths become text, and None stands for the default.
+
+    Returns the values by option name, and the classes that were among the `plugins`.
+    Raises ConfigError for a bad value.
+    """
+    values = {name: _without_paths(value) for name, value in keywords.items() if value is not None}
+    classes: tuple[type, ...] = ()
+    if isinstance(plugins := values.get("plugins"), list):
+        classes = tuple([each for each in plugins if isinstance(each, type)])
+        values["plugins"] = [each for each in plugins if not isinstance(each, type)]
+        for each in values["plugins"]:
+            if not isinstance(each, str):
+                raise ConfigError(f"plugins: expected a file or a class, not an instance of {type(each).__name__}")
+    return {name: _convert(name, value, name, strict=True) for name, value in values.items()}, classes
+
+
+def _without_paths(value: object) -> object:
+    if isinstance(value, list | tuple):
+        return [_without_paths(each) for each in value]
+    return os.fspath(value) if isinstance(value, os.PathLike) else value
 
 
 def _from_flags(flags: Mapping[str, object]) -> dict[str, Any]:

@@ -1,30 +1,38 @@
-"""Runs shell commands without blocking the event loop, each in its own process group."""
+"""Runs shell commands without blocking the event loop, each in its own process group.
+
+The loop's own subprocesses are not used. They would add a signal handler or a thread to a process that may be somebody
+else's, and a cancellation during their start would lose the command.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import os
 import signal
-from asyncio.subprocess import Process
+import time
 from contextlib import suppress
-from subprocess import DEVNULL
+from subprocess import DEVNULL, Popen
+
+Process = Popen[bytes]
 
 KILL_AFTER_S = 10.0
 """Time for a command to end after SIGTERM."""
+FIRST_POLL_S, LONGEST_POLL_S = 0.001, 0.05
+"""The pause between two checks of a command doubles from the first value to the second, as in `Popen.wait`."""
 
 
-async def start_command(line: str) -> Process:
+def start_command(line: str) -> Process:
     """Start a shell command with its standard streams on /dev/null. Raises OSError if no process can be created."""
-    return await asyncio.create_subprocess_shell(
-        line, stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL, start_new_session=True
-    )
+    return Popen(line, shell=True, stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL, start_new_session=True)
 
 
 async def wait_for_exit(process: Process, within_s: float) -> int | None:
     """Wait for a process and return its exit code, or None if it is still running after `within_s` seconds."""
-    with suppress(TimeoutError):
-        return await asyncio.wait_for(process.wait(), within_s)
-    return None
+    end_s, pause_s = time.monotonic() + within_s, FIRST_POLL_S
+    while (code := process.poll()) is None and time.monotonic() < end_s:
+        await asyncio.sleep(pause_s)
+        pause_s = min(2 * pause_s, LONGEST_POLL_S)
+    return code
 
 
 async def stop_command(process: Process) -> None:

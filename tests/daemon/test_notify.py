@@ -95,9 +95,9 @@ def commands_for_block(
     )
     started: list[str] = []
 
-    async def start_command(command: str) -> Mock:
+    def start_command(command: str) -> Mock:
         started.append(command)
-        return Mock(wait=AsyncMock(return_value=0))
+        return Mock(poll=lambda: 0)
 
     async def run_notifier() -> None:
         tasks: list[asyncio.Task[None]] = []
