@@ -11,10 +11,11 @@ from pathlib import Path
 import pytest
 
 from pychain import __version__
-from pychain.api import jsonrpc, route_table
+from pychain.api import jsonrpc, route_table, submissions
 from pychain.api.events import broadcast, ring
 from pychain.api.events.views import KINDS
 from pychain.api.http import connection, server
+from pychain.api.services import feelimit, keyed_calls
 from pychain.base.rate import Rate
 from pychain.base.time import NS
 from pychain.chain.hashes import hash_hex
@@ -395,7 +396,10 @@ def test_limits_page_matches_the_code() -> None:
         f"| peers | {MAX_INBOUND} inbound, {MAX_OUTBOUND} and {MAX_BLOCKS_ONLY} outbound, {MAX_MANUAL} manual |",
     }
     assert {each for each in limits if each not in page} == set()
-    assert re.findall(r"^\| `([a-z-]+)` \|", page, re.MULTILINE) == [policy.value for policy in Policy]
+    codes = [policy.value for policy in Policy]
+    codes += [feelimit.EXCEEDED, submissions.UNSAFE_RECIPIENT, submissions.ALREADY_KNOWN, submissions.WAS_DROPPED]
+    codes += [keyed_calls.MISMATCH, keyed_calls.FORGOTTEN, keyed_calls.TOO_MANY]
+    assert re.findall(r"^\| `([a-z-]+)` \|", page, re.MULTILINE) == codes
 
 
 def test_every_citation_names_this_version() -> None:
