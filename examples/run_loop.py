@@ -1,4 +1,4 @@
-"""Drive one node with a minimal runtime, which shows the whole contract between a node and its runtime.
+"""Drive one node without peers, with a minimal runtime that handles only the effects of its chain.
 
 A node does no I/O. It handles one input at a time and returns effects. The runtime performs the effects, and passes
 their results back as new inputs. This runtime has a queue of inputs, an in-memory store, and a clock that jumps to the
