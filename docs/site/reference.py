@@ -25,6 +25,8 @@ ARGUMENTS = re.compile(r"^[a-z_]\w*(, \w+)*: ", re.MULTILINE)
 FIXTURES = "pychain.testing.plugin"
 MOVED = {"pychain.netview.simulated.record": "pychain.testing.netview.simulated.record"}
 """Public names whose module exists only at run time, through pychain/moved.py."""
+HIDDEN_BASES = ("_", "ABC", "Struct", "msgspec.Struct")
+"""The prefixes of base classes that are details of the implementation."""
 OTHER = "Other modules"
 PROMISES = (ROOT / "docs" / "promises.md").read_text("utf-8")
 PURPOSES = {
@@ -114,7 +116,7 @@ def class_blocks(name: str, cls: Class) -> Iterator[str]:
     yield description(cls)
     if parameters and "__init__" in cls.members:
         yield description(cls["__init__"])
-    if bases := [f"`{base}`" for base in cls.bases if not str(base).startswith(("_", "ABC"))]:
+    if bases := [f"`{base}`" for base in cls.bases if not str(base).startswith(HIDDEN_BASES)]:
         yield f"Derives from {' and '.join(bases)}."
     for method, usage in (("__enter__", "with"), ("__aenter__", "async with"), ("__iter__", "for")):
         if method in cls.all_members:

@@ -14,16 +14,19 @@ _OWN_WALLET = "\0"
 """The value of `--mine` without an address."""
 
 
-_SECTIONS = {
+SECTIONS = {
     "Options": "network datadir apps published_apps mine connect p2p_port api_port",
     "Mining": "threads mine_load mine_alone mine_interval_s stratum_port stratum_host",
-    "Peers": "connect_only listen external map_port mdns proxy plain libp2p bootstrap relay relay_server",
-    "Storage": "prune_mb cache_mb",
+    "Peers": "connect_only listen external map_port mdns proxy plain libp2p bootstrap relay relay_server "
+    "ping_interval_s",
+    "Storage and mempool": "prune_mb cache_mb max_mempool_bytes min_relay_fee max_idempotency_keys",
     "Programs that work with the node": "api_host api_allowed_hosts api_open_reads api_hide_peers api_faults "
-    "blocknotify walletnotify watch json",
+    "api_users api_readers api_rate_limit api_allowed_origins blocknotify walletnotify watch notify_timeout_s json",
     "Browsers and TLS": "web web_dir web_views api_tls_port api_tls_cert api_tls_key api_trusted_proxies",
 }
-"""The options in each section of the help. All other options are listed under "The process"."""
+"""The names in each section of the help and of docs/settings.md. The help leaves out the settings without a flag."""
+LAST_SECTION = "The process"
+"""The section of all other names."""
 
 
 class _SectionedCommand(click.Command):
@@ -33,10 +36,10 @@ class _SectionedCommand(click.Command):
         left = {
             parameter.name: record for parameter in self.get_params(ctx) if (record := parameter.get_help_record(ctx))
         }
-        for title, names in _SECTIONS.items():
+        for title, names in SECTIONS.items():
             with formatter.section(title):
-                formatter.write_dl([left.pop(name) for name in names.split()])
-        with formatter.section("The process"):
+                formatter.write_dl([left.pop(name) for name in names.split() if name in left])
+        with formatter.section(LAST_SECTION):
             formatter.write_dl(list(left.values()))
 
 

@@ -5,6 +5,7 @@ Regenerate it after a change with `.ci/generate`.
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Iterator
 
 import click
@@ -16,9 +17,9 @@ _INTRODUCTION = """# Commands
 
 <!-- Written by `.ci/generate` from the commands' help; a test compares. -->
 
-Every command takes `--network`, `--datadir`, `--config` and `--json`, before or after its name. Settings
-come from flags, then from the environment (`PYCHAIN_NETWORK`, `PYCHAIN_DATADIR`, ...), then from `pychain.toml` in the
-data directory, then from the network's defaults.
+The [common options](#pychain) `--network`, `--datadir`, `--config`, `--plugin` and `--json` may stand before or after
+a command's name, so this page shows them and `--help` only once. [Settings](settings.md) also come from the environment
+and from `pychain.toml`.
 
 Commands that query a node find it by its data directory: a running node keeps `ready.json` and `.cookie` there.
 
@@ -47,9 +48,18 @@ def page() -> str:
 def _helps(command: click.Command, name: str, parent: click.Context | None) -> Iterator[tuple[str, str]]:
     """Yields (name, help text) for a command, and then for its subcommands recursively."""
     ctx = click.Context(command, parent, name.rpartition(" ")[2], terminal_width=PAGE_WIDTH, **command.context_settings)
-    yield name, command.get_help(ctx)
+    yield name, (command if parent is None else _without_common_options(command)).get_help(ctx)
     if isinstance(command, click.Group):
         for each in command.list_commands(ctx):
             below = command.get_command(ctx, each)
             assert below is not None
             yield from _helps(below, f"{name} {each}", ctx)
+
+
+def _without_common_options(command: click.Command) -> click.Command:
+    """Returns a copy of a command without the options that `pychain` itself has and describes in the same words."""
+    common = [parameter.to_info_dict() for parameter in cli.params]
+    shortened = copy.copy(command)
+    shortened.params = [parameter for parameter in command.params if parameter.to_info_dict() not in common]
+    shortened.add_help_option = False
+    return shortened

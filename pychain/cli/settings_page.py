@@ -8,7 +8,7 @@ import textwrap
 
 from msgspec import structs
 
-from pychain.cli.node import command
+from pychain.cli.node import LAST_SECTION, SECTIONS, command
 from pychain.daemon.settings import Options
 
 HEAD = """\
@@ -20,17 +20,26 @@ A node takes its settings from flags, then from the environment, then from `pych
 from the network's defaults. An environment variable is `PYCHAIN_` and the name in capitals (`PYCHAIN_API_PORT`), and
 separates the items of a list with commas. An unknown name in the file is an error, and an unknown variable
 gives a warning.
-
+"""
+_TABLE_HEAD = """\
 | name | flag | default | meaning |
 |---|---|---|---|
 """
 
 
 def page() -> str:
-    """Returns the text of docs/settings.md."""
+    """Returns the text of docs/settings.md, which has the sections of `pychain node --help`."""
+    left = _format_rows()
+    sections = {title: [left.pop(name) for name in names.split() if name in left] for title, names in SECTIONS.items()}
+    sections[LAST_SECTION] = list(left.values())
+    return HEAD + "".join(f"\n## {title}\n\n{_TABLE_HEAD}{''.join(rows)}" for title, rows in sections.items())
+
+
+def _format_rows() -> dict[str, str]:
+    """Returns the table row of each setting, by its name."""
     texts = field_texts(Options)
     flags = {parameter.name: max(parameter.opts, key=len) for parameter in command.params}
-    rows = []
+    rows = {}
     for field in structs.fields(Options):
         default = (
             f"`{_format_default(field.default)}`"
@@ -38,8 +47,9 @@ def page() -> str:
             else ""
         )
         flag = f"`{flags[field.name]}`" if field.name in flags else ""
-        rows.append(f"| `{field.name}` | {flag} | {default} | {texts[field.name].replace('|', chr(92) + '|')} |\n")
-    return HEAD + "".join(rows)
+        meaning = texts[field.name].replace("|", r"\|")
+        rows[field.name] = f"| `{field.name}` | {flag} | {default} | {meaning} |\n"
+    return rows
 
 
 def field_texts(cls: type) -> dict[str, str]:

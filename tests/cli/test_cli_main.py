@@ -14,9 +14,10 @@ import click
 import pytest
 
 from pychain import __version__
-from pychain.cli import settings_page
+from pychain.cli import node, settings_page
 from pychain.cli.main import cli, run
 from pychain.cli.reference import page
+from pychain.daemon.settings import Options
 from pychain.wallet.keys import dev_key
 from pychain.wallet.keystore import Keystore, OpenWallet
 from tests.cli.run import EXIT_UNREACHABLE, EXIT_USAGE, Shell
@@ -58,6 +59,15 @@ def test_commands_page_matches_the_help_texts() -> None:
     path = Path(__file__).parent.parent.parent / "docs" / "commands.md"
     written = path.read_text("utf-8").split()  # line breaks depend on the version of click
     assert written == page().split(), "rewrite it: .ci/generate"
+
+
+def test_commands_page_shows_the_common_options_once() -> None:
+    assert page().count("Load a plugin file; repeatable.") == 1
+
+
+def test_sections_of_the_node_name_only_settings_and_flags() -> None:
+    known = {*Options.__struct_fields__, *(parameter.name for parameter in node.command.params)}
+    assert set(" ".join(node.SECTIONS.values()).split()) - known == set()
 
 
 def test_settings_page_matches_the_options() -> None:
