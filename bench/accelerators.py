@@ -7,6 +7,7 @@ Each figure is the twin's CPU time divided by the core's, from the fastest of 15
 
 from __future__ import annotations
 
+import argparse
 import struct
 import time
 import timeit
@@ -60,6 +61,7 @@ def cpu_s(work: Callable[[], object]) -> float:
 
 
 def main() -> None:
+    argparse.ArgumentParser(description=__doc__).parse_args()
     if not native.compiled:
         raise SystemExit(native.fallback_reason)
     print(f"{native.cpu().name}, {native.kernel}")

@@ -1,6 +1,6 @@
 """Long queues: the CPU time to admit an account's 10,000th pending transfer, compared with its 10th.
 
-    PYTHONPATH=. python bench/queues.py [--rounds N]
+    python bench/queues.py [--rounds N]
 
 Each transfer is one request to a node in this process, and includes its signature check and the log of local transfers.
 The time of a position is the median over that transfer and its neighbours, in all rounds. The program fails if the
@@ -15,6 +15,7 @@ import time
 from statistics import median
 
 import chains
+import support  # noqa: F401 (makes `tests` importable)
 
 from pychain.base.time import Now
 from pychain.chain.spec import parse_spec

@@ -31,15 +31,12 @@ def test_verify_by_the_oracle(benchmark: BenchmarkFixture) -> None:
 
 
 @pytest.mark.parametrize("size", [64, 2_000])
-@pytest.mark.parametrize("kernel", KERNELS)
+@pytest.mark.parametrize("kernel", [*KERNELS, "ed25519:libsodium"])
 def test_verify_batch(benchmark: BenchmarkFixture, kernel: str, size: int) -> None:
     """Each signature has its own key, and one thread verifies the batch."""
     benchmark.group = f"{size} signatures"
     pairs = [crypto_sign_seed_keypair(i.to_bytes(32, "little")) for i in range(size)]
     keys, messages = [public for public, _ in pairs], [MESSAGE] * size
     signatures = [crypto_sign(MESSAGE, secret)[:64] for _, secret in pairs]
-    before = native.kernel.split(",")
     native.use(kernel)
     assert all(benchmark(native.verify_batch, keys, messages, signatures, None, 1))
-    for name in before:
-        native.use(name)

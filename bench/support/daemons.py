@@ -17,8 +17,6 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parents[2]))  # for the launcher and the polling loop of the tests
-
 from tests.daemon.process import DaemonProcess
 from tests.support.waiting import async_wait_until as async_wait_until
 from tests.support.waiting import wait_until as wait_until

@@ -1,0 +1,39 @@
+"""Keeps the suites' tables narrow and fair: the rows of a table do the same work, and no row affects a later one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+import support  # noqa: F401 (makes `tests` importable)
+
+from pychain import native
+
+COLUMNS = ["min", "median", "rounds"]
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if not config.pluginmanager.hasplugin("benchmark"):
+        raise pytest.UsageError("the suites in bench/ need pytest-benchmark; run `pip install -e '.[bench]'`")
+    config.option.benchmark_columns = config.option.benchmark_columns or COLUMNS
+
+
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    """Give each function that names no group its own table, because a shared table would compare unrelated work."""
+    for item in items:
+        if item.get_closest_marker("benchmark") is None:
+            item.add_marker(pytest.mark.benchmark(group=item.originalname.removeprefix("test_").replace("_", " ")))
+
+
+@pytest.fixture(autouse=True)
+def default_kernels() -> Iterator[None]:
+    """Start each row with the kernels that a node would choose, whichever kernel the row before it has forced."""
+    if not native.compiled:
+        yield
+        return
+    from pychain.native._compiled import release_hash_kernel
+
+    release_hash_kernel()
+    _, signature_kernel = native.kernel.split(",")
+    yield
+    native.use(signature_kernel)
