@@ -78,6 +78,11 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
     return "".join(f" (did you mean '{name}'?)" for name in closest_names(word, known))
 
 
+def counted(number: int, noun: str) -> str:
+    """Returns a number with its noun, such as "1 block" or "1,000 blocks"."""
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+
+
 def format_hash_rate(hashes_per_s: float) -> str:
     """Format a hash rate with a unit, such as '12.34 MH/s'."""
     for size, unit in _RATE_UNITS:

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from pychain.base.errors import ConfigError, PychainError
-from pychain.base.text import format_span
+from pychain.base.text import counted, format_span
 from pychain.cli.arguments import TIP, FilePath, to_block, to_hash
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import (
@@ -244,7 +244,6 @@ def import_(context: Context, file: Path) -> None:
         zstdcat chain.dat.zst | pychain chain import - --datadir copy
     """
     from pychain.daemon.chain_files.importing import import_chain
-    from pychain.daemon.chain_files.replaced import counted
 
     with progress("loading", "bytes") as bar:
         done = import_chain(context.settings, file, lambda at: bar(at.read_bytes, at.file_bytes))

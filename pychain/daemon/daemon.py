@@ -31,7 +31,7 @@ from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.daemon.backend import DaemonBackend, DaemonProcess, LoopSignal, prune_height_getter
 from pychain.daemon.closed import is_closed
-from pychain.daemon.datadir import DataDirectory, Ready
+from pychain.daemon.datadir import DataDirectory, DirectoryInUseError, Ready
 from pychain.daemon.discovery.service import find_local_peers, follow_addresses, map_port
 from pychain.daemon.engine.engine import Engine, disk_limits
 from pychain.daemon.engine.workers import default_verifiers
@@ -40,10 +40,10 @@ from pychain.daemon.interpreter import DAEMON_TUNING
 from pychain.daemon.libp2p import dialable_addresses, libp2p_channel, libp2p_config, wildcard_to_loopback
 from pychain.daemon.loop import loop_factory
 from pychain.daemon.miner import Miner
-from pychain.daemon.net.listeners import bind_listeners
+from pychain.daemon.net.listeners import Flags, bind_listeners
 from pychain.daemon.net.resolver import resolve
 from pychain.daemon.net.transport import Transport
-from pychain.daemon.reporting.event_log import EventLog, logged_kinds
+from pychain.daemon.reporting.event_log import EventLog
 from pychain.daemon.reporting.greeting import banner, startup_lines
 from pychain.daemon.reporting.log import close_log, reopen_log, set_up_log
 from pychain.daemon.reporting.shared_identity import SharedIdentityWarning
@@ -129,6 +129,8 @@ def run(settings: Settings) -> str | None:
             stack.callback(directory.close)
             log = set_up_log(options.log_level, options.log_format, directory.path / LOG_FILE)
             stack.callback(close_log, log)
+        except DirectoryInUseError as error:
+            return f"{error}, or start a second node with its own --datadir, --p2p-port and --api-port"
         except PychainError as error:
             return str(error)
         except OSError as error:
@@ -303,7 +305,7 @@ class Daemon:
         descriptors = descriptor_limit()
         self._max_api_connections = descriptors // API_SHARE
         # Ports are bound before the slow opening of the store, so that a port in use is reported at once.
-        self._listeners = self._bind(settings.listen, settings.p2p_port)
+        self._listeners = self._bind(settings.listen, settings.p2p_port, Flags("--listen", "--p2p-port"))
         self._api_ports = ApiPorts(settings, stack)
         self._stratum_listener = self._bind_stratum(settings)
         self._bound = tuple(NetAddress.observed(*listener.getsockname()[:2]) for listener in self._listeners)
@@ -359,9 +361,9 @@ class Daemon:
         stack.push_async_callback(backend.close)
         self.context = Context(backend)
 
-    def _bind(self, hosts: tuple[str, ...], port: int) -> list[socket.socket]:
+    def _bind(self, hosts: tuple[str, ...], port: int, flags: Flags) -> list[socket.socket]:
         """Bind a listening socket on each host, and register it to be closed with the daemon."""
-        listeners = bind_listeners(hosts, port)
+        listeners = bind_listeners(hosts, port, flags)
         for listener in listeners:
             self._stack.callback(listener.close)
         return listeners
@@ -378,7 +380,8 @@ class Daemon:
     def _bind_stratum(self, settings: Settings) -> socket.socket | None:
         """Bind the Stratum listening socket. Returns None if no Stratum port is configured."""
         port = settings.options.stratum_port
-        return None if port is None else self._bind((settings.options.stratum_host,), port)[0]
+        flags = Flags("--stratum-host", "--stratum-port")
+        return None if port is None else self._bind((settings.options.stratum_host,), port, flags)[0]
 
     async def start(self) -> None:
         """Start the node, its listeners and its API, and then write `ready.json`."""
@@ -415,7 +418,7 @@ class Daemon:
         ready = self.ready_info()
         # This comes last, because other programs take `ready.json` as the sign that every port is served.
         self._directory.write_ready_file(ready)
-        for line in startup_lines(ready, self._directory.path):
+        for line in startup_lines(ready, self._bound, self._directory.path):
             _log.info("%s", line)
         if self._api_ports.has_changing_address or self._api_ports.certificate is not None:
             self._stack.callback(self.context.backend.spawn(self._follow_api_ports(ready)).cancel)
@@ -426,7 +429,8 @@ class Daemon:
         if self._controls.is_embedded:
             ready = self.ready_info()
             prefix = f"{ready.p2p or ready.api}: "
-        self._events.listen(EventLog(prefix=prefix).log, *logged_kinds())
+        self._event_log = EventLog(self._engine.node, self._events, prefix)
+        self._stack.callback(self._event_log.close)
         self._events.listen(self._shared_identity.on_peer_up, PeerUp)
         if is_closed(self._directory.path):
             from pychain.daemon.closed_start import record_catch_up
@@ -513,7 +517,7 @@ class Daemon:
 
         log = self._directory.path / LOG_FILE
         interval_s = self.context.queries.mine_interval_s or 0
-        return LiveView(self.context, self.ready_info(), log, interval_s, self._engine.node.config.external)
+        return LiveView(self.context, self.ready_info(), log, interval_s, self._bound, self._event_log.recent)
 
     @property
     def ended(self) -> asyncio.Future[str | None]:

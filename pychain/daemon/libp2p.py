@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 
 from pychain import __version__
-from pychain.daemon.net.listeners import outward_host
+from pychain.daemon.net.listeners import outward_host, reachable_host
 from pychain.daemon.settings import Settings
 from pychain.libp2p.autonat import PROTOCOL as AUTONAT
 from pychain.libp2p.autonat_v2 import BACK as DIAL_BACK
@@ -52,8 +53,8 @@ def libp2p_channel(config: Libp2pConfig, genesis_hash: bytes) -> ChannelFactory:
 
 
 def dialable_addresses(bound: tuple[NetAddress, ...]) -> tuple[NetAddress, ...]:
-    """Returns `local_addresses(bound)`, or loopback addresses if this machine has no route to other hosts."""
-    return local_addresses(bound) or tuple(map(wildcard_to_loopback, bound))
+    """Returns the addresses to show to people. A wildcard becomes loopback only if this machine is on no network."""
+    return _replace_wildcards(bound, reachable_host) or tuple(map(wildcard_to_loopback, bound))
 
 
 def wildcard_to_loopback(address: NetAddress) -> NetAddress:
@@ -67,5 +68,9 @@ def local_addresses(bound: tuple[NetAddress, ...]) -> tuple[NetAddress, ...]:
 
     A wildcard is dropped if its address family has no route.
     """
-    hosts = [(address.host if address.is_usable else outward_host(address.host), address.port) for address in bound]
+    return _replace_wildcards(bound, outward_host)
+
+
+def _replace_wildcards(bound: tuple[NetAddress, ...], find_host: Callable[[str], str | None]) -> tuple[NetAddress, ...]:
+    hosts = [(address.host if address.is_usable else find_host(address.host), address.port) for address in bound]
     return tuple([NetAddress(host, port) for host, port in hosts if host is not None])

@@ -25,7 +25,7 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from pychain.base.deadlines import NEVER
 from pychain.base.entropy import Entropy
@@ -58,8 +58,13 @@ from pychain.node.inputs import (
     Tick,
     TransfersVerified,
 )
+from pychain.node.requests import SubmitBlock
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.netaddress import NetAddress
+
+if TYPE_CHECKING:
+    from pychain.node.log.lines import Output
+    from pychain.node.log.node_log import NodeLog
 
 TIP_MOVING_INPUTS = frozenset((Tick, BlocksVerified, BlocksRead, CommitDone))
 """The inputs in whose turn the tip may move. Other inputs are small requests of peers and callers, many of which can be
@@ -88,6 +93,14 @@ class Node:
         self._stopping = False
         self._stopped = False
         self._handlers = self._make_handlers()
+        self._log: NodeLog | None = None
+
+    def open_log(self, output: Output, *, is_debugging: bool = False) -> NodeLog:
+        """Start to write a log to `output`. The runtime must pass the node's events to the result."""
+        from pychain.node.log.node_log import NodeLog  # imported late, as simulations need none
+
+        self._log = NodeLog(self._parts, output, is_debugging=is_debugging)
+        return self._log
 
     def _make_handlers(self) -> dict[type[Input], Callable[[Any, Now], object]]:
         """Returns the handler for each type of input, except the frequent types that `handle` dispatches itself."""
@@ -194,6 +207,8 @@ class Node:
         else:
             parts.tables.local.write_log()
         if outcomes:
+            if self._log is not None:
+                self._log.on_outcomes(outcomes)
             if outcomes.tips:
                 self._update_hello()
                 if parts.warnings.seen:  # a new tip can end a warning
@@ -299,8 +314,11 @@ class Node:
         """Dispatch an API request, or refuse it if the node is stopping."""
         if self._stopping:
             self._parts.requests.refuse(asked.request_id)
-        else:
-            self._parts.requests.dispatch(asked.request_id, asked.request, now)
+            return
+        request = asked.request
+        if type(request) is SubmitBlock and request.is_external and self._log is not None:
+            self._log.blocks.on_submitted(request.raw)
+        self._parts.requests.dispatch(asked.request_id, request, now)
 
     def _on_asked_together(self, together: AskedTogether, now: Now) -> None:
         for asked in together.asked:

@@ -28,10 +28,12 @@ class SubmitBlock(Struct, frozen=True):
 
     is_paced: whether the block comes from an external miner. On a development network it may then be held until it is
         due, and another block on the same parent is "inconclusive" in the meantime.
+    is_external: whether another program has made the block, so that the log does not report it as mined here.
     """
 
     raw: bytes
     is_paced: bool = False
+    is_external: bool = False
 
 
 class LoadBlocks(Struct, frozen=True):

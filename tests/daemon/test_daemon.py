@@ -132,20 +132,23 @@ def test_second_node_on_a_directory_is_refused_without_harm(tmp_path: Path) -> N
             assert second.wait() == 1
         errors = [line for line in first.log.splitlines()[line_count:] if line.startswith("pychain: ")]
         holder = f"another node (pid {first.process.pid}) is using {first.datadir}"
-        assert errors == [f"pychain: {holder}; stop it with `pychain stop`"]
+        (error,) = errors
+        assert error.startswith(f"pychain: {holder}; stop it with `pychain stop`")
+        assert "--datadir, --p2p-port and --api-port" in error
         assert "Traceback" not in first.log
         assert (first.datadir / "ready.json").read_bytes() == ready
         assert first.height == 0
         assert first.stop() == 0
 
 
-@pytest.mark.parametrize("setting", ["p2p_port", "api_port"])
+@pytest.mark.parametrize("setting", ["p2p_port", "api_port", "stratum_port"])
 def test_port_in_use_gives_a_one_line_error(tmp_path: Path, setting: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         with Daemon(tmp_path / "node", network="dev", **{setting: port}) as node:
             error = startup_error(node)
     assert error.startswith(f"pychain: cannot listen on 127.0.0.1:{port}: address already in use. If")
+    assert f"--{setting.replace('_', '-')} " in error
     assert ("--api-host" in error) == (setting == "api_port")
     assert sorted(path.name for path in (tmp_path / "node").iterdir() if path.name in ("ready.json", ".cookie")) == []
 

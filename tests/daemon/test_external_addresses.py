@@ -28,13 +28,13 @@ def test_configured_external_addresses_are_advertised(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("outward_host", "has_external", "expected"),
+    ("reachable_host", "has_external", "expected"),
     [("192.168.1.5", False, ["192.168.1.5"]), (None, False, ["127.0.0.1"]), ("192.168.1.5", True, [])],
 )
 def test_wildcard_is_never_reported_as_an_address(
-    monkeypatch: pytest.MonkeyPatch, outward_host: str | None, has_external: bool, expected: list[str]
+    monkeypatch: pytest.MonkeyPatch, reachable_host: str | None, has_external: bool, expected: list[str]
 ) -> None:
-    monkeypatch.setattr(libp2p, "outward_host", lambda wildcard: outward_host)
+    monkeypatch.setattr(libp2p, "reachable_host", lambda wildcard: reachable_host)
     parts = dict.fromkeys(DaemonProcess.__struct_fields__)
     machine = DaemonProcess(**parts | {"bound": (NetAddress("0.0.0.0", 30700),), "has_external": has_external})
     assert machine.addresses == tuple(NetAddress(host, 30700) for host in expected)

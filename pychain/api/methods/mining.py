@@ -228,7 +228,7 @@ async def submitblock(context: Context, hexdata: Hex, dummy: Ignored = None) -> 
     node with `--mine-interval 0` to accept all blocks immediately.
     """
     raw = _parse_block_hex(hexdata)
-    return await _submit(context, raw, is_paced=raw[PREV_HASH] == context.last_template_parent)
+    return await _submit(context, raw, is_paced=raw[PREV_HASH] == context.last_template_parent, is_external=True)
 
 
 @group.method(
@@ -345,12 +345,13 @@ def _parse_block_hex(text: Hex) -> bytes:
     return raw
 
 
-async def _submit(context: Context, raw: bytes, *, is_paced: bool = False) -> str | None:
+async def _submit(context: Context, raw: bytes, *, is_paced: bool = False, is_external: bool = False) -> str | None:
     """Submit a block to the node. Returns None if it became the tip, and the BIP 22 reason otherwise.
 
     is_paced: True lets a development network hold the block back until its next block is due.
+    is_external: whether the caller has made the block.
     """
-    answer = await context.ask(SubmitBlock(raw, is_paced))
+    answer = await context.ask(SubmitBlock(raw, is_paced, is_external))
     raise_if_refused(answer)
     assert answer is None or isinstance(answer, str)
     return answer

@@ -8,7 +8,7 @@ from pychain.api.apps.application import Applications, RunningApp
 from pychain.apps.version_lists import VersionList, published_list
 from pychain.apps.versions import Version
 from pychain.daemon.apps.host import ChildHost
-from pychain.daemon.reporting.log import log_event
+from pychain.daemon.reporting.log import log_notice
 from pychain.node.events import Notice
 from pychain.p2p.limits import MAX_APPS
 from pychain.p2p.membership.published import AppVersions
@@ -37,7 +37,7 @@ class PublishedApps:
             self._run(lists, self._new_host)
         for line in self.warnings():
             if line not in known:
-                log_event(Notice("warning", line))
+                log_notice(Notice("warning", line))
 
     def warnings(self) -> list[str]:
         """Returns a line for each published list that this node does not run although its operator may expect it to."""

@@ -16,7 +16,7 @@ from pychain.apps.version_loader import check_distinct
 from pychain.base.errors import ConfigError
 from pychain.daemon.apps.host import ChildHost
 from pychain.daemon.apps.published import PublishedApps
-from pychain.daemon.reporting.log import log_event
+from pychain.daemon.reporting.log import log_notice
 from pychain.p2p.membership.manifest_set import ManifestSet
 
 WATCH_INTERVAL_S = 0.5
@@ -54,7 +54,7 @@ class AppService:
 
     def start(self) -> list[RunningApp]:
         """Start following the chain. Returns the list of running applications, which later manifests change."""
-        applications = Applications(self._backend, self._hosts, log_event)
+        applications = Applications(self._backend, self._hosts, log_notice)
         self._stack.callback(applications.close)
         self._running = applications.running
         for app, host in zip(self._running, self._hosts, strict=True):

@@ -17,10 +17,11 @@ from pathlib import Path
 from pychain import native
 from pychain.api.meters import Meters
 from pychain.base.errors import PychainError
+from pychain.base.text import counted
 from pychain.chain.header import HEADER_BYTES, PREV_HASH
 from pychain.daemon.chain_files.format import RECORD_BYTES, ChainFileError, read_chain
 from pychain.daemon.chain_files.mending import Mender
-from pychain.daemon.chain_files.replaced import Replaced, counted, find_replaced
+from pychain.daemon.chain_files.replaced import Replaced, find_replaced
 from pychain.daemon.datadir import DataDirectory
 from pychain.daemon.engine.engine import Engine, disk_limits
 from pychain.daemon.interpreter import BATCH_TUNING

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from pychain.base.text import counted
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.ledger.entry import Entry
@@ -51,11 +52,6 @@ class Replaced:
             f"{text}. Two histories cannot be merged. If no other node follows the new one, you can return to the "
             f"earlier one: start the node and run `pychain rpc invalidateblock {self.by}`"
         )
-
-
-def counted(number: int, noun: str) -> str:
-    """Returns a number with its noun, such as "1 block" or "1,000 blocks"."""
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
 def find_replaced(chain: Queries, store: Store, old_tip: Entry) -> Replaced | None:

@@ -5,10 +5,12 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import re
 import socket
 import struct
 import sys
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 BACKLOG = 128
 """The listen backlog."""
@@ -21,18 +23,27 @@ _FLAGS_AT, _ADDRESS_AT = 16, 20
 """The offsets of their results in a `struct ifreq`."""
 _LOOPBACK, _RUNNING = 0x8, 0x40
 """The flags IFF_LOOPBACK and IFF_RUNNING."""
+_HOST_WITH_PORT = re.compile(r"(?:\[(.+)\]|([^:]*)):(\d+)")
 
 
-def bind_listeners(hosts: Sequence[str], port: int) -> list[socket.socket]:
+class Flags(NamedTuple):
+    """The flags of `pychain node` that set the host and the port of a listener."""
+
+    host: str
+    port: str
+
+
+def bind_listeners(hosts: Sequence[str], port: int, flags: Flags | None = None) -> list[socket.socket]:
     """Bind one listening socket per host, all on the same port. Port 0 picks a free one.
 
     `::` binds only IPv6. If there are other hosts too, it is skipped on a machine without IPv6. Raises OSError, with a
-    message for the operator in `strerror`, if the port is taken or a host is not local.
+    message for the operator in `strerror`, if the port is taken or a host is not local. With `flags`, the message
+    includes the remedy.
     """
     last = PORT_TRIES - 1 if port == 0 else 0
     for attempt in range(last + 1):
         try:
-            return _bind_each(hosts, port)
+            return _bind_each(hosts, port, flags)
         except OSError as error:
             if error.errno != errno.EADDRINUSE or attempt == last:
                 raise
@@ -80,14 +91,14 @@ def outward_host(every: str) -> str | None:
         return None
 
 
-def _bind_each(hosts: Sequence[str], port: int) -> list[socket.socket]:
+def _bind_each(hosts: Sequence[str], port: int, flags: Flags | None) -> list[socket.socket]:
     """Bind every host to the same port. If one fails, close the others and raise its OSError."""
     bound: list[socket.socket] = []
     try:
         for host in hosts:
             if host == _IPV6_ANY and len(hosts) > 1 and not _has_ipv6():
                 continue
-            bound.append(_bind(host, port))
+            bound.append(_bind(host, port, flags))
             # If port 0 was requested, the other hosts must use the port that the first one was given.
             port = bound[0].getsockname()[1]
     except OSError:
@@ -97,8 +108,11 @@ def _bind_each(hosts: Sequence[str], port: int) -> list[socket.socket]:
     return bound
 
 
-def _bind(host: str, port: int) -> socket.socket:
+def _bind(host: str, port: int, flags: Flags | None) -> socket.socket:
     """Returns a non-blocking listening socket. Raises OSError with a message for the operator."""
+    if flags is not None and (both := _HOST_WITH_PORT.fullmatch(host)):
+        remedy = f"{flags.host} {both[1] or both[2] or 'HOST'} {flags.port} {both[3]}"
+        raise OSError(errno.EINVAL, f"cannot listen on {host}: {flags.host} takes only a host. Use {remedy}")
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
         listener = socket.create_server((host, port), family=family, backlog=BACKLOG)
@@ -106,10 +120,21 @@ def _bind(host: str, port: int) -> socket.socket:
         code = error.errno if isinstance(error, OSError) else None
         where = f"[{host}]:{port}" if family == socket.AF_INET6 else f"{host}:{port}"
         why = os.strerror(code).lower() if code is not None and code > 0 else "this is not a host name or address"
-        hint = ". If that is another node, choose other ports (0 picks a free one)" if code == errno.EADDRINUSE else ""
+        hint = "" if flags is None else _suggest_remedy(code, flags)
         raise OSError(code or errno.EINVAL, f"cannot listen on {where}: {why}{hint}") from None
     listener.setblocking(False)
     return listener
+
+
+def _suggest_remedy(code: int | None, flags: Flags) -> str:
+    """Returns the sentence that follows the error `code` of a bind, with the flag that helps."""
+    if code == errno.EADDRINUSE:
+        return f". If that is another node, choose another port with {flags.port} (0 picks a free one)"
+    if code == errno.EACCES:
+        return f". Choose a port above 1023 with {flags.port}"
+    if code in (errno.EMFILE, errno.ENFILE):
+        return ""
+    return f". Give {flags.host} an address of this machine, such as 127.0.0.1, and set the port with {flags.port}"
 
 
 def _has_ipv6() -> bool:

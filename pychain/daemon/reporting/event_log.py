@@ -1,69 +1,36 @@
-"""Logs the node's events. Events that peers can trigger are rate-limited, so that peers cannot flood the log."""
+"""Passes the lines of a node's log to the logger `pychain.node`, and keeps the latest ones for the live view."""
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import time
-from collections.abc import Callable
-from typing import get_args
+from collections import deque
 
-from pychain.base.rate import Rate, TokenBucket
-from pychain.base.time import NS
-from pychain.daemon.reporting.log import log_event
-from pychain.node.events import BlockRefused, Event, PeerDown, PeerUp, Published, TransferAccepted, TransferDropped
+from pychain.api.hub import EventHub
+from pychain.daemon.reporting.log import log_line
+from pychain.node.log.lines import Line, Output
+from pychain.node.node import Node
 
-_log = logging.getLogger(__name__)
-
-PEER_LINE_RATE = Rate(tokens=1, period_ns=2 * NS, burst=100)
-"""30 lines a minute, with bursts of 100. Even a busy node's peers change less often."""
-_PEER_TRIGGERED = (PeerUp, PeerDown, BlockRefused)
-PUBLISHED_LINE_RATE = Rate(tokens=2, period_ns=NS, burst=100)
-"""Sub-protocols have their own limit, so that a busy one hides no line about peers."""
-_DEBUG_ONLY = (TransferAccepted, TransferDropped)
-
-
-def logged_kinds() -> list[type[Event]]:
-    """Returns the kinds of events to log. Those of transfers, thousands per second, appear only at the debug level."""
-    is_debugging = _log.isEnabledFor(logging.DEBUG)
-    return [kind for kind in get_args(Event) if is_debugging or kind not in _DEBUG_ONLY]
-
-
-class _LineLimit:
-    """The rate limit of one kind of line. `what` completes the words "lines ..." in its warning."""
-
-    def __init__(self, rate: Rate, what: str, mono_ns: int) -> None:
-        self._lines = TokenBucket(rate, mono_ns)
-        self._what = what
-        self._suppressed = 0
-
-    def allow(self, mono_ns: int) -> bool:
-        """Returns True if another line may be logged, after logging how many were suppressed before it."""
-        if not self._lines.take(1, mono_ns):
-            self._suppressed += 1
-            return False
-        if self._suppressed:
-            _log.warning("%d lines %s were suppressed by the rate limit", self._suppressed, self._what)
-            self._suppressed = 0
-        return True
+RECENT_LINES = 6
 
 
 class EventLog:
-    """Logs events, and reports how many lines the rate limit suppressed."""
+    """The log of a node on the running event loop. Create it before the node starts, and close it after the stop."""
 
-    def __init__(self, clock: Callable[[], int] = time.monotonic_ns, prefix: str = "") -> None:
-        """Create a log whose rate limit uses `clock`, which returns monotonic nanoseconds.
-
-        prefix: the text with which each line begins.
-        """
+    def __init__(self, node: Node, events: EventHub, prefix: str) -> None:
+        """prefix: the text with which each line begins."""
         self._prefix = prefix
-        self._clock = clock
-        self._about_peers = _LineLimit(PEER_LINE_RATE, "about peers and their blocks", clock())
-        self._published = _LineLimit(PUBLISHED_LINE_RATE, "of subprotocols", clock())
+        self.recent: deque[tuple[float, str]] = deque(maxlen=RECENT_LINES)
+        """The Unix time and the text of the latest lines above the debug level."""
+        output = Output(self._write, time.monotonic_ns, asyncio.get_running_loop().call_later)
+        self._log = node.open_log(output, is_debugging=logging.getLogger("pychain.node").isEnabledFor(logging.DEBUG))
+        events.listen(self._log.on_event, *self._log.kinds)
 
-    def log(self, event: Event) -> None:
-        """Log an event, unless a peer triggered it and the rate limit is exceeded."""
-        if isinstance(event, _PEER_TRIGGERED) and not self._about_peers.allow(self._clock()):
-            return
-        if isinstance(event, Published) and not self._published.allow(self._clock()):
-            return
-        log_event(event, self._prefix)
+    def close(self) -> None:
+        self._log.flush()
+
+    def _write(self, line: Line) -> None:
+        if line.level > logging.DEBUG:
+            self.recent.append((time.time(), line.text))
+        log_line(line, self._prefix)

@@ -12,11 +12,20 @@ from pychain.chain.address import encode_address
 from pychain.chain.spec import ChainSpec
 from pychain.daemon.datadir import Ready
 from pychain.daemon.settings import Settings
+from pychain.p2p.netaddress import NetAddress
 from pychain.system.layout import LOG_FILE
 from pychain.wallet.keys import DEV_KEY_COUNT, dev_key
 
 
-def startup_lines(ready: Ready, datadir: Path) -> Iterator[str]:
+def describe_listening(bound: tuple[NetAddress, ...]) -> str:
+    """Returns the addresses that are bound for peers, with the remedy if other machines cannot reach them."""
+    addresses = ", ".join([address.host_port for address in bound])
+    if all(address.is_loopback for address in bound):
+        return f"{addresses}, only this machine (for others: --listen 0.0.0.0)"
+    return addresses
+
+
+def startup_lines(ready: Ready, bound: tuple[NetAddress, ...], datadir: Path) -> Iterator[str]:
     """Yields the startup log lines, which list the node's addresses, data directory and log file."""
     yield f"node {ready.node_id} on '{ready.network}' is ready ({native.kernel})"
     yield f"explorer and API: {ready.api}/"
@@ -27,6 +36,8 @@ def startup_lines(ready: Ready, datadir: Path) -> Iterator[str]:
         if ready.api_tls_remote is not None:
             yield f"HTTPS from other machines: {ready.api_tls_remote}"
         yield f"SHA-256 fingerprint of the certificate: {ready.api_tls_fingerprint}"
+    if bound:
+        yield f"listening for peers on {describe_listening(bound)}"
     for address in ready.multiaddrs or ("nothing: this node accepts no connections",):
         yield f"peers connect to {address}"
     if ready.stratum is not None:

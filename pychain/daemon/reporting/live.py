@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import sys
 import time
-from collections import deque
+from collections.abc import Iterable
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -20,10 +19,9 @@ from pychain.base.time import NS
 from pychain.chain.hashes import hash_hex
 from pychain.chain.target import work_from_target
 from pychain.daemon.datadir import Ready
-from pychain.daemon.reporting.greeting import funded_accounts
-from pychain.daemon.reporting.log import describe
+from pychain.daemon.reporting.greeting import describe_listening, funded_accounts
 from pychain.mining.formatting import rate_text, wait_text
-from pychain.node.events import Event, NewTip
+from pychain.node.events import NewTip
 from pychain.node.queries import ChainTip
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.streams import write_without_blocking
@@ -32,7 +30,6 @@ from pychain.system.terminal.layout import Section, facts, title
 from pychain.system.terminal.screen import Screen
 
 PERIOD_S = 0.5
-RECENT_LINES = 6
 BRANCHES = 3
 MAX_DRAWN_BLOCKS = 200
 """The most blocks drawn per branch, which is more than fit on a line."""
@@ -51,25 +48,32 @@ class LiveView:
     ready: the node's addresses.
     log: the path of the log file.
     interval_s: the mean block interval if blocks are mined on a timer, else 0.
-    external: the configured external addresses, shown if no listening address can be dialled.
+    bound: the addresses on which the node listens for peers.
+    recent: the Unix time and the text of the log's latest lines, which the log keeps current.
     """
 
     def __init__(
-        self, context: Context, ready: Ready, log: Path, interval_s: float, external: tuple[NetAddress, ...] = ()
+        self,
+        context: Context,
+        ready: Ready,
+        log: Path,
+        interval_s: float,
+        bound: tuple[NetAddress, ...],
+        recent: Iterable[tuple[float, str]],
     ) -> None:
-        self._external = external
+        self._bound = bound
         self._context = context
         self._ready = ready
         self._log = log
         self._interval_s = interval_s
-        self._recent: deque[str] = deque(maxlen=RECENT_LINES)
+        self._recent = recent
         self._reorganisations = 0
         self._deepest = 0
         self._tips: list[ChainTip] = []
         self._tips_due = 0.0
         self._funded = funded_accounts(context.spec)
         self._task: asyncio.Task[None] | None = None
-        context.backend.listen(self._on_event)
+        context.backend.listen(self._count_reorganisation, NewTip)
 
     async def __aenter__(self) -> LiveView:
         self._screen = Screen(self.sections)
@@ -93,21 +97,17 @@ class LiveView:
             self._screen.draw()
             await asyncio.sleep(PERIOD_S)
 
-    def _on_event(self, event: Event) -> None:
-        """Update the reorganisation counters and the list of recent log lines from an event."""
-        if isinstance(event, NewTip) and event.disconnected:
+    def _count_reorganisation(self, tip: NewTip) -> None:
+        if tip.disconnected:
             self._reorganisations += 1
-            self._deepest = max(self._deepest, len(event.disconnected))
-        level, text, _ = describe(event)
-        if level >= logging.INFO:
-            moment = time.strftime("%H:%M:%S", time.localtime())
-            self._recent.append(f"{moment} {printable(text)}")
+            self._deepest = max(self._deepest, len(tip.disconnected))
 
     def sections(self, columns: int, rows: int) -> list[Section]:
         """Build the dashboard's sections for a terminal of this size."""
         spec = self._context.spec
         up = format_span(self._context.uptime_ns() // NS)
         funded = self._funded if rows >= TALL_ROWS else self._funded[:1]
+        recent = [f"{time.strftime('%H:%M:%S', time.localtime(at))} {printable(text)}" for at, text in self._recent]
         return [
             title(f"pychain · {spec.name} · up {up}", "Ctrl-C stops the node", columns),
             Section(0, facts(self._chain_rows())),
@@ -116,7 +116,7 @@ class LiveView:
             Section(1, facts(self._activity_rows())),
             Section(3, facts(self._address_rows())),
             Section(5, facts([(f"dev key {index}", address) for index, address, _ in funded])),
-            Section(4, Text("\n".join(self._recent), "dim")),
+            Section(4, Text("\n".join(recent), "dim")),
         ]
 
     def _address_rows(self) -> list[Fact]:
@@ -130,8 +130,9 @@ class LiveView:
         if machine.stratum is not None:
             miners = len(machine.stratum.sessions)
             places.append(("Stratum", f"{self._ready.stratum}, {miners} connected"))
-        listening = ", ".join(address.host_port for address in machine.addresses or self._external)
-        places.append(("listening", f"{listening} for peers" if listening else "off"))
+        places.append(("listening", describe_listening(self._bound) if self._bound else "off"))
+        if reachable := [each.host_port for each in machine.addresses if each not in self._bound]:
+            places.append(("address", ", ".join(reachable)))
         return [*places, ("log", str(self._log))]
 
     def _chain_rows(self) -> list[Fact]:

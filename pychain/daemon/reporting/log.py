@@ -29,6 +29,7 @@ from pychain.node.events import (
     TransferAccepted,
     TransferDropped,
 )
+from pychain.node.log.lines import Line, describe_notice
 from pychain.p2p.connections.peer import name_peer
 from pychain.system.files import open_internal
 from pychain.system.streams import NonBlockingWriter
@@ -155,10 +156,14 @@ def _is_at(stream: TextIO, path: str) -> bool:
         return False
 
 
-def log_event(event: Event, prefix: str = "") -> None:
-    """Log an event after `prefix`. Its fields are added for the JSON format."""
-    level, text, fields = describe(event)
-    _log.log(level, "%s", prefix + text, extra={"fields": {"event": type(event).__name__, **fields}})
+def log_line(line: Line, prefix: str = "") -> None:
+    """Log a line of the node after `prefix`. Its fields are added for the JSON format."""
+    # The text is escaped here too, because a program that embeds the node has its own formatters.
+    _log.log(line.level, "%s", prefix + printable(line.text), extra={"fields": {"event": line.event, **line.fields}})
+
+
+def log_notice(notice: Notice) -> None:
+    log_line(describe_notice(notice))
 
 
 def describe(event: Event) -> tuple[int, str, Fields]:

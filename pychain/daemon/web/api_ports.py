@@ -16,7 +16,7 @@ from msgspec import structs
 
 from pychain.daemon.datadir import Ready
 from pychain.daemon.libp2p import wildcard_to_loopback
-from pychain.daemon.net.listeners import bind_listeners, reachable_host
+from pychain.daemon.net.listeners import Flags, bind_listeners, reachable_host
 from pychain.daemon.settings import LOOPBACK, Settings
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.sockets import is_own_address
@@ -35,13 +35,13 @@ class ApiPorts:
     def __init__(self, settings: Settings, stack: AsyncExitStack) -> None:
         """Bind the ports, and register them to be closed with `stack`. Raises OSError or ConfigError on failure."""
         host, self._web = settings.options.api_host, settings.web
-        self.plain = _bind_with_loopback(host, settings.api_port, stack)
+        self.plain = _bind_with_loopback(host, settings.api_port, "--api-port", stack)
         self.tls: list[socket.socket] = []
         self.certificate: ServedCertificate | None = None
         if self._web.tls_port is not None:
             from pychain.daemon.web.tls import ServedCertificate  # slow to import, and few nodes have TLS
 
-            self.tls = _bind_with_loopback(host, self._web.tls_port, stack)
+            self.tls = _bind_with_loopback(host, self._web.tls_port, "--api-tls-port", stack)
             self.certificate = ServedCertificate(settings.datadir, self._web.tls_files, self._remote_tls_hosts)
 
     def _remote_tls_hosts(self) -> list[str]:
@@ -86,14 +86,14 @@ def local_host_port(listener: socket.socket) -> str:
     return wildcard_to_loopback(NetAddress.observed(*listener.getsockname()[:2])).host_port
 
 
-def _bind_with_loopback(host: str, port: int, stack: AsyncExitStack) -> list[socket.socket]:
+def _bind_with_loopback(host: str, port: int, port_flag: str, stack: AsyncExitStack) -> list[socket.socket]:
     """Bind a port on `host`, and on loopback too unless `host` includes it."""
     try:
-        first = stack.enter_context(bind_listeners([host], port)[0])
+        first = stack.enter_context(bind_listeners([host], port, Flags("--api-host", port_flag))[0])
     except OSError as error:
         if error.errno != errno.EADDRINUSE or host not in LOOPBACK:
             raise
-        cause = "A node with --api-host on another address takes its port on loopback too, so start that node last"
+        cause = "A node with --api-host on another address takes its port on loopback too"
         raise OSError(error.errno, f"{error.strerror}. {cause}") from None
     bound, port = first.getsockname()[:2]
     if ip_address(bound).is_unspecified or ip_address(bound).is_loopback:

@@ -105,8 +105,8 @@ class GossipBridge(Manager):
         self._blocks, self._txs = topics(ledger.tree.rulebook.spec.genesis_hash)
         self._links: dict[int, _Linked] = {}
         """The gossip link of each connection. One libp2p peer may have several connections."""
-        self._awaiting_verdict: dict[bytes, bytes] = {}
-        """The message id of each gossiped transaction that the mempool has not yet accepted or refused, by txid."""
+        self._awaiting_verdict: dict[bytes, tuple[bytes, int]] = {}
+        """The message id and the sender of each gossiped transaction that the mempool has yet to judge, by txid."""
         self._waiting: dict[bytes, tuple[str, bytes]] = {}
         """Messages to publish: topic and data, by message id."""
         self._timers: Timers[bytes] = Timers()
@@ -165,8 +165,10 @@ class GossipBridge(Manager):
         verdict: Verdict | None = Verdict.IGNORE
         if not self._ledger.is_behind():
             try:
-                is_block = arrived.topic == self._blocks
-                verdict = self._validate_block(peer, arrived, now) if is_block else self._submit_transaction(arrived)
+                if arrived.topic == self._blocks:
+                    verdict = self._validate_block(peer, arrived, now)
+                else:
+                    verdict = self._submit_transaction(peer, arrived)
             except DecodeError:
                 verdict = Verdict.REJECT
         if verdict is not None:
@@ -207,7 +209,7 @@ class GossipBridge(Manager):
         is_news = not entry.invalid and entry.height + MAX_FORWARD_DEPTH > self._tree.tip.height
         return Verdict.ACCEPT if is_news else Verdict.IGNORE
 
-    def _submit_transaction(self, arrived: Arrived) -> Verdict | None:
+    def _submit_transaction(self, peer: Peer, arrived: Arrived) -> Verdict | None:
         """Submit a gossiped transaction to the mempool.
 
         Returns the verdict, or None if the mempool must decide first.
@@ -219,12 +221,17 @@ class GossipBridge(Manager):
             return Verdict.ACCEPT
         if txid in self._awaiting_verdict or not self._ledger.transfers.select_unknown_txids((txid,)):
             return Verdict.IGNORE
-        self._awaiting_verdict[txid] = arrived.identifier
+        self._awaiting_verdict[txid] = (arrived.identifier, peer.peer_id)
         # The mempool gives no verdict on a transaction that it skips, so some entries are never removed otherwise.
         drop_oldest(self._awaiting_verdict, keep=MAX_AWAITING_VERDICT)
         # No peer is blamed for it, because gossip also passes through programs that validate nothing.
         self._ledger.transfers.submit((arrived.data,), peer=None)
         return None
+
+    def sender_of(self, txid: bytes) -> int | None:
+        """Returns the peer that has gossiped a transaction, until `on_outcomes` has seen the mempool's verdict."""
+        awaited = self._awaiting_verdict.get(txid)
+        return None if awaited is None else awaited[1]
 
     # --- to gossip
 
@@ -234,13 +241,13 @@ class GossipBridge(Manager):
             self._awaiting_verdict.clear()
             return
         for refusal in outcomes.refused:
-            identifier = self._awaiting_verdict.pop(refusal.txid, None)
-            if identifier is not None:
-                self._router.judge(identifier, Verdict.REJECT if refusal.is_offence else Verdict.IGNORE)
+            awaited = self._awaiting_verdict.pop(refusal.txid, None)
+            if awaited is not None:
+                self._router.judge(awaited[0], Verdict.REJECT if refusal.is_offence else Verdict.IGNORE)
         for candidate in outcomes.accepted:
-            identifier = self._awaiting_verdict.pop(candidate.transfer.txid, None)
-            if identifier is not None:
-                self._router.judge(identifier, Verdict.ACCEPT)
+            awaited = self._awaiting_verdict.pop(candidate.transfer.txid, None)
+            if awaited is not None:
+                self._router.judge(awaited[0], Verdict.ACCEPT)
             else:
                 delay_ns = LOCAL_DELAY_NS if candidate.is_local else TRANSACTION_DELAY_NS
                 self._publish_later(self._txs, candidate.transfer.raw, delay_ns, now)

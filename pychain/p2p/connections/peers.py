@@ -15,7 +15,7 @@ from pychain.p2p.connections.channel import Channel
 from pychain.p2p.connections.peer import Peer, Traffic
 from pychain.p2p.connections.streams import Dial, HangUp, Send
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.messages import STANDARD, Fields, GoodbyeCode
+from pychain.p2p.messages import STANDARD, Codec, Fields, GoodbyeCode
 
 MAX_UNSENT_FOR_GOODBYE = 64 * 1024
 """With more unsent bytes than this, a connection is closed without flushing.
@@ -33,6 +33,8 @@ class Peers:
         self.outbox = outbox
         self.codec = STANDARD
         """The codec of new connections."""
+        self.wrap_codec: Callable[[Codec, int], Codec] | None = None
+        """If set, this gives each new connection its own codec, from `codec` and the connection's number."""
         self._frame_limit = limits.frame_limit(max_block_bytes)
         self._unsent_limit = limits.unsent_limit(max_block_bytes)
         self.by_id: dict[int, Peer] = {}
@@ -61,7 +63,8 @@ class Peers:
     def add_peer(self, peer_id: int, endpoint: Endpoint, inbound: bool, channel: Channel, now: Now) -> Peer:
         """Create the `Peer` for a new connection, add it to the table and return it."""
         limit = self._frame_limit
-        peer = Peer(peer_id, endpoint, now, inbound=inbound, frame_limit=limit, channel=channel, codec=self.codec)
+        codec = self.codec if self.wrap_codec is None else self.wrap_codec(self.codec, peer_id)
+        peer = Peer(peer_id, endpoint, now, inbound=inbound, frame_limit=limit, channel=channel, codec=codec)
         self.by_id[peer_id] = peer
         return peer
 

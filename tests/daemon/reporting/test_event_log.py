@@ -1,52 +1,50 @@
-"""Peers cannot flood the log."""
+"""The logs of real nodes show who mined each block, and which way blocks and transfers went."""
 
 from __future__ import annotations
 
-import pytest
+import json
+from pathlib import Path
 
-from pychain.base.time import NS
-from pychain.daemon.reporting.event_log import EventLog, logged_kinds
-from pychain.node.events import Notice, PeerDown, Published, TransferAccepted, TransferDropped
+from pychain.chain.address import encode_address
+from pychain.client import BlockingClient
+from pychain.wallet import dev_key
+from tests.daemon.process import Daemon
 
-
-def test_flood_of_peer_events_logs_a_bounded_number_of_lines(caplog: pytest.LogCaptureFixture) -> None:
-    caplog.set_level("INFO", "pychain")
-    now = 0
-    log = EventLog(lambda: now)
-    for number in range(60_000):  # a thousand a second for a minute
-        now += NS // 1000
-        log.log(PeerDown(number, "/ip4/192.0.2.1/tcp/1", "timed out"))
-    log.log(Notice("info", "our own lines have no budget"))
-    lines = [record.getMessage() for record in caplog.records]
-    assert 100 < len(lines) < 200
-    assert lines[-1] == "our own lines have no budget"
-    suppressed = sum(int(line.split()[0]) for line in lines if "suppressed" in line)
-    assert 57_000 < suppressed < 60_000
+ADDRESS = encode_address("dpyc", dev_key(1).public_key)
 
 
-def test_flood_of_a_subprotocol_is_bounded_and_hides_no_line_about_peers(caplog: pytest.LogCaptureFixture) -> None:
-    caplog.set_level("INFO", "pychain")
-    log = EventLog(lambda: 0)
-    for _ in range(1_000):
-        log.log(Published("chat", b"1"))
-    log.log(PeerDown(1, "/ip4/192.0.2.1/tcp/1", "timed out"))
-    assert len(caplog.records) == 101
-    assert "timed out" in caplog.messages[-1]
+def test_logs_of_two_nodes_name_each_other_as_sources(tmp_path: Path) -> None:
+    with (
+        Daemon(tmp_path / "a", network="dev").wait_ready() as a,
+        Daemon(tmp_path / "b", network="dev", connect=[a.p2p], log_level="debug", log_format="json").wait_ready() as b,
+        BlockingClient.connect(datadir=str(b.datadir)) as client,
+    ):
+        a_address, b_address = a.p2p, b.p2p
+        a.wait_until(lambda: f"({b_address}) connected from" in a.log)
+        client.pay(dev_key(0), ADDRESS, 150_000_000)
+        a.wait_until(lambda: bool(a.rpc("getrawmempool")))
+        (txid,) = a.rpc("getrawmempool")
+        (mined,) = a.rpc("generatetoaddress", 1, ADDRESS)
+        b.wait_until(lambda: b.height == 1)
+        foreign = b.rpc("generateblock", ADDRESS, [], False)
+        a.rpc("submitblock", foreign["hex"])
+        last = a.rpc("generatetoaddress", 150, ADDRESS)[-1]
+        password = (b.datadir / ".cookie").read_text().partition(":")[2]
+        assert (a.stop(), b.stop()) == (0, 0)
 
+    assert f"listening for peers on {a_address}, only this machine (for others: --listen 0.0.0.0)" in a.log
+    assert f"transfer from peer 1 ({b_address}), 1.5 coins: {txid}" in a.log
+    assert f"new tip at height 1, mined here, 1 transfer: {mined}" in a.log
+    assert f"new tip at height 2, submitted here, 0 transfers: {foreign['hash']}" in a.log
+    assert f"mined here, 0 transfers: {last}" in a.log  # the stop writes a summary that is not due yet
+    assert " debug " not in a.log
 
-def test_slow_peer_events_are_all_logged(caplog: pytest.LogCaptureFixture) -> None:
-    caplog.set_level("INFO", "pychain")
-    now = 0
-    log = EventLog(lambda: now)
-    for number in range(500):
-        now += 2 * NS
-        log.log(PeerDown(number, "/ip4/192.0.2.1/tcp/1", "timed out"))
-    assert len(caplog.records) == 500
-
-
-def test_transfers_are_logged_only_at_the_debug_level(caplog: pytest.LogCaptureFixture) -> None:
-    caplog.set_level("DEBUG", "pychain")
-    when_debugging = set(logged_kinds())
-    caplog.set_level("INFO", "pychain")
-    assert when_debugging - set(logged_kinds()) == {TransferAccepted, TransferDropped}
-    assert {Notice, PeerDown} <= set(logged_kinds())
+    entries = [json.loads(line) for line in b.log.splitlines()]
+    for expected in (
+        {"event": "TransferAccepted", "txid": txid, "source": "submitted", "amount": 150_000_000},
+        {"event": "NewTip", "hash": mined, "source": "peer", "peer": 1, "peer_address": a_address, "transfers": 1},
+        {"event": "MessageSent", "type": "txs", "hash": txid, "peer_address": a_address},
+        {"event": "MessageReceived", "type": "hello", "level": "debug"},
+    ):
+        assert any(expected.items() <= entry.items() for entry in entries), expected
+    assert password not in b.log

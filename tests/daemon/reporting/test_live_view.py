@@ -18,7 +18,7 @@ from pychain.chain.spec import packaged_spec
 from pychain.daemon.backend import LoopSignal
 from pychain.daemon.datadir import Ready
 from pychain.daemon.reporting.live import LiveView
-from pychain.node.events import NewTip, Notice, PeerUp
+from pychain.node.events import NewTip
 from pychain.node.queries import ChainTip, SyncState
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.terminal.layout import fit_sections
@@ -74,8 +74,10 @@ def fake_context(hub: EventHub | None = None, **changes: Any) -> Any:
 READY = Ready(1, "1.0", "race", "", "", "", "http://127.0.0.1:8", "127.0.0.1:9")
 
 
-def make_view(parts: Any, interval_s: float = 0) -> LiveView:
-    return LiveView(parts, READY, Path("/data/node.log"), interval_s)
+def make_view(parts: Any, interval_s: float = 0, recent: tuple[str, ...] = ()) -> LiveView:
+    return LiveView(
+        parts, READY, Path("/data/node.log"), interval_s, parts.process.addresses, [(0, text) for text in recent]
+    )
 
 
 def render(view: LiveView, columns: int = 120, rows: int = 40) -> str:
@@ -103,7 +105,7 @@ def test_synced_node_shows_its_chain_peers_and_mining() -> None:
         HEADER.hash[::-1].hex(),
         "90 s old",
         "1 out, 2 in",
-        "127.0.0.1:7 for peers",
+        "127.0.0.1:7, only this machine (for others: --listen 0.0.0.0)",
         "http://127.0.0.1:8",
         "/data/node.log",
         "89 transfers, 4,567 bytes",
@@ -113,6 +115,14 @@ def test_synced_node_shows_its_chain_peers_and_mining() -> None:
     ):
         assert part in text
     assert "syncing" not in text
+
+
+def test_wildcard_is_shown_as_bound_and_with_the_address_for_other_machines() -> None:
+    context = fake_context(bound=(NetAddress("192.0.2.5", 7),))
+    text = render(LiveView(context, READY, Path("node.log"), 0, (NetAddress("0.0.0.0", 7),), ()))
+    assert "listening  0.0.0.0:7" in text
+    assert "192.0.2.5:7" in text
+    assert "only this machine" not in text
 
 
 def test_warnings_are_shown() -> None:
@@ -165,11 +175,9 @@ def test_ports_and_dev_accounts_are_shown_if_there_is_room() -> None:
 
 def test_reorganisations_are_counted_and_event_text_is_escaped() -> None:
     hub = EventHub(LoopSignal)
-    view = make_view(fake_context(hub))
+    view = make_view(fake_context(hub), recent=("/[bold]evil\x1b[2J/", "mind the gap"))
     hub.publish(NewTip(HEADER, 7, (b"a" * 32, b"b" * 32), (HEADER.hash,)))
     hub.publish(NewTip(HEADER, 8, (b"a" * 32,), (HEADER.hash,)))
-    hub.publish(PeerUp(1, "/ip4/192.0.2.1/tcp/1", True, "/[bold]evil\x1b[2J/"))
-    hub.publish(Notice("warning", "mind the gap"))
     text = render(view)
     assert "2, the deepest of 2 blocks" in text
     assert r"/[bold]evil\x1b[2J/" in text

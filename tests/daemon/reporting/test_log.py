@@ -1,4 +1,4 @@
-"""The log has a line for every event, stays intact whatever text peers send, and rotates its files."""
+"""The log stays intact whatever text peers send, and rotates its files."""
 
 from __future__ import annotations
 
@@ -7,64 +7,29 @@ import logging
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import get_args
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain.base.text import printable
-from pychain.chain.header import new_header
-from pychain.chain.transaction import new_transfer, transfer_body
 from pychain.daemon.reporting import log as log_module
 from pychain.daemon.reporting.log import (
     JsonFormatter,
     LogFormat,
     TextFormatter,
     close_log,
-    describe,
-    log_event,
+    log_line,
+    log_notice,
     reopen_log,
     set_up_log,
 )
 from pychain.node.events import (
-    BlockRefused,
-    Event,
-    NewTip,
     Notice,
-    PeerDown,
     PeerUp,
-    Published,
-    TransferAccepted,
-    TransferDropped,
 )
-
-HEADER = new_header(1, bytes(32), bytes(32), 1_700_000_000, 0x207FFFFF, 0)
-HASH = bytes(range(32))
-HASH_HEX = HASH[::-1].hex()
-TRANSFER = new_transfer(transfer_body(HASH, 0, HASH, 1, 2, b""), bytes(64))
-EVENTS: list[tuple[Event, str, str]] = [
-    (NewTip(HEADER, 7, (), (HEADER.hash,)), "info", f"new tip at height 7: {HEADER.hash[::-1].hex()}"),
-    (NewTip(HEADER, 7, (), (HASH, HEADER.hash)), "info", f"new tip at height 7 (2 blocks): {HEADER.hash[::-1].hex()}"),
-    (
-        NewTip(HEADER, 7, (HASH,), (HASH, HEADER.hash)),
-        "info",
-        f"reorganised to height 7, 1 blocks disconnected, 2 connected: {HEADER.hash[::-1].hex()}",
-    ),
-    (BlockRefused(HASH, "high-hash", "too high"), "warning", f"block {HASH_HEX} refused: high-hash (too high)"),
-    (TransferAccepted(TRANSFER), "debug", f"transfer {TRANSFER.txid[::-1].hex()} accepted"),
-    (TransferDropped(TRANSFER, "expired"), "debug", f"transfer {TRANSFER.txid[::-1].hex()} dropped: expired"),
-    (PeerUp(3, "/ip4/192.0.2.1/tcp/1", True, "/x:1/"), "info", "peer 3 connected from /ip4/192.0.2.1/tcp/1, /x:1/"),
-    (PeerUp(3, "/ip4/192.0.2.1/tcp/1", False, "/x:1/"), "info", "peer 3 connected to /ip4/192.0.2.1/tcp/1, /x:1/"),
-    (
-        PeerDown(3, "/ip4/192.0.2.1/tcp/1", "timed out"),
-        "info",
-        "peer 3 at /ip4/192.0.2.1/tcp/1 disconnected: timed out",
-    ),
-    (Published("chat", b'"hi"'), "info", 'chat: "hi"'),
-    (Published("chat", b"1" * 501), "info", f"chat: {'1' * 500}..."),
-    (Notice("warning", "mind the gap"), "warning", "mind the gap"),
-]
+from pychain.node.log.lines import Line, describe_peer_up
+from pychain.node.log.sources import Source
 
 
 @pytest.fixture
@@ -76,21 +41,9 @@ def log_file(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Path]:
     close_log(handler)
 
 
-@pytest.mark.parametrize(("event", "level", "line"), EVENTS)
-def test_event_has_the_expected_level_and_text(event: Event, level: str, line: str) -> None:
-    number, text, fields = describe(event)
-    assert logging.getLevelName(number).lower() == level
-    assert text == line
-    json.dumps(fields)
-
-
-def test_every_kind_of_event_is_described() -> None:
-    assert {type(event) for event, _, _ in EVENTS} == set(get_args(Event))
-
-
 @pytest.mark.parametrize("log_file", ["text"], indirect=True)
 def test_text_lines_have_utc_time_level_and_message(log_file: Path) -> None:
-    log_event(Notice("warning", "mind the gap"))
+    log_notice(Notice("warning", "mind the gap"))
     line = log_file.read_text().splitlines()[-1]
     timestamp, level, text = line.split(maxsplit=2)
     assert timestamp.endswith("Z")
@@ -98,27 +51,17 @@ def test_text_lines_have_utc_time_level_and_message(log_file: Path) -> None:
     assert (level, text) == ("warning", "mind the gap")
 
 
-@pytest.mark.parametrize("log_file", ["text"], indirect=True)
-def test_transfer_events_are_logged_only_at_debug_level(log_file: Path) -> None:
-    log_event(TransferAccepted(TRANSFER))
-    logging.getLogger("pychain").setLevel(logging.INFO)
-    log_event(TransferDropped(TRANSFER, "expired"))
-    assert [line.split()[-1] for line in log_file.read_text().splitlines()] == ["accepted"]
-
-
 @pytest.mark.parametrize("log_file", ["json"], indirect=True)
 def test_json_lines_carry_the_fields(log_file: Path) -> None:
-    log_event(EVENTS[0][0])
+    log_line(Line(logging.INFO, "NewTip", "a new tip", {"height": 7}))
     entry = json.loads(log_file.read_text().splitlines()[-1])
-    assert entry["event"] == "NewTip"
-    assert (entry["height"], entry["level"], entry["disconnected"]) == (7, "info", 0)
-    assert entry["message"] == EVENTS[0][2]
+    assert (entry["event"], entry["level"], entry["message"], entry["height"]) == ("NewTip", "info", "a new tip", 7)
 
 
 @pytest.mark.parametrize("log_file", ["text", "json"], indirect=True)
 def test_peer_cannot_forge_log_lines_or_send_terminal_escapes(log_file: Path) -> None:
     agent = "/evil/\n2026-11-20T12:00:00.000Z error all is lost\x1b[2J\r\u202e\x85\u2028"
-    log_event(PeerUp(1, "/ip4/192.0.2.1/tcp/1", True, agent))
+    log_line(describe_peer_up(PeerUp(1, "/ip4/192.0.2.1/tcp/1", True, agent), Source("peer", 1)))
     content = log_file.read_text(encoding="utf-8")
     assert len(content.splitlines()) == 1
     message = json.loads(content)["message"] if content.startswith("{") else content.rstrip("\n")
@@ -166,7 +109,7 @@ def test_libraries_are_logged_only_from_warning_level(log_file: Path) -> None:
 
 def test_log_goes_to_standard_error_without_a_file(capsys: pytest.CaptureFixture[str]) -> None:
     handler = set_up_log("info", "text")
-    log_event(Notice("info", "hello"))
+    log_notice(Notice("info", "hello"))
     close_log(handler)
     out, err = capsys.readouterr()
     assert out == ""
@@ -176,18 +119,18 @@ def test_log_goes_to_standard_error_without_a_file(capsys: pytest.CaptureFixture
 
 @pytest.mark.parametrize("log_file", ["text"], indirect=True)
 def test_moved_or_deleted_log_file_is_recreated(log_file: Path) -> None:
-    log_event(Notice("info", "one"))
+    log_notice(Notice("info", "one"))
     moved = log_file.rename(log_file.with_name("moved"))
-    log_event(Notice("info", "two"))
+    log_notice(Notice("info", "two"))
     assert (moved.read_text()[-4:], log_file.read_text()[-4:]) == ("one\n", "two\n")
     log_file.unlink()
     reopen_log()
     assert log_file.read_text() == ""
     log_file.unlink()
     log_file.mkdir()  # if no file can be opened, the old one stays in use
-    log_event(Notice("info", "three"))
+    log_notice(Notice("info", "three"))
     log_file.rmdir()
-    log_event(Notice("info", "four"))
+    log_notice(Notice("info", "four"))
     assert log_file.read_text().endswith("four\n")
 
 
@@ -195,7 +138,7 @@ def test_log_file_is_rotated_at_its_size_limit(tmp_path: Path, monkeypatch: pyte
     monkeypatch.setattr(log_module, "LOG_FILE_BYTES", 2000)
     handler = set_up_log("info", "text", tmp_path / "node.log")
     for number in range(200):
-        log_event(Notice("info", f"line {number}"))
+        log_notice(Notice("info", f"line {number}"))
     close_log(handler)
     names = sorted(path.name for path in tmp_path.iterdir())
     assert names == ["node.log", "node.log.1", "node.log.2", "node.log.3"]
