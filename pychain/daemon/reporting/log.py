@@ -1,4 +1,4 @@
-"""Logging: the text and JSON formats, the log file, and the message for each of the node's events.
+"""Logging: the text and JSON formats, the log file, and a rate limit for every line.
 
 Unprintable characters are escaped, so text from a peer (its agent or goodbye reason) cannot forge a log line or control
 a terminal.
@@ -11,12 +11,15 @@ import logging.handlers
 import os
 import sys
 import time
+from collections import Counter
 from contextlib import nullcontext, suppress
 from io import TextIOWrapper
 from pathlib import Path
 from typing import Literal, TextIO, cast
 
-from pychain.base.text import printable
+from pychain.base.rate import Rate, TokenBucket
+from pychain.base.text import counted, printable
+from pychain.base.time import NS
 from pychain.chain.hashes import hash_hex
 from pychain.node.events import (
     BlockRefused,
@@ -40,6 +43,8 @@ Fields = dict[str, str | int | bool]
 LOG_FILE_BYTES = 10_000_000
 LOG_FILES_KEPT = 3
 """The number of rotated log files that are kept, which limits the log to 40 MB in total."""
+STATEMENT_RATE = Rate(tokens=1, period_ns=NS, burst=1_000)
+"""How often one logging statement may write. Only a flood reaches this."""
 
 MAX_PUBLISHED_TEXT = 500
 """The log shows this many characters of what a sub-protocol publishes."""
@@ -87,6 +92,32 @@ class JsonFormatter(_Formatter):
         return json.dumps(entry)  # only ASCII: unprintable characters are escaped, and decode to the original
 
 
+class _StatementLimit(logging.Filter):
+    """Limits the lines of each logging statement, except for records with the attribute `has_own_limit`.
+
+    Others can trigger many statements at will, for example by connecting to Stratum or paying a watched account.
+    """
+
+    def __init__(self, handler: logging.Handler) -> None:
+        super().__init__()
+        self._handler = handler
+        self._buckets: dict[tuple[str, int], TokenBucket] = {}
+        self._suppressed: Counter[tuple[str, int]] = Counter()
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        if hasattr(record, "has_own_limit"):
+            return True
+        with self._handler.lock or nullcontext():
+            statement, mono_ns = (record.pathname, record.lineno), time.monotonic_ns()
+            if not self._buckets.setdefault(statement, TokenBucket(STATEMENT_RATE, mono_ns)).take(1, mono_ns):
+                self._suppressed[statement] += 1
+                return False
+            if count := self._suppressed.pop(statement, 0):
+                text = f"the rate limit suppressed {counted(count, 'line')} like the next one"
+                self._handler.emit(logging.LogRecord(record.name, record.levelno, *statement, text, None, None))
+            return True
+
+
 class LogFile(logging.handlers.RotatingFileHandler):
     """A rotating log file that never follows a symlink, and starts anew if the current file is moved or deleted."""
 
@@ -126,6 +157,7 @@ def set_up_log(
             file, maxBytes=LOG_FILE_BYTES, backupCount=LOG_FILES_KEPT, encoding="utf-8", errors="backslashreplace"
         )
     handler.setFormatter(JsonFormatter() if log_format == "json" else TextFormatter())
+    handler.addFilter(_StatementLimit(handler))
     root = logging.getLogger()
     root.addHandler(handler)
     root.setLevel(logging.WARNING)
@@ -158,12 +190,15 @@ def _is_at(stream: TextIO, path: str) -> bool:
 
 def log_line(line: Line, prefix: str = "") -> None:
     """Log a line of the node after `prefix`. Its fields are added for the JSON format."""
+    extra = {"fields": {"event": line.event, **line.fields}, "has_own_limit": True}
     # The text is escaped here too, because a program that embeds the node has its own formatters.
-    _log.log(line.level, "%s", prefix + printable(line.text), extra={"fields": {"event": line.event, **line.fields}})
+    _log.log(line.level, "%s", prefix + printable(line.text), extra=extra)
 
 
 def log_notice(notice: Notice) -> None:
-    log_line(describe_notice(notice))
+    """Log a notice that does not come from the node, such as an application's."""
+    line = describe_notice(notice)
+    _log.log(line.level, "%s", printable(line.text), extra={"fields": {"event": line.event}})
 
 
 def describe(event: Event) -> tuple[int, str, Fields]:

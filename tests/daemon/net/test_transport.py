@@ -14,7 +14,7 @@ import pytest
 from pychain.daemon.net import connection as connection_module
 from pychain.daemon.net import dial as dial_module
 from pychain.daemon.net import transport as transport_module
-from pychain.daemon.net.listeners import bind_listeners
+from pychain.daemon.net.listeners import Flags, bind_listeners
 from pychain.daemon.net.transport import Transport
 from pychain.node.inputs import BytesDrained, BytesReceived, DialFailed, PeerClosed, PeerOpened
 from pychain.p2p.endpoint import Endpoint
@@ -436,6 +436,19 @@ def test_wildcard_listeners_include_ipv6_if_available() -> None:
             pass
     for listener in listeners:
         listener.close()
+
+
+@pytest.mark.parametrize(
+    ("host", "remedy"),
+    [
+        ("127.0.0.1:7001", "Use --listen 127.0.0.1 --p2p-port 7001"),
+        ("[::1]:7001", "Use --listen ::1 --p2p-port 7001"),
+        ("192.0.2.1", "Give --listen an address of this machine"),
+    ],
+)
+def test_unusable_host_names_the_flags_that_help(host: str, remedy: str) -> None:
+    with pytest.raises(OSError, match=remedy):
+        bind_listeners([host], 0, Flags("--listen", "--p2p-port"))
 
 
 def test_port_in_use_gives_a_clear_error() -> None:

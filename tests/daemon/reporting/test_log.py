@@ -143,3 +143,22 @@ def test_log_file_is_rotated_at_its_size_limit(tmp_path: Path, monkeypatch: pyte
     names = sorted(path.name for path in tmp_path.iterdir())
     assert names == ["node.log", "node.log.1", "node.log.2", "node.log.3"]
     assert all(path.stat().st_size <= 2000 for path in tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("log_file", ["text"], indirect=True)
+def test_no_statement_can_flood_the_log(log_file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    now_ns = 0
+    monkeypatch.setattr(log_module.time, "monotonic_ns", lambda: now_ns)
+    monkeypatch.setattr(log_module, "STATEMENT_RATE", log_module.STATEMENT_RATE._replace(burst=2))
+    for number in range(50):
+        log_notice(Notice("info", f"flood {number}"))
+    logging.getLogger("pychain").info("another statement")
+    now_ns += log_module.STATEMENT_RATE.period_ns
+    log_notice(Notice("info", "later"))
+    assert [line.split(maxsplit=2)[2] for line in log_file.read_text().splitlines()] == [
+        "flood 0",
+        "flood 1",
+        "another statement",
+        "the rate limit suppressed 48 lines like the next one",
+        "later",
+    ]
