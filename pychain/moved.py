@@ -29,6 +29,7 @@ MOVED = MappingProxyType(
         "api.methods.submissions": "api.submissions",
         "api.openapi": "api.reference.openapi",
         "api.openrpc": "api.reference.json_schemas",
+        "api.privacy": "base.warnings",
         "api.projection": "api.services.projection",
         "api.proposal": "api.services.proposal",
         "api.records": "api.services.records",

@@ -84,7 +84,6 @@ class ServerProcess(Protocol):
     started_ns: the monotonic time at which the node started.
     stratum: the Stratum server, or None if it is off.
     meters: histograms of how long the node's work takes.
-    warnings: problems of the process or its host that the operator should fix, one line each.
     """
 
     @property
@@ -114,9 +113,6 @@ class ServerProcess(Protocol):
 
     @property
     def meters(self) -> Meters: ...
-
-    @property
-    def warnings(self) -> tuple[str, ...]: ...
 
     @property
     def refused_connections(self) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from pychain.api.backend import Backend
@@ -23,8 +23,10 @@ from pychain.api.services.projection import Projection
 from pychain.api.services.records import Records
 from pychain.api.services.richest import RichestAccounts
 from pychain.api.services.search import AbbreviationSearch
+from pychain.api.services.verify import ChainVerifier
 from pychain.api.services.waiting_transfers import WaitingTransfers
 from pychain.api.views.stratum import StratumInfo, stratum_info
+from pychain.base.warnings import NodeWarning, WarningBoard
 from pychain.native.second_opinion import CoreFaults
 
 if TYPE_CHECKING:
@@ -38,7 +40,8 @@ RUN_ID_BYTES = 4
 class Context:
     """The API's state for one node. It is the first argument of every JSON-RPC method and REST resource."""
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: Backend, warning_board: WarningBoard | None = None) -> None:
+        """`warning_board` has the warnings of the process, if there are any. The API adds its own sources."""
         self.backend = backend
         self.queries = backend.queries
         self.spec = backend.queries.spec
@@ -64,14 +67,18 @@ class Context:
         self.names = Names(backend.queries)
         self.block_index = BlockIndex(backend)
         self.automine = Automine(backend)
-        self._core_faults = CoreFaults()
-        self._waiting_transfers = WaitingTransfers(backend)
+        self.verifier = ChainVerifier(backend)
         self.apps: Sequence[RunningApp] = ()
         """The node's applications. The runtime sets them before it serves the API."""
-        self.app_warnings: Callable[[], list[str]] = list
-        """Returns the warnings about published applications that the node does not run."""
-        self.certificate_warnings: Callable[[], list[str]] = list
-        """Returns the warnings about the certificate of the HTTPS port, which can expire while the node runs."""
+        self.warning_board = warning_board or WarningBoard()
+        """The sources of all warnings except the node's own."""
+        self.warning_board.add(
+            CoreFaults().warnings,
+            lambda: instamine_warnings(self.queries, self.clock.now().wall_s),
+            WaitingTransfers(backend).warnings,
+            self.verifier.warnings,
+            lambda: [warning for app in self.apps for warning in app.warnings()],
+        )
         self.serves_web = False
         """True if browsers may log in and send. The runtime sets it, and `serves_site` if it has a site for them."""
         self.serves_site = False
@@ -84,19 +91,13 @@ class Context:
         """Returns the nanoseconds since the node started."""
         return self.clock.mono_ns() - self.process.started_ns
 
+    def coded_warnings(self) -> list[NodeWarning]:
+        """Returns the current warnings of the node and of its process."""
+        return [*self.queries.coded_warnings(), *self.warning_board.current()]
+
     def warnings(self) -> list[str]:
-        """Returns the current warnings for the operator, one line each. The API and the live view show them."""
-        too_fast = instamine_warnings(self.queries, self.clock.now().wall_s)
-        return [
-            *self.queries.warnings(),
-            *self._core_faults.warnings(),
-            *too_fast,
-            *self._waiting_transfers.warnings(),
-            *self.process.warnings,
-            *[line for app in self.apps for line in app.warnings()],
-            *self.app_warnings(),
-            *self.certificate_warnings(),
-        ]
+        """Returns the texts of the current warnings, for the operator."""
+        return [each.text for each in self.coded_warnings()]
 
     def stratum_info(self) -> StratumInfo:
         """Returns a snapshot of the Stratum miners and their shares. It is empty if the server is off."""

@@ -49,7 +49,8 @@ class History:
         self._warn = warn
         self._discarded: Discarded | None = None
         self._previous: PreviousList | None = None
-        self._is_previous_settled = False
+        self.is_previous_settled = False
+        """Whether the application has reached the last block of the previous list, and was compared with it."""
         self.change: str | None = None
         """The warning if the rebuild has given another digest than the discarded tables had, and otherwise None."""
 
@@ -69,8 +70,8 @@ class History:
             if not is_equal:
                 self.change = _OTHER_FILES if discarded.has_new_files else _OTHER_RUNTIME
                 self._warn(self.change)
-        if previous is not None and not self._is_previous_settled and height >= previous.heads[0].height:
-            self._is_previous_settled = True
+        if previous is not None and not self.is_previous_settled and height >= previous.heads[0].height:
+            self.is_previous_settled = True
             # Otherwise an earlier run has passed these blocks long ago, and its verdict stands.
             if previous.heads[0].height >= first_known_height:
                 previous.settle(is_back=bool(self._compare(previous.heads, height)))
@@ -80,7 +81,7 @@ class History:
     def previous_path(self, *, is_stalled: bool) -> str | None:
         """Returns the directory of the previous list if its results are gone, or a stall keeps them from returning."""
         previous = self._previous
-        if previous is None or not (previous.has_other_results or (is_stalled and not self._is_previous_settled)):
+        if previous is None or not (previous.has_other_results or (is_stalled and not self.is_previous_settled)):
             return None
         return previous.locate()
 

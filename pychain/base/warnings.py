@@ -2,7 +2,7 @@
 
 The part that knows a condition owns its code, and has a method `warnings` that describes the present state. It does
 not log. A `WarningBoard` lists these methods, and the log and the API read it. The node's board, for its chain and its
-peers, is in `node/assembly.py`.
+peers, is in `node/assembly.py`. The board for the process around the node is `Context.warning_board` in the API.
 """
 
 from __future__ import annotations
@@ -28,8 +28,12 @@ class WarningCode(StrEnum):
     NEEDS_UPDATE = "needs-update"
     # mining
     MINING_WAITS = "mining-waits"
+    TRANSFERS_WAITING = "transfers-waiting"
+    BLOCKS_TOO_FAST = "blocks-too-fast"
     # peers
     NO_PEERS = "no-peers"
+    PEER_UNREACHABLE = "peer-unreachable"
+    SHARED_IDENTITY = "shared-identity"
     CLOCK = "clock"
     BLOCKS_TOO_NEW = "blocks-too-new"
     OLD_PEERS = "old-peers"
@@ -38,11 +42,24 @@ class WarningCode(StrEnum):
     MEMBERSHIP_REFUSED = "membership-refused"
     MANIFEST = "manifest"
     SPEC_AWAITS_RESTART = "spec-awaits-restart"
+    SPEC_UNUSED = "spec-unused"
+    OPEN_ACCESS = "open-access"
     # damage
+    DAMAGED_STATE = "damaged-state"
     DAMAGED_BLOCK = "damaged-block"
     SUSPECT_BLOCK = "suspect-block"
     UNREADABLE_TABLE = "unreadable-table"
-    # plug-ins
+    # the process and its machine
+    CORE_MISSING = "core-missing"
+    CORE_FAULT = "core-fault"
+    DATA_DIRECTORY = "data-directory"
+    API_ADDRESS = "api-address"
+    CERTIFICATE = "certificate"
+    # applications and plug-ins
+    APP_STALLED = "app-stalled"
+    APP_NOT_LOADED = "app-not-loaded"
+    APP_HISTORY = "app-history"
+    APP_DIFFERS = "app-differs"
     SUBPROTOCOL = "subprotocol"
 
 
@@ -62,6 +79,11 @@ class NodeWarning(Struct, frozen=True):
     log_text: str | None = None
     key: object = None
     is_logged: bool = False
+
+
+def warn_privately(code: WarningCode, template: str, private: object, *, is_logged: bool = False) -> NodeWarning:
+    """Returns a warning with `private` in place of the template's `{}`. The public text has `HIDDEN` there."""
+    return NodeWarning(code, template.format(private), template.format(HIDDEN), is_logged=is_logged)
 
 
 WarningSource = Callable[[], Iterable[NodeWarning]]

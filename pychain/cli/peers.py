@@ -5,9 +5,12 @@ from __future__ import annotations
 import click
 import msgspec
 
+from pychain.base.text import escape_controls
 from pychain.cli.arguments import to_host
 from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.node_warnings import read_health
 from pychain.cli.output import format_local_time, format_table_time, print_json, print_result, print_table
+from pychain.client.results import Peer
 
 
 @click.group("peers")
@@ -26,7 +29,7 @@ def command() -> None:
 @common_options
 @pass_context
 def list_(context: Context) -> None:
-    """List all connections.
+    """List all connections, and the named peers that cannot be reached.
 
     \b
         pychain peers list
@@ -35,9 +38,18 @@ def list_(context: Context) -> None:
         print_json(context.query_node(lambda node: node.call("getpeerinfo")))
         return
     peers = context.query_node(lambda node: node.peers())
-    if not peers:
+    failures = context.query_node(read_health).peer_failures
+    if peers:
+        _show_connections(peers)
+    elif failures:
+        click.echo("No connections.")
+    else:
         click.echo(context.add_options_to_hints("No connections; `pychain peers add HOST:PORT` makes one."))
-        return
+    for line in failures:
+        click.echo(f"! {escape_controls(line)}")
+
+
+def _show_connections(peers: list[Peer]) -> None:
     rows = [
         [
             peer.id,
@@ -78,9 +90,8 @@ def add(context: Context, address: str, once: bool) -> None:
     The address may lead through a relay: /ip4/192.0.2.7/tcp/4001/p2p/RELAY/p2p-circuit/p2p/NODE.
     """
     context.query_node(lambda node: node.call("addnode", address, "onetry" if once else "add"))
-    print_result(
-        context, {"added": address}, f"{address} is being dialled; `pychain peers list` shows it once it answers"
-    )
+    where = "`pychain logs`" if once else "`pychain peers list`"
+    print_result(context, {"added": address}, f"{address} is being dialled; {where} shows the result")
 
 
 @command.command()

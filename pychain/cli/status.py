@@ -7,9 +7,11 @@ from pathlib import Path
 from typing import Any
 
 import click
+import msgspec
 
 from pychain.base.text import format_age, format_hash_rate, format_offset, format_span
 from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.node_warnings import ChainHealth, read_health
 from pychain.cli.output import print_facts, print_json
 from pychain.client import Client
 from pychain.client.endpoint import remote_url_of, serves_web, tls_of
@@ -38,17 +40,16 @@ def command(context: Context) -> None:
         pychain status --json
     """
 
-    async def ask(node: Client) -> tuple[ChainInfo, Connections, MiningInfo, MempoolInfo]:
-        return await node.chain_info(), await node.connections(), await node.mining_info(), await node.mempool_info()
+    async def ask(node: Client) -> tuple[ChainHealth, Connections, MiningInfo, MempoolInfo]:
+        return await read_health(node), await node.connections(), await node.mining_info(), await node.mempool_info()
 
     chain, network, mining, mempool = context.query_node(ask)
-    warnings = "; ".join(filter(None, [context.outdated_node_warning(), chain.warnings]))
+    warnings = [line for line in (context.outdated_node_warning(), *chain.warning_lines) if line]
     explorer, remote = context.endpoint().url, remote_url_of(context.datadir)
     if context.json:
         facts = _status_json(chain, network, mining, mempool)
-        print_json(
-            facts | {"warnings": warnings, "explorer": explorer, "remote": remote, "datadir": str(context.datadir)}
-        )
+        facts |= {"warnings": "; ".join(warnings), "coded_warnings": msgspec.to_builtins(chain.coded_warnings)}
+        print_json(facts | {"explorer": explorer, "remote": remote, "datadir": str(context.datadir)})
     else:
         if serves_web(context.datadir) and (tls := tls_of(context.datadir)) is not None:
             remote = tls.remote_url  # A card does not work on the plain port.
@@ -56,13 +57,13 @@ def command(context: Context) -> None:
             [
                 ("network", chain.chain),
                 ("height", f"{chain.blocks:,}, last block {_describe_age(int(time.time()) - chain.time)}"),
-                ("sync", describe_sync(chain)),
+                ("sync", describe_sync(chain, has_peers=network.connections > 0)),
                 ("peers", f"{network.connections_out} out, {network.connections_in} in"),
                 ("mining", _describe_mining(mining, network)),
                 ("mempool", f"{mempool.size:,} transfers, {mempool.bytes:,} bytes"),
                 ("explorer", explorer if remote is None else f"{explorer}, from other machines {remote}"),
                 *([("backup", _describe_backup(context.datadir))] if holds_network_key(context.datadir) else []),
-                ("warnings", warnings or "none"),
+                *[("" if index else "warnings", line) for index, line in enumerate(warnings or ["none"])],
             ]
         )
 
@@ -78,12 +79,11 @@ def _describe_age(age_s: int) -> str:
     return f"{format_span(max(0, age_s))} ago"
 
 
-def describe_sync(chain: ChainInfo) -> str:
+def describe_sync(chain: ChainHealth, *, has_peers: bool) -> str:
     """Returns the sync progress as text. After the initial sync it is "done", unless the node has a problem."""
     if not chain.initialblockdownload:
-        if chain.sync_problem is None:
-            return "done"
-        return f"{_PROBLEMS.get(chain.sync_problem, 'in doubt')}; see the warnings"
+        problem = chain.sync_problem or ("no-peers" if chain.peer_failures and not has_peers else None)
+        return "done" if problem is None else f"{_PROBLEMS.get(problem, 'in doubt')}; see the warnings"
     left = "" if chain.secondsleft is None else f", {format_span(chain.secondsleft)} left"
     return f"{chain.verificationprogress:.2%}, block {chain.blocks:,} of {chain.headers:,}{left}"
 

@@ -72,16 +72,10 @@ class DaemonProcess(Struct, frozen=True):
     meters: Meters
     transport: Transport
     stop: Callable[[], None]
-    start_warnings: tuple[str, ...]
-    current_warnings: Callable[[], list[str]]
     prune_height: Callable[[], int | None]
     block_file_bytes: Callable[[], int]
     prune: Callable[[int], Coroutine[Any, Any, None]]
     invited: Callable[[], list[str]]
-
-    @property
-    def warnings(self) -> tuple[str, ...]:
-        return (*self.start_warnings, *self.current_warnings())
 
     @property
     def addresses(self) -> tuple[NetAddress, ...]:

@@ -10,6 +10,7 @@ from pathlib import Path
 from pychain.api.hub import EventHub
 from pychain.base.errors import ConfigError
 from pychain.base.networks import MAX_SPEC_BYTES
+from pychain.base.warnings import NodeWarning, WarningCode, warn_privately
 from pychain.chain.spec import parse_spec
 from pychain.daemon.closed import is_closed
 from pychain.daemon.closed.files import Member, read_manifest, read_membership
@@ -79,29 +80,30 @@ def with_previous_spec(settings: Settings) -> Settings | None:
     return replace(settings, spec=parse_spec(text), spec_text=text)
 
 
-def start_warnings(settings: Settings) -> list[str]:
+def start_warnings(settings: Settings) -> list[NodeWarning]:
     """Returns warnings about a spec that is not used, and about an API or Stratum server that non-members can reach."""
-    options, file, lines = settings.options, settings.spec_file, []
+    options, file, warnings = settings.options, settings.spec_file, []
     published = read_manifest(settings.datadir).spec_text
     if published != settings.spec_text:
-        lines.append(_explain_unused(published))
+        warnings.append(NodeWarning(WarningCode.SPEC_UNUSED, _explain_unused(published)))
     elif file is not None and _read_spec(file) != settings.spec_text:
-        line = f"{file} differs from the chain spec in this closed network's manifest, which is used instead"
+        text = "{} differs from the chain spec in this closed network's manifest, which is used instead"
         # The directory's own copy is about to be replaced, so that warning must not outlast the start.
         if file.absolute() == settings.datadir / SPEC_FILE:
-            _log.warning("%s and replaces it", line)
+            _log.warning("%s and replaces it", text.format(file))
         else:
-            lines.append(f"{line}. The administrator changes it with `pychain network publish`")
+            text += ". The administrator changes it with `pychain network publish`"
+            warnings.append(warn_privately(WarningCode.SPEC_UNUSED, text, file))
     if (options.api_allowed_hosts or options.api_trusted_proxies) and "api_open_reads" not in settings.given:
-        lines.append(
-            f"anyone who reaches this node through a proxy can read this closed network's chain. {_CHOOSE_READS}"
-        )
+        text = f"anyone who reaches this node through a proxy can read this closed network's chain. {_CHOOSE_READS}"
+        warnings.append(NodeWarning(WarningCode.OPEN_ACCESS, text))
     if options.stratum_port is not None and not is_loopback(options.stratum_host):
-        lines.append(
-            f"Stratum listens on {options.stratum_host} and does not check membership: anyone who reaches it can mine "
-            "on this closed network, and sees its latest block"
+        text = (
+            "Stratum listens on {} and does not check membership: anyone who reaches it can mine on this closed "
+            "network, and sees its latest block"
         )
-    return lines
+        warnings.append(warn_privately(WarningCode.OPEN_ACCESS, text, options.stratum_host))
+    return warnings
 
 
 def _explain_unused(published: str) -> str:

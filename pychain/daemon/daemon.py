@@ -27,6 +27,7 @@ from pychain.api.context import Context
 from pychain.api.hub import EventHub
 from pychain.api.meters import Meters
 from pychain.base.errors import MISSING_CORE_REMEDY, ConfigError, PychainError, format_os_error
+from pychain.base.warnings import NodeWarning, WarningBoard, WarningCode
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.daemon.backend import DaemonBackend, DaemonProcess, LoopSignal, prune_height_getter
@@ -47,6 +48,7 @@ from pychain.daemon.reporting.event_log import EventLog
 from pychain.daemon.reporting.greeting import banner, startup_lines
 from pychain.daemon.reporting.log import close_log, reopen_log, set_up_log
 from pychain.daemon.reporting.shared_identity import SharedIdentityWarning
+from pychain.daemon.reporting.warning_log import follow_warnings, log_new_warnings
 from pychain.daemon.rlimit import descriptor_limit, raise_descriptor_limit
 from pychain.daemon.settings import Settings, unknown_variables
 from pychain.daemon.stopping import CleanupStack
@@ -298,9 +300,9 @@ class Daemon:
         self._loop = asyncio.get_running_loop()
         self._controls = controls
         check_membership(settings)  # under the directory's lock, which keeps `pychain network close` out
-        warnings = _warnings(settings, directory)
-        for line in warnings:  # logged first, because one may explain why the store fails to open
-            _log.warning("%s", line)
+        start_warnings = _start_warnings(settings, directory)
+        board = WarningBoard(lambda: start_warnings)
+        log_new_warnings(board)  # first, because one may explain why the store fails to open
         identity = load_identity(directory.path, SystemEntropy())
         descriptors = descriptor_limit()
         self._max_api_connections = descriptors // API_SHARE
@@ -350,8 +352,6 @@ class Daemon:
             meters=meters,
             transport=self._transport,
             stop=controls.stop_wanted.set,
-            start_warnings=(*warnings, *engine.warnings),
-            current_warnings=lambda: [*self._api_ports.warnings(), *self._shared_identity.warnings()],
             invited=lambda: _invited(directory.path),
             prune_height=prune_height_getter(engine),
             block_file_bytes=BlockFiles(directory.path / BLOCKS_DIRECTORY).total_bytes,
@@ -359,7 +359,7 @@ class Daemon:
         )
         backend = DaemonBackend(engine, self._events, machine)
         stack.push_async_callback(backend.close)
-        self.context = Context(backend)
+        self.context = Context(backend, board)
 
     def _bind(self, hosts: tuple[str, ...], port: int, flags: Flags) -> list[socket.socket]:
         """Bind a listening socket on each host, and register it to be closed with the daemon."""
@@ -403,7 +403,8 @@ class Daemon:
         for damage in self._engine.store.damaged:
             self._driver.feed(BodyDamaged(damage.block_hash))
         if self._apps is not None:
-            self.context.apps, self.context.app_warnings = self._apps.start(), self._apps.warnings
+            self.context.apps = self._apps.start()
+        self._follow_warnings()
         await self._transport.serve(self._listeners)
         await self._start_discovery()
         cookie = os.urandom(COOKIE_BYTES).hex()
@@ -437,6 +438,14 @@ class Daemon:
 
             record_catch_up(self._directory.path, self._events)
 
+    def _follow_warnings(self) -> None:
+        """Add the daemon's sources of warnings to those of the API, and log each warning when it begins."""
+        board = self.context.warning_board
+        board.add(lambda: self._engine.warnings, self._api_ports.warnings, self._shared_identity.warnings)
+        board.add(*[part.warnings for part in (self._apps, self._api_ports.certificate) if part is not None])
+        log_new_warnings(board)
+        self._stack.callback(self.context.backend.spawn(follow_warnings(board)).cancel)
+
     async def _follow_api_ports(self, ready: Ready) -> None:
         """Reload the certificate on SIGHUP. Keep it and the URLs current in `ready.json`, which commands read."""
         reload_wanted = self._controls.reload_wanted
@@ -444,16 +453,12 @@ class Daemon:
             with suppress(TimeoutError):
                 async with asyncio.timeout(ADDRESS_CHECK_S):
                     await reload_wanted.wait()
-            if (certificate := self._api_ports.certificate) is not None:
-                if reload_wanted.is_set():
-                    certificate.reload()
-                certificate.log_new_warnings()
+            if reload_wanted.is_set() and self._api_ports.certificate is not None:
+                self._api_ports.certificate.reload()
             reload_wanted.clear()
             before, ready = ready, self._api_ports.add_to(ready)
             if (ready.api_remote, ready.api_tls_remote) != (before.api_remote, before.api_tls_remote):
                 _log.info("explorer from other machines: %s", ready.api_tls_remote or ready.api_remote or "no address")
-                for line in self._api_ports.warnings():
-                    _log.warning("%s", line)
             if ready != before:
                 self._directory.write_ready_file(ready)
 
@@ -626,15 +631,17 @@ def _handle_hangups(loop: asyncio.AbstractEventLoop, reload_wanted: asyncio.Even
         loop.add_signal_handler(signal.SIGHUP, on_hangup)
 
 
-def _warnings(settings: Settings, directory: DataDirectory) -> tuple[str, ...]:
+def _start_warnings(settings: Settings, directory: DataDirectory) -> list[NodeWarning]:
     """Returns warnings for the operator about a missing C core, an unsafe data directory or a closed network."""
-    lines = [] if native.fallback_reason is None else [f"{native.fallback_reason}: {MISSING_CORE_REMEDY}"]
-    lines += directory.warnings()
+    warnings = directory.warnings()
+    if (reason := native.fallback_reason) is not None:
+        text = f"{reason}: {MISSING_CORE_REMEDY}"
+        warnings.insert(0, NodeWarning(WarningCode.CORE_MISSING, text, "the C core is not available"))
     if is_closed(settings.datadir):
         from pychain.daemon.closed_start import start_warnings
 
-        lines += start_warnings(settings)
-    return tuple(lines)
+        warnings += start_warnings(settings)
+    return warnings
 
 
 def _invited(datadir: Path) -> list[str]:

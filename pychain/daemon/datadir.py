@@ -24,6 +24,7 @@ import msgspec
 
 from pychain.base.errors import ConfigError, PychainError
 from pychain.base.networks import MAX_SPEC_BYTES
+from pychain.base.warnings import NodeWarning, WarningCode, warn_privately
 from pychain.system.files import atomic_replace, make_directory, open_internal
 from pychain.system.layout import COOKIE_FILE, LOCK_FILE, READY_FILE, RESTORE_MARKER, SPEC_FILE
 from pychain.system.owners import create_for_owner
@@ -119,20 +120,20 @@ class DataDirectory:
         self._remove_runtime_files()
         os.close(self._lock)
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[NodeWarning]:
         """Returns warnings if other users can modify the directory (and fake the chain), or it is a network drive."""
         status = self.path.stat()
         lines = []
         if status.st_mode & _WRITABLE_BY_OTHERS:
-            lines.append(f"other users may write to the data directory {self.path}: fix this with chmod go-w")
+            lines.append("other users may write to the data directory {}: fix this with chmod go-w")
         elif status.st_uid not in (0, os.geteuid()):
             owner = f"another user (uid {status.st_uid}), who may change it"
-            lines.append(f"the data directory {self.path} belongs to {owner}")
+            lines.append(f"the data directory {{}} belongs to {owner}")
         kind = _file_system_type(status.st_dev)
         if kind in _REMOTE:
             where = f"on a network drive or shared folder ({kind}), which can damage the chain's index"
-            lines.append(f"the data directory {self.path} is {where}: choose a local disk with --datadir")
-        return lines
+            lines.append(f"the data directory {{}} is {where}: choose a local disk with --datadir")
+        return [warn_privately(WarningCode.DATA_DIRECTORY, line, self.path) for line in lines]
 
     def _remove_runtime_files(self) -> None:
         for name in (READY_FILE, COOKIE_FILE):

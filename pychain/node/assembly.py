@@ -46,6 +46,7 @@ from pychain.p2p.discovery.saved_addresses import KEY_BYTES
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LIBP2P_SERVICE, Handshake, LocalHello
 from pychain.p2p.health.clocks import PeerClocks
+from pychain.p2p.health.named_peers import NamedPeers
 from pychain.p2p.health.network_warnings import NetworkWarnings
 from pychain.p2p.health.presence import PeerPresence
 from pychain.p2p.health.refusals import RefusalWarnings
@@ -54,6 +55,7 @@ from pychain.p2p.libp2p_peers import Libp2pPeers
 from pychain.p2p.manager import Manager, Surroundings
 from pychain.p2p.messages import Codec
 from pychain.p2p.misbehaviour import Misbehaviour
+from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.ping import PingManager
 from pychain.p2p.protocol import ChannelSelector, PeerProtocol
 from pychain.p2p.slots import Seeds, SlotManager
@@ -136,10 +138,19 @@ class Parts:
             max_blocks_only=config.max_blocks_only,
             feelers=config.defences.feelers,
         )
+        invitation = () if joined_at is None or joined_at in config.connect else (joined_at.address,)
+        self.named_peers = NamedPeers(peers, self.slots, self._named_guests, (*invitation, *self._used_seeds()))
         self.upgrade_signalling = UpgradeSignalling(self.ledger, peers, self.roster)
         self.ping = PingManager(peers, self._entropy, random, seconds(config.ping_interval_s))
         self.clocks = PeerClocks(peers, spec.max_future_s, self.ping.ping_all)
         self.fees = FeeFilterManager(peers)
+
+    def _used_seeds(self) -> tuple[NetAddress, ...]:
+        """Returns the seeds, unless the operator has configured peers to connect to."""
+        return () if self._config.connect or self._config.connect_only else self._config.seeds
+
+    def _named_guests(self) -> tuple[Endpoint, ...]:
+        return () if self.relays is None else self.relays.needed_guests
 
     def _make_handshake(self, ours: LocalHello) -> tuple[Handshake, Roster | None]:
         """Create the handshake. On a closed network, also create the roster against which it checks peers."""
@@ -340,6 +351,7 @@ class Parts:
             self.mempool_upload,
             self.clocks,
             self.network_warnings,
+            self.named_peers,
             self.upgrade_signalling,
             *others,
         ]
@@ -394,8 +406,7 @@ class Parts:
         if self.attendance is not None:
             tables["member reports"] = self.attendance
         self.tables = Tables(ledger, tables, {"addresses": self.addresses})
-        # The seeds are not used where the operator has configured peers to connect to.
-        names = () if config.connect or config.connect_only else config.seeds
+        names = self._used_seeds()
         self.seeds = Seeds(names, self.addresses, self.slots, peers, outbox, self.deadlines, proxied=config.proxied)
         self.commit_pace = CommitPace(ledger, self.sync)
         self.blocks = BlockRequests(ledger, self.sync, pace, self.network_warnings.on_revert)
@@ -410,6 +421,7 @@ class Parts:
             self.relays,
             self.app_digests,
             self.roster,
+            named_peers=self.named_peers,
             tables=self.tables,
             subprotocols=self.subprotocols,
             proxied=config.proxied,
@@ -450,7 +462,10 @@ class Parts:
             self.network_warnings.warnings,
             self.mining.warnings,
             self.refusals.warnings,
+            self.named_peers.warnings,
         )
+        if self.relays is not None:
+            board.add(self.relays.warnings)
         if self.roster is not None:
             board.add(self.roster.warnings)
         if self.subprotocols is not None:

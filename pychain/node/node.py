@@ -308,6 +308,8 @@ class Node:
         if self._parts.network_warnings.legacy_peers.pop_goodbye_dial(address):
             return
         self._parts.network_warnings.on_dial_failed(address, failed.reason)
+        if not self._stopping:
+            self._parts.named_peers.on_dial_failed(address, failed.reason)
         (libp2p_peers if libp2p_peers.is_dialling(address) else self._parts.slots).dial_failed(address, now)
 
     def _on_asked(self, asked: Asked, now: Now) -> None:
@@ -325,6 +327,7 @@ class Node:
             self._on_asked(asked, now)
 
     def _on_name_resolved(self, resolved: NameResolved, now: Now) -> None:
+        self._parts.named_peers.on_seed_resolved(resolved.name, has_addresses=bool(resolved.addresses))
         for address in resolved.addresses:
             self._parts.addresses.add(address, now)
 

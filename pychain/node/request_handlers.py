@@ -51,6 +51,7 @@ from pychain.node.requests import (
 from pychain.node.tables import Tables
 from pychain.p2p.connections.peers import Peers
 from pychain.p2p.endpoint import Endpoint
+from pychain.p2p.health.named_peers import NamedPeers
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.misbehaviour import Misbehaviour, parse_network
 from pychain.p2p.netaddress import NO_PROXY, AddressError
@@ -79,6 +80,7 @@ class RequestHandlers:
         app_digests: AppDigestManager | None,
         roster: Roster | None,
         *,
+        named_peers: NamedPeers,
         tables: Tables,
         subprotocols: SubprotocolManager | None,
         proxied: bool,
@@ -97,6 +99,7 @@ class RequestHandlers:
         self._outbox = ledger.outbox
         self._mining = mining
         self._slots = slots
+        self._named_peers = named_peers
         self._misbehaviour = misbehaviour
         self._ping = ping
         self._peers = peers
@@ -236,6 +239,7 @@ class RequestHandlers:
 
     def _set_networking(self, request_id: int, request: SetNetworking, now: Now) -> None:
         self._slots.set_active(request.active)
+        self._named_peers.forget_unwanted()
         self._reply(request_id, None)
 
     def _submit_manifest(self, request_id: int, request: SubmitManifest, now: Now) -> None:
@@ -252,7 +256,10 @@ class RequestHandlers:
     def _add_peer(self, request_id: int, request: AddPeer, now: Now) -> None:
         """Handle `AddPeer`. It is refused if the peer was added already, needs a proxy, or would exceed the limit."""
         if self._slots.is_manual(request.endpoint.address):
-            self._reply(request_id, Refused("already-added", f"{request.endpoint.address} is already kept connected"))
+            text = f"{request.endpoint.address} is already kept connected"
+            if (failure := self._named_peers.failure_at(request.endpoint.address)) is not None:
+                text += f" whenever possible, but now this node {failure}"
+            self._reply(request_id, Refused("already-added", text))
             return
         if not self._check_dialable(request_id, request.endpoint):
             return
@@ -283,6 +290,7 @@ class RequestHandlers:
 
     def _remove_peer(self, request_id: int, request: RemovePeer, now: Now) -> None:
         known = self._slots.remove_manual(request.address)
+        self._named_peers.forget_unwanted()
         self._reply(request_id, None if known else Refused("not-found", f"{request.address} was not added"))
 
     def _check_dialable(self, request_id: int, endpoint: Endpoint) -> bool:
@@ -296,7 +304,7 @@ class RequestHandlers:
         """Handle `TryPeer`: dial an endpoint once, and answer without waiting for the connection."""
         if not self._check_dialable(request_id, request.endpoint):
             return
-        self._slots.dial_once(request.endpoint)
+        self._named_peers.try_once(request.endpoint)
         self._reply(request_id, None if self._slots.is_active else Refused("networking-off", "networking is off"))
 
     def _disconnect_peer(self, request_id: int, request: DisconnectPeer, now: Now) -> None:

@@ -26,6 +26,7 @@ from pychain.base.entropy import Random, jitter_duration
 from pychain.base.rolling import drop_oldest
 from pychain.base.time import NS, Now, earliest
 from pychain.ledger.outbox import Outbox
+from pychain.libp2p.keys import PeerId
 from pychain.p2p import limits, saved
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.connections.peers import Peers
@@ -132,6 +133,11 @@ class SlotManager(Manager):
     def is_manual(self, address: NetAddress) -> bool:
         """Whether there is a manual peer at this address."""
         return address in self._manual
+
+    def manual_identity(self, address: NetAddress) -> PeerId | None:
+        """Returns the peer id of the manual peer at this address, if it was configured or has been proved."""
+        manual = self._manual.get(address)
+        return None if manual is None else manual.identity
 
     def add_manual(self, endpoint: Endpoint, now: Now) -> None:
         """Add a manual peer, to which a connection is kept from now on. Raises `AddressError` if there are too many."""

@@ -79,7 +79,6 @@ class HostMachine:
     stratum = None
     refused_connections = 0
     proxy = ""
-    warnings = ()
 
     def __init__(self, host: Host, timers: Timers) -> None:
         self.name = self.node_id = host.name

@@ -13,7 +13,7 @@ from pychain import native
 from pychain.api.backend import Backend
 from pychain.api.errors import RpcError
 from pychain.api.services.generate import search
-from pychain.api.services.verify import MAX_LEVEL, check_chain
+from pychain.api.services.verify import MAX_LEVEL, ChainVerifier
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.state import ABSENT, Account, Reward, decode_undo
 from pychain.daemon.clock import Clock
@@ -32,7 +32,7 @@ MINER, PAYER, PAYEE = dev_key(9), dev_key(0), dev_key(1)
 
 
 class StoredChain:
-    """A chain of five blocks with one transfer each, and the parts of a daemon that `check_chain` needs."""
+    """A chain of five blocks with one transfer each, and the parts of a daemon that a verifier needs."""
 
     def __init__(self) -> None:
         self.driver = LoneNode(Rulebook(SPEC), SPEC.genesis_time + 1000)
@@ -40,6 +40,14 @@ class StoredChain:
             transfer = sign_transfer(PAYER, SPEC.genesis_hash, sequence, Payment(PAYEE.public_key, amount=5, fee=1000))
             assert self.driver.request(SubmitTransfer(transfer.raw)) == transfer.txid
             self.mine()
+        self._backend = SimpleNamespace(
+            queries=self.driver.node.queries,
+            store=self.driver.store,
+            process=SimpleNamespace(prune_height=lambda: None),
+            run_in_thread=asyncio.to_thread,
+            clock=Clock(),
+        )
+        self.verifier = ChainVerifier(cast(Backend, self._backend))
 
     def mine(self) -> None:
         template = self.driver.request(GetTemplate())
@@ -58,21 +66,14 @@ class StoredChain:
         self.driver.store.advance()
 
     def verify(self, level: int, blocks: int = 0, before_body: Callable[[], None] = lambda: None) -> bool:
-        """Run `check_chain` on the last `blocks` blocks (0 means all). `before_body` runs before each block is read."""
+        """Check the last `blocks` blocks (0 means all). `before_body` runs before each block is read."""
 
         async def body(block_hash: bytes) -> bytes | None:
             before_body()
             return self.driver.store.body(block_hash)
 
-        backend = SimpleNamespace(
-            queries=self.driver.node.queries,
-            store=self.driver.store,
-            process=SimpleNamespace(prune_height=lambda: None),
-            body=body,
-            run_in_thread=asyncio.to_thread,
-            clock=Clock(),
-        )
-        return asyncio.run(check_chain(cast(Backend, backend), level, blocks))
+        self._backend.body = body
+        return asyncio.run(self.verifier.verify(level, blocks))
 
 
 @pytest.fixture
@@ -117,6 +118,18 @@ def test_swapped_body_fails_level_1(chain: StoredChain, caplog: pytest.LogCaptur
 def test_undecodable_undo_record_fails_level_2(chain: StoredChain, record: bytes) -> None:
     chain.overwrite(Batch(undo={chain.hash_at(3): record}))
     assert first_failing_level(chain) == 2
+
+
+def test_fault_is_a_warning_until_a_check_that_would_find_it_passes(chain: StoredChain) -> None:
+    intact = chain.driver.store.undo(chain.hash_at(3)) or b""
+    chain.overwrite(Batch(undo={chain.hash_at(3): b"\x01"}))
+    assert not chain.verify(2)
+
+    assert (chain.verify(1), chain.verify(2, blocks=2)) == (True, True)
+    assert [each.code for each in chain.verifier.warnings()] == ["damaged-state"]
+
+    chain.overwrite(Batch(undo={chain.hash_at(3): intact}))
+    assert (chain.verify(2, blocks=3), chain.verifier.warnings()) == (True, [])
 
 
 def test_undo_record_with_wrong_accounts_fails_level_3(chain: StoredChain) -> None:

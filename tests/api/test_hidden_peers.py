@@ -5,42 +5,14 @@ from __future__ import annotations
 import json
 import socket
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any, cast
 
 import pytest
 
-from pychain.api.privacy import without_peers
 from pychain.api.route_table import RESOURCES
 from pychain.wallet.keys import dev_key
 from tests.api.node import address
 from tests.api.visitor import BrowserClient, ClosedNetworkNode
 from tests.daemon.process import TIMEOUT_S
-
-QUERIES: Any = SimpleNamespace(member="ben", peers=lambda: [SimpleNamespace(peer_id=1)], member_of={1: "anna-2"}.get)
-
-
-@pytest.mark.parametrize(
-    "private",
-    [
-        "192.0.2.7",
-        "192.0.2.7:4000",
-        "[2001:db8::7]:4000",
-        "fe80::1",
-        "laptop.local:4000",
-        "/ip4/192.0.2.7/tcp/1",
-        "ben",
-    ],
-)
-def test_addresses_and_member_names_are_redacted_from_warnings(private: str) -> None:
-    assert without_peers([f"refused by anna-2, last {private}. Ask"], QUERIES) == [
-        "refused by (hidden), last (hidden). Ask"
-    ]
-
-
-def test_redaction_keeps_other_words_and_numbers() -> None:
-    line = "application bench: stalled at block 1,204 at 10:15:30, in ballot.py:12: update to 0.5.0"
-    assert without_peers([line], cast(Any, QUERIES)) == [line]
 
 
 @pytest.mark.wide

@@ -268,7 +268,7 @@ def test_closed_node_may_expose_api_and_stratum_explicitly(shell: Shell) -> None
     check_start(load_settings(flags, {"PYCHAIN_API_OPEN_READS": "true"}))
     settings = load_settings({**flags, "api_open_reads": False})
     check_start(settings)
-    assert ["Stratum" in line for line in start_warnings(settings)] == [True]
+    assert ["Stratum" in each.text for each in start_warnings(settings)] == [True]
 
 
 def test_closed_node_behind_a_proxy_warns_until_open_reads_are_chosen(shell: Shell) -> None:
@@ -277,7 +277,7 @@ def test_closed_node_behind_a_proxy_warns_until_open_reads_are_chosen(shell: She
     for proxy in ({"api_allowed_hosts": ["club.example"]}, {"api_trusted_proxies": ["127.0.0.1"]}):
         settings = load_settings({"datadir": "a", **proxy})
         check_start(settings)
-        assert ["api_open_reads" in str(warning) for warning in start_warnings(settings)] == [True]
+        assert ["api_open_reads" in warning.text for warning in start_warnings(settings)] == [True]
         for choice in (True, False):
             assert start_warnings(load_settings({"datadir": "a", "api_open_reads": choice, **proxy})) == []
 

@@ -177,7 +177,7 @@ def test_node_files_are_never_written_through_symlinks(tmp_path: Path) -> None:
 def test_directory_writable_by_others_gets_a_warning(tmp_path: Path, mode: int, warned: bool) -> None:
     directory = DataDirectory(tmp_path / "node")
     directory.path.chmod(mode)
-    assert [("other users may write" in line) for line in directory.warnings()] == [True] * warned
+    assert [("other users may write" in each.text) for each in directory.warnings()] == [True] * warned
     directory.close()
 
 
@@ -191,7 +191,7 @@ def test_network_drive_gets_a_warning(tmp_path: Path, monkeypatch: pytest.Monkey
     )
     monkeypatch.setattr("pychain.daemon.datadir._MOUNTS", mounts)
     directory = DataDirectory(tmp_path / "node")
-    assert [f"({kind})" in line for line in directory.warnings()] == [True] * warned
+    assert [f"({kind})" in each.text for each in directory.warnings()] == [True] * warned
     directory.close()
     mounts.unlink()
     assert directory.warnings() == []

@@ -80,7 +80,8 @@ def test_release_0_1_learns_that_its_peer_is_newer(start: Start, old_dials: bool
         old = start("old", RELEASE_0_1)
         current = start("today", connect=[old.p2p])
     old.wait_until(lambda: "peer said old_protocol: this node runs a newer version" in old.log)
-    [warning] = current.rpc("getblockchaininfo")["warnings"].split("; ")
+    warnings = current.rpc("getblockchaininfo")["coded_warnings"]
+    [warning] = [each["text"] for each in warnings if each["code"] == "old-peers"]
     assert "run an older version" in warning
     assert "/pychain:0.1." in warning
     current.wait_until(lambda: warning in current.log)

@@ -26,8 +26,9 @@ def sync_problem(node: Node) -> str | None:
 
 
 def warnings(node: Node) -> str:
-    found: str = node.call("getblockchaininfo")["warnings"]
-    return found
+    """Returns a node's warnings, except those about the neighbours that a test has killed."""
+    found = node.call("getblockchaininfo")["coded_warnings"]
+    return "; ".join(each["text"] for each in found if each["code"] != "peer-unreachable")
 
 
 @pytest.mark.parametrize(("shift_s", "direction"), [(-THREE_HOURS_S, "3 h behind"), (THREE_HOURS_S, "3 h ahead of")])

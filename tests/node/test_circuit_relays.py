@@ -155,6 +155,37 @@ def test_reach_peer_refuses_a_duplicate_addition_and_an_unknown_removal() -> Non
     assert any("no reservation" in text for text in notices)
 
 
+def test_unreachable_relay_and_the_peer_behind_it_are_warnings_until_they_connect() -> None:
+    world = start_world(target_reserves=True)
+    caller, target = world.hosts["caller"], world.hosts["target"]
+    world.hosts["relay"].crash()
+    caller.ask(ReachPeer(relayed_endpoint(world), wanted=True))
+
+    world.run_for(55)
+    assert [each.code for each in target.node.queries.coded_warnings()] == ["peer-unreachable"]
+    assert ["p2p-circuit" in line for line in caller.node.queries.warnings()] == [False, True]
+
+    world.hosts["relay"].start()
+    world.run_until(lambda: not (caller.node.queries.warnings() or target.node.queries.warnings()), limit_s=200)
+
+
+def test_named_relay_that_does_not_relay_is_a_warning() -> None:
+    world = World(RULEBOOK, seed=5)
+    for number, name, relays in ((1, "other", ()), (2, "node", (Endpoint(world.address_of("other")),))):
+        libp2p_channel = libp2p_channels(identity(number), About(protocols=PROTOCOLS))
+        channel, libp2p = (
+            channels(identity(number), libp2p=libp2p_channel),
+            Libp2pConfig(identity(number), relays=relays),
+        )
+        world.add(name, config=NodeConfig(RULEBOOK, channel=channel, other_channel=libp2p_channel, libp2p=libp2p))
+    world.start()
+
+    world.run_for(100)  # for several attempts
+    node = world.hosts["node"]
+    [line] = [each for each in node.node.queries.warnings() if "does not relay" in each]
+    assert node.events.count(Notice("warning", line)) == 1
+
+
 class AutonatClient(Libp2pClient):
     """A libp2p peer that asks the node whether it can be dialled.
 

@@ -93,7 +93,8 @@ def test_outbound_old_peer_gets_its_goodbye_on_a_second_connection() -> None:
     assert second.goodbye_text.startswith(NEWER_VERSION_TEXT)
     assert node.effects.count(Dial(REMOTE)) == 2, "no third dial follows at once"
 
-    assert len(node.logged_warnings()) == len(node.queries.warnings()) == 1
+    assert [each.code for each in node.queries.coded_warnings()] == ["old-peers", "peer-unreachable"]
+    assert sorted(node.logged_warnings()) == sorted(node.queries.warnings())
     assert "203.0.113.7:30700" in node.queries.warnings()[0]
 
     node.wait(2)  # the pause before a redial
@@ -266,7 +267,7 @@ def test_node_without_an_address_to_dial_does_not_warn() -> None:
 
 
 def test_failed_dial_is_logged_with_the_warning_but_not_shown() -> None:
-    node = NodeWithChain(connect=(REMOTE,))
+    node = NodeWithChain(seeds=(NetAddress("seed.example", 30700),))
     node.deliver(DialFailed(REMOTE, "connection refused"))
 
     # The warning begins after 60 seconds without a peer. The API may show it to anyone, so it names no address.

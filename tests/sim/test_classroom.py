@@ -55,7 +55,7 @@ def test_member_mines_only_while_it_has_a_peer() -> None:
     world.run_for(1)
     assert not laptop.node.queries.is_mining
     assert blocks_mined_during(world, laptop, 3600) == 0
-    assert laptop.node.queries.warnings() == [NO_PEER]
+    assert NO_PEER in laptop.node.queries.warnings()
     admin.start()
     world.run_until(lambda: laptop.node.queries.is_mining, 3600)
 

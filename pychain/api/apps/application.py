@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -27,6 +27,7 @@ from pychain.apps.executor import MAX_DRY_RUN_PENDING
 from pychain.apps.history import explain_previous
 from pychain.apps.jobs import DryRun, Failure, GetReceipt, GetRows, ListReceipts, RunView, WorkerHost
 from pychain.apps.versions import index_at
+from pychain.base.warnings import HIDDEN, NodeWarning, WarningCode
 from pychain.chain.hashes import hash_hex
 from pychain.node.events import Event, NewTip, Notice
 from pychain.node.requests import AnnounceApps
@@ -51,7 +52,7 @@ class RunningApp:
     ) -> None:
         self._backend = backend
         self._queries = backend.queries
-        self.log: Log = lambda level, text: notify(Notice(level, f"application {self.name}: {text}"))
+        self.log: Log = lambda level, text: notify(Notice(level, self._label(text)))
         self.follower = Follower(backend, self.log, on_move)
         self.load_error: str | None = None
         """Why the changed file does not load. The previous file keeps running meanwhile."""
@@ -94,22 +95,35 @@ class RunningApp:
         docstring = description.docstrings[index] if index < len(description.docstrings) else None
         return AppDetails(**fields, description=docstring)
 
-    def warnings(self) -> list[str]:
-        """Returns the problems that need the operator's attention, one line each."""
-        follower, description, lines = self.follower, self.follower.host.description, []
-        if (stall := self._explain_stall()) is not None:
-            lines.append(f"stalled at block {follower.head.height:,}: {stall}")
-        elif description.error is not None:
-            lines.append(f"it will stall at block {description.last_height:,}: {description.error}")
-        if self.load_error is not None:
-            lines.append(f"its changed file does not load: {self.load_error}")
-        if follower.history.change is not None:
-            lines.append(follower.history.change)
+    def warnings(self) -> list[NodeWarning]:
+        """Returns the problems that need the operator's attention."""
+        warnings = [
+            NodeWarning(code, self._label(what + detail), self._label(what + HIDDEN), is_logged=True)
+            for code, what, detail in self._logged_problems()
+        ]
+        if (change := self.follower.history.change) is not None:
+            warnings.append(NodeWarning(WarningCode.APP_HISTORY, self._label(change), is_logged=True))
         if (previous := self._previous_path()) is not None:
-            lines.append(explain_previous(previous))
+            text, public = self._label(explain_previous(previous)), self._label(explain_previous(HIDDEN))
+            # `History` logs results that differ, but does not know of a stall that keeps them from returning.
+            is_logged = self.follower.history.is_previous_settled
+            warnings.append(NodeWarning(WarningCode.APP_HISTORY, text, public, is_logged=is_logged))
         if count := self._count_differing_peers():
-            lines.append(explain_differing(count))
-        return [f"application {self.name}: {line}" for line in lines]
+            warnings.append(NodeWarning(WarningCode.APP_DIFFERS, self._label(explain_differing(count)), key=self.name))
+        return warnings
+
+    def _logged_problems(self) -> Iterator[tuple[WarningCode, str, str]]:
+        """Yields the code, the summary and the error of each failure of the files. An error may name anything."""
+        follower, description = self.follower, self.follower.host.description
+        if (stall := self._explain_stall()) is not None:
+            yield WarningCode.APP_STALLED, f"stalled at block {follower.head.height:,}: ", stall
+        elif description.error is not None:
+            yield WarningCode.APP_STALLED, f"it will stall at block {description.last_height:,}: ", description.error
+        if self.load_error is not None:
+            yield WarningCode.APP_NOT_LOADED, "its changed file does not load: ", self.load_error
+
+    def _label(self, text: str) -> str:
+        return f"application {self.name}: {text}"
 
     async def _schemas(self) -> Mapping[str, dict[str, Any]]:
         """Returns the schemas of the next block's version. They are empty if that version has not loaded."""

@@ -13,7 +13,7 @@ from pychain.api.lookups import load_block, require_block
 from pychain.api.method import Group
 from pychain.api.render import encode_in_thread
 from pychain.api.services.blockstats import BlockStats, block_stats
-from pychain.api.services.verify import MAX_LEVEL, check_chain
+from pychain.api.services.verify import MAX_LEVEL
 from pychain.api.services.waiting import wait_for_tip
 from pychain.api.types import (
     Bits,
@@ -30,6 +30,7 @@ from pychain.api.types import (
 from pychain.api.views.blocks import BlockView, HeaderView, block_view, header_view
 from pychain.api.views.peers import OutageName, SyncProblemCode
 from pychain.api.views.targets import bits_hex, difficulty, target_hex, work_hex
+from pychain.api.views.warnings import CodedWarnings, warning_views
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.upgrades import Upgrades
@@ -69,6 +70,7 @@ class ChainInfo(Struct, kw_only=True):
     peer_outage: OutageName
     sync_problem: SyncProblemCode
     warnings: Warnings
+    coded_warnings: CodedWarnings
 
 
 class HeadersView(Struct, kw_only=True):
@@ -163,6 +165,7 @@ def getblockchaininfo(context: Context) -> ChainInfo:
     queries = context.queries
     tip, sync = queries.tip, queries.sync()
     prune_height = context.process.prune_height()
+    warnings = warning_views(context.coded_warnings())
     return ChainInfo(
         chain=queries.spec.name,
         genesis=hash_hex(queries.spec.genesis_hash),
@@ -182,7 +185,8 @@ def getblockchaininfo(context: Context) -> ChainInfo:
         pruneheight=prune_height,
         peer_outage=queries.peer_outage(),
         sync_problem=queries.sync_problem(),
-        warnings="; ".join(context.warnings()),
+        warnings="; ".join(each.text for each in warnings),
+        coded_warnings=warnings,
     )
 
 
@@ -367,7 +371,7 @@ async def verifychain(
     that need no state. Level 2 decodes the undo records. Level 3 disconnects the blocks in memory. Level 4 reconnects
     them and compares the state.
     """
-    return await check_chain(context.backend, checklevel, nblocks)
+    return await context.verifier.verify(checklevel, nblocks)
 
 
 @group.method(

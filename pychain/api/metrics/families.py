@@ -21,6 +21,7 @@ from pychain.api.meters import Distribution
 from pychain.api.methods.mining import network_hash_rate
 from pychain.api.views.targets import difficulty
 from pychain.base.time import NS
+from pychain.base.warnings import WarningCode
 from pychain.chain.hashes import hash_hex
 from pychain.p2p.connections.peer import Traffic
 from pychain.p2p.messages import type_name
@@ -35,6 +36,7 @@ def families(context: Context, counters: Counters, *, names_workers: bool = True
     names_workers: False to leave out the series of Stratum workers, whose names often say who mines.
     """
     yield from _chain(context)
+    yield _warnings(context)
     yield from _peers(context)
     yield from _mempool(context)
     yield from _work(context)
@@ -76,6 +78,15 @@ def _chain(context: Context) -> Iterator[Metric]:
     depths = HistogramMetricFamily("pychain_reorg_depth_blocks", "Blocks disconnected by a reorganisation.")
     _add_histogram(depths, [], events.reorganisations, unit=1)
     yield depths
+
+
+def _warnings(context: Context) -> Metric:
+    """Returns the gauge of warnings. Every code has a series, so that a query can tell 0 from missing data."""
+    gauge = GaugeMetricFamily("pychain_warnings", "Problems that need the operator's attention.", labels=["code"])
+    codes = [each.code for each in context.coded_warnings()]
+    for code in WarningCode:
+        gauge.add_metric([code.value], codes.count(code))
+    return gauge
 
 
 def _peers(context: Context) -> Iterator[Metric]:

@@ -15,13 +15,13 @@ from pychain.api.methods.dev import AutomineView
 from pychain.api.methods.mempool import MempoolInfo
 from pychain.api.methods.mining import MiningInfo
 from pychain.api.methods.network import NetworkInfo
-from pychain.api.privacy import without_peers
 from pychain.api.services.names import AccountName
 from pychain.api.types import Address, Count, Difficulty, HashHex, Height, Share, UnixTime, Work
 from pychain.api.views.members import MembersView
 from pychain.api.views.peers import OutageName, PeerView, SyncProblemCode
 from pychain.api.views.stratum import StratumInfo
 from pychain.api.views.targets import difficulty, work_hex
+from pychain.api.views.warnings import CodedWarnings, public_warning_views, warning_views
 from pychain.base.time import NS
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
@@ -87,12 +87,14 @@ class Status(Struct, kw_only=True):
     mining: bool
     hashespersec: float
     warnings: Annotated[list[str], Meta(description="problems that need the operator's attention")]
+    coded_warnings: CodedWarnings
     manifest_serial: Annotated[int, Meta(description="the serial of a closed network's manifest")] | UnsetType = UNSET
     development: Development | UnsetType = UNSET
 
 
 def _hide_in_warnings(context: Context, view: Status) -> Status:
-    return structs.replace(view, warnings=without_peers(view.warnings, context.queries))
+    public = public_warning_views(context.coded_warnings())
+    return structs.replace(view, warnings=[each.text for each in public], coded_warnings=public)
 
 
 @node_resources.get("/status", without_peers=_hide_in_warnings)
@@ -101,6 +103,7 @@ def status(context: Context) -> Status:
     queries, spec = context.queries, context.spec
     tip, sync = queries.tip, queries.sync()
     network_info, mining_info = network.getnetworkinfo(context), mining.getmininginfo(context)
+    warnings = warning_views(context.coded_warnings())
     return Status(
         version=__version__,
         network=spec.name,
@@ -135,7 +138,8 @@ def status(context: Context) -> Status:
         mempool=mempool.getmempoolinfo(context),
         mining=mining_info.mining,
         hashespersec=mining_info.hashespersec,
-        warnings=context.warnings(),
+        warnings=[each.text for each in warnings],
+        coded_warnings=warnings,
         manifest_serial=UNSET if queries.manifest_serial is None else queries.manifest_serial,
         development=_development(context) if spec.dev else UNSET,
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.chain.spec import PACKAGED_NETWORKS, packaged_spec
 from pychain.node.queries import Queries
 
@@ -10,7 +11,7 @@ BLOCK_TIMES = 10
 """Blocks are too fast while the last `BLOCKS` of them took less than this many block times."""
 
 
-def instamine_warnings(queries: Queries, now_s: int) -> list[str]:
+def instamine_warnings(queries: Queries, now_s: int) -> list[NodeWarning]:
     """Returns a warning if blocks are coming too fast, except on packaged and development networks."""
     spec = queries.spec
     older = None if spec.dev else queries.at(queries.tip.height - BLOCKS)
@@ -23,4 +24,4 @@ def instamine_warnings(queries: Queries, now_s: int) -> list[str]:
         f"blocks are coming too fast: {BLOCKS} in less than {BLOCK_TIMES * spec.spacing_s} s, and one is due every "
         f"{spec.spacing_s} s. The difficulty is too low, and 'pychain network create' measures a suitable one"
     )
-    return [text]
+    return [NodeWarning(WarningCode.BLOCKS_TOO_FAST, text)]

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
+from typing import NamedTuple
 
 from pychain.api.backend import Backend
 from pychain.api.errors import Code, RpcError
 from pychain.base.errors import PychainError
+from pychain.base.warnings import NodeWarning, WarningCode, warn_privately
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import Transfer
@@ -20,6 +22,7 @@ from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import verify_block
 from pychain.consensus.state import Account, BlockConnection, Reward, Undo, decode_undo, maturing_height
 from pychain.ledger.overlay import AccountLayer
+from pychain.ledger.store import REINDEX_ADVICE
 from pychain.ledger.tree import Entry
 
 _log = logging.getLogger(__name__)
@@ -42,16 +45,54 @@ class TipChangedError(RpcError):
         super().__init__(Code.MISC_ERROR, "the tip changed during the check: try again, or with level 2")
 
 
-async def check_chain(backend: Backend, level: int, blocks: int) -> bool:
-    """Verify the last `blocks` blocks at a check level. Returns False if one is damaged.
+class _Fault(NamedTuple):
+    """The block at which a check of this level has failed."""
 
-    Starts again if the tip moves, and raises TipChangedError after `MAX_ATTEMPTS` attempts.
-    """
-    # The last attempt is outside the loop, so that its TipChangedError reaches the caller.
-    for _ in range(MAX_ATTEMPTS - 1):
-        with suppress(TipChangedError):
-            return await ChainCheck(backend, level).run(blocks)
-    return await ChainCheck(backend, level).run(blocks)
+    entry: Entry
+    level: int
+    error: Exception
+
+    def describe(self) -> str:
+        return f"block {self.entry.height} ({hash_hex(self.entry.hash)}) does not verify: {self.error}"
+
+
+class ChainVerifier:
+    """Runs the checks, and warns about the last fault until its block passes or leaves the active chain."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._fault: _Fault | None = None
+
+    def warnings(self) -> list[NodeWarning]:
+        fault = self._fault
+        if fault is None or not self._backend.queries.is_active(fault.entry):
+            return []
+        template = f"the stored chain is damaged: {{}}. {REINDEX_ADVICE}"
+        return [warn_privately(WarningCode.DAMAGED_STATE, template, fault.describe(), is_logged=True)]
+
+    async def verify(self, level: int, blocks: int) -> bool:
+        """Verify the last `blocks` blocks at a check level. Logs the first fault, and returns False if there is one.
+
+        Starts again if the tip moves, and raises TipChangedError after `MAX_ATTEMPTS` attempts.
+        """
+        fault = await self._find_fault(level, blocks)
+        if fault is not None:
+            _log.error("%s", fault.describe())
+            # The node has its own warning for a body that cannot be read, until it has fetched it again.
+            if not isinstance(fault.error, OSError):
+                self._fault = fault
+        elif (known := self._fault) is not None and level >= known.level:
+            depth = self._backend.queries.tip.height - known.entry.height
+            if blocks == 0 or blocks > depth:
+                self._fault = None
+        return fault is None
+
+    async def _find_fault(self, level: int, blocks: int) -> _Fault | None:
+        # The last attempt is outside the loop, so that its TipChangedError reaches the caller.
+        for _ in range(MAX_ATTEMPTS - 1):
+            with suppress(TipChangedError):
+                return await ChainCheck(self._backend, level).run(blocks)
+        return await ChainCheck(self._backend, level).run(blocks)
 
 
 class ChainCheck:
@@ -64,11 +105,8 @@ class ChainCheck:
         self._tip = backend.queries.tip
         self._state = AccountLayer(backend.store)
 
-    async def run(self, blocks: int) -> bool:
-        """Check the last `blocks` blocks, or all unpruned blocks if it is 0.
-
-        Logs the first failure and returns False.
-        """
+    async def run(self, blocks: int) -> _Fault | None:
+        """Check the last `blocks` blocks, or all unpruned blocks if it is 0. Returns the first fault, or None."""
         entry = self._tip
         lowest = max(1, entry.height - blocks + 1) if blocks else 1
         lowest = max(lowest, self._backend.process.prune_height() or 0)
@@ -76,17 +114,16 @@ class ChainCheck:
             try:
                 await self._check(entry)
             except (DamageError, RuleError, OSError) as error:
-                _log.error("block %d (%s) does not verify: %s", entry.height, hash_hex(entry.hash), error)
-                return False
+                return _Fault(entry, self._level, error.with_traceback(None))
             assert entry.parent is not None
             entry = entry.parent
-        return True
+        return None
 
     async def _check(self, entry: Entry) -> None:
-        """Check one block at the configured level. Raises DamageError or RuleError if it fails."""
+        """Check one block at the configured level. Raises DamageError, RuleError or OSError if it fails."""
         raw = await self._backend.body(entry.hash)
         if raw is None:
-            raise DamageError("its body is missing")
+            raise OSError("its body is missing")
         if self._level == 0:
             return
         block = await self._backend.run_in_thread(lambda: verify_block(self._spec, raw, entry.height))

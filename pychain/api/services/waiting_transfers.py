@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pychain.api.backend import Backend
 from pychain.base.time import seconds
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.node.events import NewTip
 
 BLOCK_TIMES = 10
@@ -25,7 +26,7 @@ class WaitingTransfers:
     def _on_tip(self, event: object) -> None:
         self._tip_ns = self._clock.mono_ns()
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[NodeWarning]:
         """Returns a warning if a transfer has waited too long without any block, except on development networks."""
         spec, now = self._queries.spec, self._clock.now()
         limit_s = BLOCK_TIMES * spec.spacing_s
@@ -39,5 +40,5 @@ class WaitingTransfers:
             advice = "Perhaps nobody mines: start this node or one of its peers with --mine"
         else:
             advice = "This node is set to mine. If that is not enough, start further nodes with --mine"
-        # The pages for browsers recognise this warning by its first three words.
-        return [f"transfers are waiting, and no block has come for over {limit_s} s. {advice}"]
+        text = f"transfers are waiting, and no block has come for over {limit_s} s. {advice}"
+        return [NodeWarning(WarningCode.TRANSFERS_WAITING, text)]

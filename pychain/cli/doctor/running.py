@@ -9,6 +9,7 @@ from pychain.base.text import format_offset
 from pychain.cli.context import Context
 from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
 from pychain.cli.network.administration import may_have_members
+from pychain.cli.node_warnings import ChainHealth, read_health
 from pychain.cli.status import describe_sync
 from pychain.client import Client
 from pychain.client.results import ChainInfo, Peer
@@ -22,8 +23,8 @@ MAX_NAMED = 5
 def check_node(context: Context) -> Iterator[Finding]:
     """Query the running node, and yield the findings."""
 
-    async def ask(node: Client) -> tuple[ChainInfo, list[Peer]]:
-        return await node.chain_info(), await node.peers()
+    async def ask(node: Client) -> tuple[ChainHealth, list[Peer]]:
+        return await read_health(node), await node.peers()
 
     try:
         chain, peers = context.query_node(ask)
@@ -32,15 +33,18 @@ def check_node(context: Context) -> Iterator[Finding]:
         return
     if outdated := context.outdated_node_warning():
         yield failed_finding("version", outdated, "run `pychain stop`, then `pychain node`")
-    yield ok_finding("node", f"it runs at height {chain.blocks:,}; sync: {describe_sync(chain)}")
-    if chain.warnings:
-        yield failed_finding("node", "it has warnings", chain.warnings)
+    yield ok_finding("node", f"it runs at height {chain.blocks:,}; sync: {describe_sync(chain, has_peers=bool(peers))}")
+    for line in chain.warning_lines:
+        if line in chain.peer_failures:
+            yield failed_finding("peers", "a named peer is not connected", line)
+        else:
+            yield failed_finding("node", "it has a warning", line)
     if peers:
         yield ok_finding("peers", f"{len(peers)}")
         yield from _check_clock_offsets(chain, peers, clock_tolerance_s(context.spec.max_future_s))
     elif _is_only_node(context):
         yield ok_finding("peers", "none, because this is the network's only node")
-    elif not context.spec.dev:
+    elif not (context.spec.dev or chain.peer_failures):
         yield failed_finding("peers", "none", "`pychain peers add HOST:PORT` connects one")
 
 

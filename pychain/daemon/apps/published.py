@@ -7,9 +7,8 @@ from collections.abc import Callable, Mapping
 from pychain.api.apps.application import Applications, RunningApp
 from pychain.apps.version_lists import VersionList, published_list
 from pychain.apps.versions import Version
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.daemon.apps.host import ChildHost
-from pychain.daemon.reporting.log import log_notice
-from pychain.node.events import Notice
 from pychain.p2p.limits import MAX_APPS
 from pychain.p2p.membership.published import AppVersions
 
@@ -30,27 +29,25 @@ class PublishedApps:
 
     def update(self, apps: Mapping[str, AppVersions]) -> None:
         """Start, rebuild or stop the applications whose lists differ from these. Nothing waits for their code."""
-        known = self.warnings()
         lists = {name: published_list(name, dict(versions)) for name, versions in apps.items() if versions}
         self._versions = {name: source.versions for name, source in lists.items()}
         if self._new_host is not None:
             self._run(lists, self._new_host)
-        for line in self.warnings():
-            if line not in known:
-                log_notice(Notice("warning", line))
 
-    def warnings(self) -> list[str]:
-        """Returns a line for each published list that this node does not run although its operator may expect it to."""
+    def warnings(self) -> list[NodeWarning]:
+        """Returns a warning for each published list that this node does not run, although it may be expected to."""
         lines = [
             f"application {app.name}: its files from --app differ from the published ones, so its tables may differ "
             f"from those of other members. `pychain app export {app.name} DIR` writes the published versions"
             for app in self._applications.running
             if app.name in self._versions and _hashes(_versions_of(app)) != _hashes(self._versions[app.name])
         ]
+        warnings = [NodeWarning(WarningCode.APP_DIFFERS, line) for line in lines]
         if self._left_out:
             names = ", ".join(self._left_out)
-            lines.append(f"a node runs at most {MAX_APPS} applications, so these published ones do not run: {names}")
-        return lines
+            text = f"a node runs at most {MAX_APPS} applications, so these published ones do not run: {names}"
+            warnings.append(NodeWarning(WarningCode.APP_NOT_LOADED, text))
+        return warnings
 
     def _run(self, lists: Mapping[str, VersionList], new_host: Callable[[VersionList], ChildHost]) -> None:
         for app in [each for each in self._applications.running if each.follower.host.is_published]:

@@ -14,6 +14,7 @@ from pychain.api.runtime import Task
 from pychain.apps.version_lists import VersionList, read_versions
 from pychain.apps.version_loader import check_distinct
 from pychain.base.errors import ConfigError
+from pychain.base.warnings import NodeWarning
 from pychain.daemon.apps.host import ChildHost
 from pychain.daemon.apps.published import PublishedApps
 from pychain.daemon.reporting.log import log_notice
@@ -76,7 +77,7 @@ class AppService:
         if self._published is not None:
             self._published.update(manifest.apps)
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[NodeWarning]:
         """Returns the warnings about published applications that the node does not run."""
         return [] if self._published is None else self._published.warnings()
 

@@ -28,6 +28,7 @@ from msgspec import Struct
 from pychain import native
 from pychain.api.meters import Meters
 from pychain.base.units import format_coins
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.consensus.subsidy import supply_at
 from pychain.daemon.clock import Clock
 from pychain.daemon.closed import is_closed
@@ -117,7 +118,7 @@ class Engine:
         stack.push_async_callback(self._pruner.close)
         verified = SignatureCache()
         self.node = Node(replace(config, verified=verified), self.store, SystemEntropy())
-        self.warnings: tuple[str, ...] = ()
+        self.warnings: tuple[NodeWarning, ...] = ()
         """The warnings about the store, which have been logged."""
         if isinstance(self.store, LmdbStore) and self.store.is_unchecked:
             self._check_balances(self.store)
@@ -150,8 +151,9 @@ class Engine:
             store.mark_checked()
             return
         coins = f"{format_coins(supply)} coins, but {format_coins(issued)} were issued"
-        self.warnings = (f"{STORE_INDEX} is damaged: the balances add up to {coins}. {REINDEX_ADVICE}",)
-        _log.warning("%s", *self.warnings)
+        text = f"{STORE_INDEX} is damaged: the balances add up to {coins}. {REINDEX_ADVICE}"
+        _log.warning("%s", text)  # here, because commands such as `chain import` also run an engine
+        self.warnings = (NodeWarning(WarningCode.DAMAGED_STATE, text, is_logged=True),)
 
     def _on_damage(self, error: DamagedStoreError) -> None:
         """Stop the node, whichever thread or request has found a damaged row."""

@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.libp2p.keys import PeerId
 from pychain.node.events import PeerUp
 from pychain.p2p.connections.peer import Peer
@@ -26,9 +27,10 @@ class SharedIdentityWarning:
         self._peers = peers
         self._has_logged = False
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[NodeWarning]:
         """Returns the warning without the peer's address, because the API may show warnings to anyone."""
-        return [] if self._find_copy() is None else [SHARED_IDENTITY]
+        warning = NodeWarning(WarningCode.SHARED_IDENTITY, SHARED_IDENTITY, is_logged=True)
+        return [] if self._find_copy() is None else [warning]
 
     def on_peer_up(self, _: PeerUp) -> None:
         if not self._has_logged and (peer := self._find_copy()) is not None:

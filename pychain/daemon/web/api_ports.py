@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
+from pychain.base.warnings import NodeWarning, WarningCode, warn_privately
 from pychain.daemon.datadir import Ready
 from pychain.daemon.libp2p import wildcard_to_loopback
 from pychain.daemon.net.listeners import Flags, bind_listeners, reachable_host
@@ -53,14 +54,15 @@ class ApiPorts:
         """True if the URLs for other machines depend on the machine's present address."""
         return not ip_address(self.plain[0].getsockname()[0]).is_loopback
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[NodeWarning]:
         """Returns a warning if `api_host` is an address that this machine has lost."""
         bound = self.plain[0].getsockname()[0]
         text = (
-            f"this machine no longer has the address {bound}, so other machines cannot reach the API and the explorer. "
+            "this machine no longer has the address {}, so other machines cannot reach the API and the explorer. "
             "Restart the node with its new address in --api-host, or with 0.0.0.0 for all addresses"
         )
-        return [text] if _is_lost(bound) else []
+        is_lost = self.has_changing_address and _is_lost(bound)
+        return [warn_privately(WarningCode.API_ADDRESS, text, bound)] if is_lost else []
 
     @property
     def local_url(self) -> str:

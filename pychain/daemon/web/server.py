@@ -45,8 +45,6 @@ class ApiServer:
         self._context = context
         self._ports = ports
         context.serves_web, context.serves_site = web.is_on, web.site is not None
-        if ports.certificate is not None:
-            context.certificate_warnings = ports.certificate.warnings
         logins = _create_logins(settings, context)
         users = {COOKIE_USER: credential(cookie), **settings.api_users, **settings.api_readers}
         router = Router(

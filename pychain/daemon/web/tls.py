@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from pychain.base.errors import ConfigError, format_os_error
+from pychain.base.warnings import NodeWarning, WarningCode, warn_privately
 from pychain.system.files import atomic_replace
 from pychain.system.layout import REPLACED_SUFFIX, TLS_CERTIFICATE_FILE, TLS_KEY_FILE
 
@@ -60,10 +61,8 @@ class ServedCertificate:
         find_addresses: returns the IP addresses that a new self-signed certificate names.
         """
         self._datadir, self._files, self._find_addresses = datadir, files, find_addresses
-        self._reload_failure: str | None = None
-        self._logged: list[str] = []
+        self._reload_failure: NodeWarning | None = None
         self.current = self._load()
-        self.log_new_warnings()
 
     def _load(self) -> Certificate:
         return load_certificate(*self._files) if self._files else own_certificate(self._datadir, self._find_addresses())
@@ -75,17 +74,18 @@ class ServedCertificate:
             self.current, self._reload_failure = self._load(), None
         except (ConfigError, OSError) as error:
             cause = format_os_error(error) if isinstance(error, OSError) else error
-            self._reload_failure = f"the old HTTPS certificate stays in use, because {cause}. Fix it, and send SIGHUP"
+            text = "the old HTTPS certificate stays in use, because {}. Fix it, and send SIGHUP"
+            self._reload_failure = warn_privately(WarningCode.CERTIFICATE, text, cause, is_logged=True)
+            _log.warning("%s", self._reload_failure.text)  # each SIGHUP gets its answer
         if self.current.fingerprint != before.fingerprint:
             text = "loaded a new HTTPS certificate with the SHA-256 %s, which is valid until %s"
             _log.info(text, self.current.fingerprint, self.current.expires.date())
-        self._logged = []
-        self.log_new_warnings()
 
-    def warnings(self, now: datetime | None = None) -> list[str]:
+    def warnings(self, now: datetime | None = None) -> list[NodeWarning]:
         """Returns warnings if the certificate is not valid or expires soon, and if the last reload has failed."""
-        problems = (self._explain_validity(now or datetime.now(UTC)), self._reload_failure)
-        return [line for line in problems if line is not None]
+        text = self._explain_validity(now or datetime.now(UTC))
+        validity = None if text is None else NodeWarning(WarningCode.CERTIFICATE, text)
+        return [each for each in (validity, self._reload_failure) if each is not None]
 
     def _explain_validity(self, now: datetime) -> str | None:
         begins, expires = self.current.begins, self.current.expires
@@ -101,14 +101,6 @@ class ServedCertificate:
         step = "renew api_tls_cert, and send the node SIGHUP" if self._files else "send the node SIGHUP for a new one"
         verb = "expires" if now < expires else "expired"
         return f"the HTTPS certificate {verb} on {expires:%Y-%m-%d}: {step}, or restart it"
-
-    def log_new_warnings(self) -> None:
-        """Log the warnings that have appeared since the last call."""
-        lines = self.warnings()
-        for line in lines:
-            if line not in self._logged:
-                _log.warning("%s", line)
-        self._logged = lines
 
 
 def load_certificate(certificate_file: Path, key_file: Path) -> Certificate:

@@ -14,7 +14,8 @@ from msgspec import Struct
 
 from pychain.base.entropy import Entropy
 from pychain.base.rate import Rate, TokenBucket
-from pychain.base.time import Now, earliest, seconds
+from pychain.base.time import NS, Now, earliest, seconds
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.ledger.outbox import Outbox
 from pychain.libp2p.connection import Connection, Event, Identified, StreamReady
 from pychain.libp2p.dcutr import PROTOCOL, HolePuncher, Punch
@@ -32,6 +33,7 @@ from pychain.p2p.connections.libp2p_channel import Libp2pChannel
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.connections.peers import Peers
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
+from pychain.p2p.health.named_peers import PUBLIC_TEXT
 from pychain.p2p.libp2p_peers import Libp2pPeers, dialable_addresses, scope_filter
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import printable
@@ -91,6 +93,10 @@ class Relays(Manager):
         self._wanted: dict[PeerId, RelayedEndpoint] = {}
         self._timers: Timers[PeerId] = Timers()
         """When to check next that each wanted peer is connected."""
+        self._failures: dict[PeerId, str | None] = {}
+        """Why each wanted peer was not reached, or None during the first attempt."""
+        self._refusals: dict[NetAddress, str] = {}
+        """Why each configured relay has given no reservation."""
         for endpoint in config.connect:
             self.want(endpoint)
 
@@ -99,6 +105,23 @@ class Relays(Manager):
         """The addresses at which this node can be reached through relays, with its peer id."""
         ours = self._config.identity.peer_id
         return tuple([address.with_peer(ours) for address in self._announcer.whereabouts.relayed])
+
+    @property
+    def needed_guests(self) -> tuple[Endpoint, ...]:
+        """The configured bootstrap peers and relays, and the relays of wanted peers that are not connected."""
+        on_the_way = [each.relay for name, each in self._wanted.items() if not self._is_connected(name)]
+        return (*self._config.bootstrap, *self._config.relays, *on_the_way)
+
+    def warnings(self) -> list[NodeWarning]:
+        """Returns a warning for each configured relay that does not serve this node, and each peer not reached."""
+        lines: dict[object, str] = {}
+        for address, refusal in self._refusals.items():
+            lines[address] = f"{address} does not relay for this node: {refusal}. Name another relay with --relay"
+        for name, reason in self._failures.items():
+            if reason is not None:
+                remedy = "Check that the node runs with this --relay, or forward a port to one of the two nodes"
+                lines[name] = f"cannot connect to {self._wanted[name]}: {reason}. {remedy}"
+        return [NodeWarning(WarningCode.PEER_UNREACHABLE, text, PUBLIC_TEXT, key=key) for key, text in lines.items()]
 
     def need_relay(self, needed: bool) -> None:
         """Set whether bootstrap peers should be used as relays, and schedule reservations accordingly."""
@@ -134,7 +157,25 @@ class Relays(Manager):
     def forget(self, endpoint: RelayedEndpoint) -> bool:
         """Stop reconnecting to a peer behind a relay. Returns False if it had not been added."""
         self._timers.cancel(endpoint.peer_id)
+        self._forget_failure(endpoint.peer_id)
         return self._wanted.pop(endpoint.peer_id, None) is not None
+
+    def _record_refusal(self, peer: Peer, reason: str) -> None:
+        """Warn about a configured relay. The refusal of a bootstrap peer is only logged, since it need not relay."""
+        if peer.address in self._configured_relays:
+            self._refusals[peer.address] = reason
+            self._outbox.check_warnings()
+        else:
+            self._notice(f"{peer.multiaddr} does not relay for this node: {reason}")
+
+    def _record_failure(self, name: PeerId, reason: str) -> None:
+        if name in self._wanted and not self._is_connected(name):
+            self._failures[name] = reason
+            self._outbox.check_warnings()
+
+    def _forget_failure(self, name: PeerId) -> None:
+        if self._failures.pop(name, None) is not None:
+            self._outbox.check_warnings()
 
     def _is_connected(self, peer: PeerId) -> bool:
         """Whether a connection to this peer has received its hello in the peer protocol."""
@@ -145,6 +186,10 @@ class Relays(Manager):
         self._timers.set(name, now.mono_ns + RETRY_NS)
         if self._is_connected(name):
             return
+        if name not in self._failures:
+            self._failures[name] = None
+        elif self._failures[name] is None:
+            self._record_failure(name, f"no direct connection within {RETRY_NS // NS} s")
         endpoint = self._wanted[name].relay
         for relay in self._relays.values():
             if relay.peer.identity == endpoint.peer_id:
@@ -177,7 +222,9 @@ class Relays(Manager):
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         """Treat a peer as a manual peer if the operator asked to reach it through a relay."""
-        peer.manual = peer.manual or peer.identity in self._wanted
+        if peer.identity is not None and peer.identity in self._wanted:
+            peer.manual = True
+            self._forget_failure(peer.identity)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         """If the peer was a relay, forget its circuits and stop advertising the addresses through it."""
@@ -189,7 +236,11 @@ class Relays(Manager):
 
     def _on_identified(self, peer: Peer, channel: Libp2pChannel, now: Now) -> None:
         """Start using an identified peer as a relay, if we dialled it, it offers relaying, and we have a use for it."""
-        if HOP not in channel.connection.about.protocols or peer.peer_id in self._relays:
+        if HOP not in channel.connection.about.protocols:
+            if peer.address in self._configured_relays:
+                self._record_refusal(peer, "it is no relay")
+            return
+        if peer.peer_id in self._relays:
             return
         is_relay = peer.address in self._configured_relays or peer.address in self._bootstrap_addresses
         waiting = [each.peer_id for each in self._wanted.values() if each.relay.peer_id == peer.identity]
@@ -224,9 +275,10 @@ class Relays(Manager):
             # A refusal without a target is about our reservation. One with a target is about a circuit to that peer.
             case Refused(None, reason):
                 relay.next_ns = now.mono_ns + RETRY_NS
-                self._notice(f"{relay.peer.multiaddr} does not relay for this node: {printable(reason)}")
+                self._record_refusal(relay.peer, printable(reason))
             case Refused(target, reason):
-                self._notice(f"{target} was not reached through {relay.peer.multiaddr}: {printable(reason)}")
+                assert target is not None
+                self._record_failure(target, f"the relay has answered: {printable(reason)}")
             case Relayed():
                 self.punching.on_relayed(
                     relay.client, relay.peer.address, relay_event, self._punch_addresses(relay), now
@@ -249,6 +301,8 @@ class Relays(Manager):
         left_s = max(reservation.expires_s - now.wall_s, 0)
         relay.next_ns = now.mono_ns + max(seconds(left_s) // 2, RETRY_NS)
         relay.expires_s = reservation.expires_s
+        if self._refusals.pop(relay.peer.address, None) is not None:
+            self._outbox.check_warnings()
         assert relay.peer.identity is not None
         itself = Multiaddr.parse(str(relay.peer.address)).with_peer(relay.peer.identity)
         # Of the addresses that the relay reports, only those that end in its own peer id are used.

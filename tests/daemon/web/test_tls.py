@@ -156,7 +156,7 @@ def test_certificate_causes_a_warning_unless_it_is_valid_for_two_more_weeks(
         (made.expires - timedelta(days=13), f"expires on {made.expires.date()}"),
         (made.expires, f"expired on {made.expires.date()}"),
     ):
-        (line,) = served.warnings(now)
+        (line,) = [each.text for each in served.warnings(now)]
         assert (text in line, "api_tls_cert" in line) == (True, not is_self_signed)
 
 
@@ -171,7 +171,7 @@ def test_own_certificate_returns_after_a_start_with_a_wrong_date(tmp_path: Path)
 def test_own_certificate_from_the_future_is_kept_until_it_is_deleted(tmp_path: Path) -> None:
     future = own_certificate(tmp_path, [], datetime.now(UTC) + timedelta(days=400))
     served = ServedCertificate(tmp_path, None, list)
-    assert (served.current.fingerprint, "delete api.crt" in served.warnings()[0]) == (future.fingerprint, True)
+    assert (served.current.fingerprint, "delete api.crt" in served.warnings()[0].text) == (future.fingerprint, True)
     (tmp_path / "api.crt").unlink()
     served.reload()
     assert served.warnings() == []

@@ -1,0 +1,26 @@
+"""Logs the warnings of the daemon and its API when they begin. The node publishes its own as events."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from pychain.base.warnings import WarningBoard
+
+_log = logging.getLogger(__name__)
+
+CHECK_S = 2.0
+"""How often the sources are polled. Some warnings begin without any event, as when a certificate expires."""
+
+
+def log_new_warnings(board: WarningBoard) -> None:
+    """Log the warnings that have begun since the last call."""
+    for line in board.pop_log_lines():
+        _log.warning("%s", line)
+
+
+async def follow_warnings(board: WarningBoard) -> None:
+    """Log new warnings until the task is cancelled."""
+    while True:
+        await asyncio.sleep(CHECK_S)
+        log_new_warnings(board)
