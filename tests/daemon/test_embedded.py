@@ -5,6 +5,9 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
+import os
+import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -19,7 +22,7 @@ from pychain.daemon import notify
 from pychain.daemon.store.lmdb_store import LmdbStore
 from pychain.node import Subprotocol
 from pychain.wallet import dev_key
-from tests.conftest import Run
+from tests.conftest import LOOPS, Run
 from tests.daemon.process import QUICK_NETWORK
 from tests.support.waiting import async_wait_until
 
@@ -206,3 +209,16 @@ def test_notification_command_ends_with_the_node(
             return int(await async_wait_until(lambda: file.exists() and file.read_text()))
 
     assert not psutil.pid_exists(run(scenario()))
+
+
+@pytest.mark.linux("/proc")
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("loop", sorted(LOOPS))
+@pytest.mark.parametrize("cycles", [4, pytest.param(200, marks=pytest.mark.wide)])
+def test_interrupted_nodes_leave_the_process_as_it_was(loop: str, cycles: int, run_seed: int, tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "tests.daemon.embedded_cycles", loop, str(cycles), str(run_seed)]
+    environment = {**os.environ, "TMPDIR": str(tmp_path)}
+
+    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False, timeout=800)
+
+    assert (done.returncode, done.stderr) == (0, ""), done.stdout[-20:] + done.stderr

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Collection
+from typing import TYPE_CHECKING
 
 from pychain.api.http.connection import Connection
 from pychain.api.http.message import App
@@ -30,6 +30,22 @@ GRACE_S = 2.0
 """How long running requests may continue when the node stops."""
 BACKLOG = 1024
 """The listen backlog: thousands of listeners may connect at once."""
+_ACCEPT_TURNS = 3
+"""The turns of the loop that asyncio needs after an accept: to create the transport, to announce it, and to finish."""
+
+
+async def close_servers(servers: Collection[asyncio.Server]) -> None:
+    """Close listening servers. Every socket that they have accepted has reached its protocol when this returns."""
+    # asyncio loses an accepted socket whose server is closed before its transport exists. So accepting stops first.
+    loop = asyncio.get_running_loop()
+    for server in servers:
+        for listener in server.sockets or ():
+            loop.remove_reader(listener.fileno())
+    for _ in range(_ACCEPT_TURNS):
+        await asyncio.sleep(0)
+    for server in servers:
+        server.close()
+    await asyncio.sleep(0)  # uvloop accepts until now, and announces a socket in the next turn
 
 
 class HttpServer:
@@ -50,8 +66,9 @@ class HttpServer:
         """Number of connections of each host."""
         self._max_connections = max_connections
         self._servers: list[asyncio.Server] = []
+        self._tls_listeners: list[socket.socket] = []
         self._tls_tasks: dict[asyncio.Task[None], None] = {}
-        """The tasks that accept TLS connections, and those that wait for a handshake."""
+        """The tasks that wait for a TLS handshake."""
         self._sweeper: asyncio.TimerHandle | None = None
 
     async def start(self, listener: socket.socket) -> None:
@@ -66,27 +83,36 @@ class HttpServer:
         get_context: is called for each connection, so that the certificate can change.
         """
         listener.listen(BACKLOG)
-        self._spawn_tls_task(self._accept_tls(listener, get_context))
+        self._tls_listeners.append(listener)
+        self._watch_tls(listener, get_context)
 
-    async def _accept_tls(self, listener: socket.socket, get_context: Callable[[], SSLContext]) -> None:
-        """Accept sockets, and give each a slot before its handshake.
+    def _watch_tls(self, listener: socket.socket, get_context: Callable[[], SSLContext]) -> None:
+        if listener in self._tls_listeners:
+            asyncio.get_running_loop().add_reader(listener.fileno(), self._accept_tls, listener, get_context)
+
+    def _accept_tls(self, listener: socket.socket, get_context: Callable[[], SSLContext]) -> None:
+        """Accept a socket, and give it a slot before its handshake.
 
         The event loop's own TLS server reports only finished handshakes, so silent clients would escape the limits.
         """
         loop = asyncio.get_running_loop()
-        while True:
-            try:
-                client, address = await loop.sock_accept(listener)
-            except OSError:
-                await asyncio.sleep(ACCEPT_RETRY_S)
-                continue
-            connection = Connection(self, is_tls=True)
-            connection.set_source(address[0])
-            if self.acquire_slot(connection):
-                self._spawn_tls_task(self._shake_hands(connection, client, get_context()))
-            else:
-                client.close()  # A 503 would need a handshake.
-            await asyncio.sleep(0)  # `sock_accept` does not yield while more clients are waiting.
+        try:
+            client, address = listener.accept()
+        except BlockingIOError:
+            return
+        except OSError:
+            loop.remove_reader(listener.fileno())
+            loop.call_later(ACCEPT_RETRY_S, self._watch_tls, listener, get_context)
+            return
+        connection = Connection(self, is_tls=True)
+        connection.set_source(address[0])
+        if not self.acquire_slot(connection):
+            client.close()  # A 503 would need a handshake.
+            return
+        client.setblocking(False)
+        task = loop.create_task(self._shake_hands(connection, client, get_context()))
+        self._tls_tasks[task] = None
+        task.add_done_callback(self._tls_tasks.pop)
 
     async def _shake_hands(self, connection: Connection, client: socket.socket, context: SSLContext) -> None:
         """Hand a socket over to its connection after the handshake, or free its slot."""
@@ -97,11 +123,6 @@ class HttpServer:
         except OSError:
             # This is not logged, because every browser that warns about the certificate breaks off a handshake.
             self.release_slot(connection)
-
-    def _spawn_tls_task(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.get_running_loop().create_task(work)
-        self._tls_tasks[task] = None
-        task.add_done_callback(self._tls_tasks.pop)
 
     def acquire_slot(self, connection: Connection) -> bool:
         """Give a new connection a slot. Returns False if the server is full or the client's host has used its quota."""
@@ -129,8 +150,9 @@ class HttpServer:
         if self._sweeper is None:
             return
         self._sweeper.cancel()
-        for server in self._servers:
-            server.close()
+        while self._tls_listeners:
+            asyncio.get_running_loop().remove_reader(self._tls_listeners.pop().fileno())
+        await close_servers(self._servers)
         await self._cancel_handshakes()
         tasks = [task for connection in list(self.connections) if (task := connection.finish()) is not None]
         if tasks:
@@ -143,7 +165,7 @@ class HttpServer:
         self._sweeper = None
 
     async def _cancel_handshakes(self) -> None:
-        """Stop accepting TLS connections, and forget those whose handshake has not finished."""
+        """Close the TLS connections whose handshake has not finished."""
         for task in self._tls_tasks:
             task.cancel()
         await asyncio.gather(*self._tls_tasks, return_exceptions=True)

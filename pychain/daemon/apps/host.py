@@ -186,6 +186,7 @@ class _Child(asyncio.Protocol):
         self._asked: tuple[Message, asyncio.Future[Message]] | None = None
         """The request in progress and the future for its answer, or None if there is none."""
         self._is_killed = False
+        self._last_note = bytes(NOTE_BYTES)
         self._socket, theirs = socket.socketpair()
         with theirs, tempfile.TemporaryFile() as note:
             note.truncate(NOTE_BYTES)
@@ -217,6 +218,8 @@ class _Child(asyncio.Protocol):
         self._read_output()
         self._loop.remove_reader(self._stdout)
         self._stdout.close()
+        with self._note:
+            self._last_note = bytes(self._note)
         if self._transport is not None:
             self._transport.abort()
 
@@ -265,7 +268,7 @@ class _Child(asyncio.Protocol):
             text = f"the application's process was ended by signal {-status} ({signal.strsignal(-status)})"
         else:
             text = f"the application's process ended with exit code {status}"
-        blockhash, txid = self._note[NOTED_BLOCK], self._note[NOTED_TXID]
+        blockhash, txid = self._last_note[NOTED_BLOCK], self._last_note[NOTED_TXID]
         if any(txid):
             text += f" (in transaction {hash_hex(txid)})"
         is_timeout = status in (-CPU_KILL, -WAIT_KILL)

@@ -106,6 +106,11 @@ class Connection(asyncio.BufferedProtocol):
         if self._transport is not None:
             self._transport.abort()
 
+    def abandon(self, reason: str) -> None:
+        """End a connection whose dial was interrupted. uvloop closes its socket silently, even if it has opened."""
+        self.abort(reason)
+        self.connection_lost(None)
+
     def resume_reading(self) -> None:
         if self._transport is not None:
             self._transport.resume_reading()
@@ -165,7 +170,7 @@ class Connection(asyncio.BufferedProtocol):
         """Unregister the connection and report `PeerClosed`, if it had been admitted."""
         if self._abort_timer is not None:
             self._abort_timer.cancel()
-        if self.peer is None:
+        if self.peer is None or self._transport is None:
             return
         self._transport = None
         self._outbox.clear()

@@ -9,6 +9,7 @@ import logging
 import socket
 from collections.abc import Callable, Sequence
 
+from pychain.api.http.server import close_servers
 from pychain.base.time import NS
 from pychain.daemon.net.connection import Connection, describe_network_error
 from pychain.daemon.net.dial import connect
@@ -111,6 +112,10 @@ class Transport:
                 await connect(connection, endpoint.address, self._proxy)
         except (OSError, UnicodeError) as error:  # UnicodeError: a name that IDNA cannot encode
             reason = describe_network_error(error)
+            connection.abandon(reason)
+        except asyncio.CancelledError:
+            connection.abandon(reason)
+            raise
         if connection.peer is None:  # otherwise it opened, and reports its own close
             self.feed(DialFailed(endpoint, reason))
 
@@ -187,8 +192,7 @@ class Transport:
     async def close(self, reason: str) -> None:
         """Stop listening and dialling, close all connections gracefully, and wait until they are closed."""
         self._closing = True
-        for server in self._servers:
-            server.close()
+        await close_servers(self._servers)
         dials = list(self._dials)
         for dial in dials:
             dial.cancel()

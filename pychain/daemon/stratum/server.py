@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Coroutine
 from contextlib import suppress
 
 from pychain.api.backend import NodeEndedError
+from pychain.api.http.server import close_servers
 from pychain.api.hub import EventHub
 from pychain.base.rate import TokenBucket
 from pychain.base.time import NS, Now
@@ -95,7 +96,7 @@ class StratumServer:
         """Stop listening and close all connections."""
         self._closing = True
         if self._server is not None:
-            self._server.close()
+            await close_servers([self._server])
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
