@@ -9,7 +9,7 @@ import click
 
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_result
-from pychain.client.endpoint import remote_url_of, tls_of
+from pychain.client.endpoint import public_url_of, remote_url_of, tls_of
 from pychain.system.streams import is_terminal
 
 
@@ -29,7 +29,7 @@ def command(context: Context, wanted: bool | None) -> None:
         pychain explorer --no-open --network dev
     """
     url = context.endpoint().url
-    remote = remote_url_of(context.datadir)
+    remote = public_url_of(context.datadir) or remote_url_of(context.datadir)
     tls_url, tls_remote, fingerprint, _ = tls_of(context.datadir) or (None, None, None, None)
     others = {
         "from other machines": remote,

@@ -17,8 +17,8 @@ _OWN_WALLET = "\0"
 SECTIONS = {
     "Options": "network datadir apps published_apps mine connect p2p_port api_port",
     "Mining": "threads mine_load mine_alone mine_interval_s stratum_port stratum_host",
-    "Peers": "connect_only listen external map_port mdns proxy plain libp2p bootstrap relay relay_server "
-    "ping_interval_s",
+    "Peers": "connect_only listen external public_url websocket_origins map_port mdns proxy plain libp2p bootstrap "
+    "relay relay_server ping_interval_s",
     "Storage and mempool": "prune_mb cache_mb max_mempool_bytes min_relay_fee max_idempotency_keys",
     "Programs that work with the node": "api_host api_allowed_hosts api_open_reads api_hide_peers api_faults "
     "api_users api_readers api_rate_limit api_allowed_origins blocknotify walletnotify watch notify_timeout_s json",
@@ -88,14 +88,24 @@ class _SectionedCommand(click.Command):
     "--walletnotify", metavar="COMMAND", help="Run COMMAND for each transaction of a --watch account; %s is the txid."
 )
 @click.option("--watch", multiple=True, metavar="ADDRESS", help="An account for --walletnotify; may be repeated.")
-@click.option("--connect", multiple=True, metavar="HOST:PORT", help="Stay connected to this peer; may be repeated.")
+@click.option("--connect", multiple=True, metavar="HOST:PORT|URL", help="Stay connected to this peer; may be repeated.")
 @click.option("--connect-only", is_flag=True, default=None, help="Dial only the peers given with --connect.")
-@click.option("--proxy", metavar="URL", help="Dial only through this proxy, socks5://[user:password@]host:port.")
+@click.option(
+    "--proxy", metavar="URL", help="Dial only through this proxy, socks5://[user:password@]host:port or http://..."
+)
 @click.option(
     "--external",
     multiple=True,
     metavar="HOST[:PORT]",
     help="Public address of this node (default: detected); may be repeated.",
+)
+@click.option("--public-url", metavar="URL", help="Where others reach the API's port. Peers may connect there too.")
+@click.option(
+    "--websocket-origin",
+    "websocket_origins",
+    multiple=True,
+    metavar="ORIGIN",
+    help="Let web pages of this origin connect as peers ('*': all); may be repeated.",
 )
 @click.option("--map-port", is_flag=True, default=None, help="Ask the router to forward the P2P port.")
 @click.option("--mdns", is_flag=True, default=None, help="Discover nodes on the local network, and announce this one.")

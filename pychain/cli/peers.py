@@ -75,7 +75,7 @@ def _show_connections(peers: list[Peer]) -> None:
 
 
 @command.command()
-@click.argument("address", metavar="HOST:PORT", callback=to_host)
+@click.argument("address", metavar="HOST:PORT|URL", callback=to_host)
 @click.option("--once", is_flag=True, help="Connect once, without reconnecting.")
 @common_options
 @pass_context
@@ -86,6 +86,7 @@ def add(context: Context, address: str, once: bool) -> None:
 
     \b
         pychain peers add 192.0.2.1:31700
+        pychain peers add https://club.example
 
     The address may lead through a relay: /ip4/192.0.2.7/tcp/4001/p2p/RELAY/p2p-circuit/p2p/NODE.
     """

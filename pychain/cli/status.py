@@ -14,7 +14,7 @@ from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.node_warnings import ChainHealth, read_health
 from pychain.cli.output import print_facts, print_json
 from pychain.client import Client
-from pychain.client.endpoint import remote_url_of, serves_web, tls_of
+from pychain.client.endpoint import public_url_of, remote_url_of, serves_web, tls_of
 from pychain.client.results import ChainInfo, Connections, MempoolInfo, MiningInfo
 from pychain.daemon.backup.record import last_backup_time
 from pychain.daemon.closed import holds_network_key
@@ -45,13 +45,14 @@ def command(context: Context) -> None:
 
     chain, network, mining, mempool = context.query_node(ask)
     warnings = [line for line in (context.outdated_node_warning(), *chain.warning_lines) if line]
-    explorer, remote = context.endpoint().url, remote_url_of(context.datadir)
+    public = public_url_of(context.datadir)
+    explorer, remote = context.endpoint().url, public or remote_url_of(context.datadir)
     if context.json:
         facts = _status_json(chain, network, mining, mempool)
         facts |= {"warnings": "; ".join(warnings), "coded_warnings": msgspec.to_builtins(chain.coded_warnings)}
         print_json(facts | {"explorer": explorer, "remote": remote, "datadir": str(context.datadir)})
     else:
-        if serves_web(context.datadir) and (tls := tls_of(context.datadir)) is not None:
+        if public is None and serves_web(context.datadir) and (tls := tls_of(context.datadir)) is not None:
             remote = tls.remote_url  # A card does not work on the plain port.
         print_facts(
             [

@@ -119,6 +119,7 @@ class _Ready(msgspec.Struct):
     api_tls_fingerprint: str | None = None
     api_tls_self_signed: bool = False
     web: bool = False
+    public_url: str | None = None
 
 
 class TlsAddresses(NamedTuple):
@@ -221,6 +222,11 @@ def tls_of(datadir: Path) -> TlsAddresses | None:
     if ready.api_tls is None or ready.api_tls_fingerprint is None:
         return None
     return TlsAddresses(f"{ready.api_tls}/", ready.api_tls_remote, ready.api_tls_fingerprint, ready.api_tls_self_signed)
+
+
+def public_url_of(datadir: Path) -> str | None:
+    """Returns the public URL of the node that runs in `datadir`, or None. Raises UnreachableError if none runs."""
+    return _read_ready_file(datadir).public_url
 
 
 def serves_web(datadir: Path) -> bool:

@@ -44,6 +44,10 @@ def check_start(settings: Settings) -> tuple[Member, ManifestSet]:
     if options.plain:
         raise ConfigError("plain: a closed network allows encrypted connections only; remove this setting")
     refuse_libp2p_options(options, bool(settings.connect_relayed), "this needs libp2p, which closed networks never use")
+    if (public := settings.web.public) is not None and "api_open_reads" not in settings.given:
+        raise ConfigError(
+            f"public_url: anyone who reaches {public.http_url} could read this closed network's chain. {_CHOOSE_READS}"
+        )
     if not is_loopback(options.api_host) and "api_open_reads" not in settings.given:
         raise ConfigError(
             f"api_host: anyone who reaches {options.api_host} could read this closed network's chain. {_CHOOSE_READS}"

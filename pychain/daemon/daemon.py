@@ -409,7 +409,14 @@ class Daemon:
         await self._start_discovery()
         cookie = os.urandom(COOKIE_BYTES).hex()
         self._directory.write_cookie(cookie)
-        api = ApiServer(self._settings, self.context, self._api_ports, cookie, self._max_api_connections)
+        api = ApiServer(
+            self._settings,
+            self.context,
+            self._api_ports,
+            cookie,
+            self._max_api_connections,
+            self._transport.new_inbound,
+        )
         await api.start()
         self._stack.push_async_callback(api.close)
         self._stack.callback(self._events.close)
@@ -604,6 +611,8 @@ class Daemon:
         """Returns the contents of `ready.json`."""
         machine = self.context.process
         listening = dialable_addresses(self._bound)
+        if self._settings.web.public is not None:
+            listening += (self._settings.web.public,)
         external = self._engine.node.config.external
         ready = Ready(
             pid=os.getpid(),

@@ -56,6 +56,7 @@ class Ready(msgspec.Struct, frozen=True):
     api_tls_fingerprint: the SHA-256 of the certificate in lowercase hex, or None without TLS.
     api_tls_self_signed: True if the node has made the certificate.
     web: True if browsers may log in and send.
+    public_url: the setting of that name, with a final slash.
     multiaddrs: the addresses at which peers can connect, each with this node's peer id.
     """
 
@@ -75,6 +76,7 @@ class Ready(msgspec.Struct, frozen=True):
     api_tls_fingerprint: str | None = None
     api_tls_self_signed: bool = False
     web: bool = False
+    public_url: str | None = None
 
 
 class DataDirectory:

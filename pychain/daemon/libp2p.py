@@ -33,6 +33,8 @@ def libp2p_config(settings: Settings, bound: tuple[NetAddress, ...], identity: I
     addresses = (
         () if settings.proxy is not None else tuple([Multiaddr.parse(str(each)) for each in local_addresses(bound)])
     )
+    if settings.web.public is not None:
+        addresses += (Multiaddr.parse(str(settings.web.public)),)
     return Libp2pConfig(
         identity,
         addresses,

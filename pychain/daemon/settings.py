@@ -137,7 +137,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     api_tls_port: Port | None = None
     """Also serve the API by HTTPS, on this port. 0 picks a free port.
 
-    TLS is also on with `api_tls_cert`, and with `web` if `api_host` is not loopback and no proxy is trusted. The
+    TLS is also on with `api_tls_cert`, and with `web` if `api_host` is not loopback and no proxy serves HTTPS. The
     default is then `api_port` + 1, or 0 if that is 0.
     """
     api_tls_cert: Text | None = None
@@ -149,6 +149,13 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     """A PEM file with the private key of `api_tls_cert`, without a password."""
     api_trusted_proxies: Texts = []
     """The IP addresses of TLS proxies. Their requests count as secure, so browsers can log in through them."""
+    public_url: Text | None = None
+    """The URL at which others reach the API's port, such as a tunnel's. Peers can connect there by WebSocket.
+
+    Invitations and links lead there. If it is https, no request counts as local, not even one from this machine.
+    """
+    websocket_origins: Texts = []
+    """Origins whose web pages may connect as peers, in addition to the origin of `public_url`. `*` allows all."""
     web: bool = False
     """Accept transfers that browsers have signed, without the API password.
 
@@ -173,12 +180,12 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     stratum_host: Text = "127.0.0.1"
     """The local address on which the Stratum server listens."""
     connect: Texts = []
-    """Peers to stay connected to, each as `host:port` or a multiaddr. A multiaddr may go through a relay."""
+    """Peers to stay connected to, each as `host:port`, a URL or a multiaddr. A multiaddr may go through a relay."""
     connect_only: bool = False
     """Dial only the peers in `connect` and those added later with `addnode`."""
     proxy: Text | None = None
     """Make all outbound peer connections and DNS lookups through this proxy, given as
-    `socks5://[user:password@]host:port`.
+    `socks5://[user:password@]host:port`, or the same with `http://`.
 
     The node then does not listen on a public interface unless you set `listen`.
     """

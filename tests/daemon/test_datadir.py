@@ -113,6 +113,7 @@ def test_ready_file_has_the_documented_fields_and_is_removed(tmp_path: Path) -> 
         "api_tls_fingerprint": None,
         "api_tls_self_signed": False,
         "web": False,
+        "public_url": None,
         "pid": 1,
         "version": "0.1.0",
         "network": "dev",

@@ -17,7 +17,7 @@ from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
-from tests.api.visitor import ADMIN, BrowserClient, ClosedNetworkNode, transfer
+from tests.api.visitor import ADMIN, SPEC, BrowserClient, ClosedNetworkNode, transfer
 from tests.daemon.process import Daemon, DaemonProcess, daemon_command
 from tests.node.test_subprotocols import CHAT_FILE
 from tests.support.ports import reserve_port
@@ -146,6 +146,26 @@ def test_named_account_and_its_revocation_are_relayed_by_a_0_4_node(start: Start
         assert (admin.call("getconnectioncount"), member.call("getconnectioncount")) == (1, 1)
         admin.revoke("anna")
         member.process.wait_until(lambda: visitor.get("/api/v1/status").status == 401)
+
+
+@pytest.mark.wide
+def test_member_of_release_0_6_stays_by_tcp_beside_a_member_by_websocket(start: Start, tmp_path: Path) -> None:
+    for index, name in enumerate(["hub", "old", "new"]):
+        ADMIN.write_directory(tmp_path / name, index)
+    spec = str(tmp_path / "hub" / "spec.toml")
+    hub = start("hub", network=spec, public_url="https://club.example", api_open_reads=False)
+    new = start("new", network=spec, connect=[hub.ready["api"]], connect_only=True)
+    old = start("old", "0.6", network=spec, connect=[hub.p2p])
+    assert "/pychain:0.6." in old.rpc("getnetworkinfo")["subversion"]
+    hub.wait_until(lambda: hub.rpc("getconnectioncount") == 2)
+
+    for sequence, (node, other) in enumerate(((old, new), (new, old))):
+        txid = node.rpc("sendrawtransaction", transfer(dev_key(0), sequence))
+        other.wait_until(lambda other=other, txid=txid: txid in other.rpc("getrawmempool"))
+        (mined,) = node.rpc("generatetoaddress", 1, encode_address(SPEC.hrp, dev_key(1).public_key))
+        other.wait_until(lambda other=other, mined=mined: other.tip == mined)
+
+    assert {(peer["member"], peer["misbehaviour"]) for peer in old.rpc("getpeerinfo")} == {("admin", 0)}
 
 
 @pytest.mark.wide

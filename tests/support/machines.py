@@ -28,7 +28,7 @@ class Machine:
         self._environment = inherited | {"HOME": str(home), "PYCHAIN_PASSWORD": "correct horse battery staple"}
         home.mkdir()
         # Without a router, commands must find the machine's address from its interfaces.
-        for family in ("-4", "-6"):
+        for family in () if host.router else ("-4", "-6"):
             subprocess.run([*host.inside, "ip", family, "route", "delete", "default"], check=True)
 
     def _command(self, line: str) -> list[str]:

@@ -39,6 +39,7 @@ PROGRAMS = {
     "java": ("Java 11 or newer", "clients in Java"),
     "microsocks": ("Debian's microsocks", "a third-party SOCKS5 server"),
     "nft": ("Debian's nftables", _NAMESPACES),
+    "nginx": ("Debian's nginx", "peers behind a reverse proxy"),
     "node": _NODE,
     "npm": _NODE,
     "prometheus": ("Debian's prometheus", _READER),
@@ -46,6 +47,7 @@ PROGRAMS = {
     "ps": ("Debian's procps", "what replaces /proc on macOS"),
     "setpriv": ("Debian's util-linux", "clients of event streams"),
     "strace": ("Debian's strace", "commands that are killed at each system call"),
+    "tinyproxy": ("Debian's tinyproxy-bin", "peers behind an HTTP proxy"),
     "unshare": ("Debian's util-linux", _NAMESPACES),
     "zbarimg": ("Debian's zbar-tools", "scanning the cards of links"),
 }

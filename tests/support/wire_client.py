@@ -30,9 +30,7 @@ class WireClient:
         key: the client's identity.
         source: the local address to connect from.
         """
-        host, _, port = address.rpartition(":")
-        self.socket = socket.create_connection((host, int(port)), TIMEOUT_S, None if source is None else (source, 0))
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.socket = self._connect(address, source)
         self._incoming = b""
         self._stream = b""
         self._noise = NoiseConnection.from_name(b"Noise_XX_25519_ChaChaPoly_SHA256")
@@ -45,6 +43,12 @@ class WireClient:
         self.node_proof = bytes(self._noise.read_message(self._read()))
         """The payload with which the node proved its identity."""
         self._write(self._noise.write_message(proof(key or SigningKey.generate(), static)))
+
+    def _connect(self, address: str, source: str | None) -> socket.socket:
+        host, _, port = address.rpartition(":")
+        connection = socket.create_connection((host, int(port)), TIMEOUT_S, None if source is None else (source, 0))
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return connection
 
     def __enter__(self) -> WireClient:
         return self

@@ -23,9 +23,9 @@ from pychain.system.reading import prefix_errors, read_text
 def parse_host(text: str) -> NetAddress:
     """Parse the value of --host. The port is 0 if it has none. Raises ConfigError if it cannot be dialled."""
     with prefix_errors("--host"):
-        address = NetAddress.parse(text, 0)
+        address = NetAddress.parse_given(text, 0)
     # Port 1 stands in for a missing port, so this is unusable only for its host or for an explicit port 0.
-    if not NetAddress.parse(text, 1).is_usable:
+    if not NetAddress.parse_given(text, 1).is_usable:
         raise ConfigError(f"--host: nobody can connect to {text}")
     return address
 

@@ -35,7 +35,10 @@ from pychain.system.files import make_directory, write_whole
     "--output-dir", type=FilePath(path_type=Path), metavar="DIR", help="Write DIR/MEMBER.txt for each invitation."
 )
 @click.option(
-    "--host", metavar="HOST[:PORT]", callback=to_host, help="Where new members reach a node (default: this machine)."
+    "--host",
+    metavar="HOST[:PORT]|URL",
+    callback=to_host,
+    help="Where new members reach a node (default: public_url, or this machine).",
 )
 @pass_context
 def invite(
@@ -113,17 +116,20 @@ def _prepare_files(directory: Path, names: list[str]) -> dict[str, Path]:
     for name, path in files.items():
         if path.exists():
             with path.open("rb") as file:
-                if not file.read(MAX_INVITATION_CHARACTERS).startswith(f"pychain:{name}@".encode()):
+                beginnings = f"pychain:{name}@".encode(), f"pychain:v2:{name}@".encode()
+                if not file.read(MAX_INVITATION_CHARACTERS).startswith(beginnings):
                     raise PychainError(f"{path} exists and is not an invitation; choose another --output-dir")
     make_directory(directory)
     return files
 
 
 def _invitation_address(context: Context, given: NetAddress | None) -> NetAddress:
-    """Complete the value of --host with this machine's address and the node's port."""
-    address = given or own_address(context.datadir, context.spec)
+    """Complete the value of --host with the node's address and port."""
+    address = given or own_address(context.datadir, context.spec, context.settings.web.public)
     if address is None:
         raise PychainError("this machine has no network address; name a member's node with --host HOST[:PORT]")
+    if address.scheme:
+        return address
     port = address.port or own_port(context.datadir, context.spec)
     if port == 0:
         raise PychainError("the spec has no p2p_port and no node listens here; start one, or give --host HOST:PORT")

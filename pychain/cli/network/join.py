@@ -36,7 +36,7 @@ REPLACED_KEY_FILE = NETWORK_KEY_FILE + REPLACED_SUFFIX
 @click.argument("words", nargs=-1, metavar="[INVITATION]")
 @click.option("--invitation-file", metavar="FILE", help="Read the invitation from FILE ('-': standard input).")
 @click.option(
-    "--host", metavar="HOST[:PORT]", callback=to_host, help="Ask this member's node instead of the invitation's."
+    "--host", metavar="HOST[:PORT]|URL", callback=to_host, help="Ask this member's node instead of the invitation's."
 )
 @click.option("--replace", is_flag=True, help="Accept a new network key, after `pychain network close --new-key`.")
 @pass_context
@@ -59,7 +59,7 @@ def join(
     given = None if host is None else parse_host(host)
     invitation = read_invitation(words, invitation_file)
     if given is not None:
-        invitation = invitation._replace(address=NetAddress(given.host, given.port or invitation.address.port))
+        invitation = invitation._replace(address=_complete_address(given, invitation.address))
     manifest = fetch_manifest(invitation, load_proxy(context.options.get("datadir"), context.options.get("config")))
     spec = checked_spec(context, manifest, "invitation")
     datadir, name = new_datadir(context, spec.name), invitation.credentials.name
@@ -82,6 +82,15 @@ def join(
             *explain_published(read_manifest(datadir)),
         ]
         report(context, datadir, spec, "\n".join(lines))
+
+
+def _complete_address(given: NetAddress, invited: NetAddress) -> NetAddress:
+    """Complete the value of --host with the invitation's port. The port of a URL is not a peer port."""
+    if given.scheme:
+        return given
+    if invited.scheme and not given.port:
+        raise click.UsageError(f"this invitation has a URL, so --host needs a URL or HOST:PORT, not only {given.host}")
+    return NetAddress(given.host, given.port or invited.port)
 
 
 def _check_directory(datadir: Path, network: NetworkId, replace: bool) -> None:

@@ -49,7 +49,9 @@ LINK_BYTES = 16
     metavar="HEADING|NUMBER",
     help="The column of FILE with the names (default: 'name'). Repeat it to join first and last names.",
 )
-@click.option("--url", metavar="URL", callback=to_url, help="Where browsers reach a node (default: this one).")
+@click.option(
+    "--url", metavar="URL", callback=to_url, help="Where browsers reach a node (default: this one, at its public_url)."
+)
 @click.option(
     "--sheet", type=FilePath(path_type=Path), metavar="FILE", help="Write a printable card for each link (HTML)."
 )

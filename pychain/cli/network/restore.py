@@ -31,7 +31,7 @@ from pychain.wallet.keystore.faucet import encode_faucet_key, read_faucet_key
 @click.command()
 @common_options
 @click.argument("key_file", type=FilePath(path_type=Path))
-@click.option("--host", metavar="HOST[:PORT]", callback=to_host, help="A member's node, which has the manifest.")
+@click.option("--host", metavar="HOST[:PORT]|URL", callback=to_host, help="A member's node, which has the manifest.")
 @click.option(
     "--manifest",
     "manifest_file",
@@ -107,6 +107,8 @@ def _find_copy(context: Context, backup: KeyFile, key_file: Path) -> ManifestSet
 
 def _complete_address(context: Context, given: NetAddress, backup: KeyFile, copy: ManifestSet | None) -> NetAddress:
     """Complete the value of --host with the network's peer port."""
+    if given.scheme:
+        return given
     port = given.port or (backup.p2p_port if copy is None else checked_spec(context, copy, "key").p2p_port)
     if not port:
         raise ConfigError(

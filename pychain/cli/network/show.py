@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
@@ -16,7 +17,8 @@ from pychain.chain.spec import ChainSpec
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json, warn
 from pychain.cli.recipients import mark_revoked
-from pychain.client.endpoint import p2p_port_of
+from pychain.client.endpoint import p2p_port_of, public_url_of
+from pychain.client.errors import ClientError
 from pychain.daemon.closed import holds_network_key, is_closed
 from pychain.daemon.closed.files import read_invited, read_manifest, read_membership
 from pychain.daemon.datadir import is_in_use
@@ -79,7 +81,7 @@ def show(context: Context) -> None:
     \b
         pychain network show --network office
     """
-    found = describe(context.datadir, context.spec)
+    found = describe(context.datadir, context.spec, context.settings.web.public)
     manifest = read_manifest(context.datadir) if found.closed else None
     if manifest is not None and manifest.has_conflict:
         warn(context.add_options_to_hints(CONFLICT))
@@ -142,9 +144,12 @@ def report(context: Context, datadir: Path, spec: ChainSpec, text: str, reached:
         click.echo(context.add_options_to_hints(text))
 
 
-def describe(datadir: Path, spec: ChainSpec) -> Description:
-    """Describe the network of a data directory. Raises DamagedFileError if it is closed and a file is damaged."""
-    address = own_address(datadir, spec)
+def describe(datadir: Path, spec: ChainSpec, public: NetAddress | None = None) -> Description:
+    """Describe the network of a data directory. Raises DamagedFileError if it is closed and a file is damaged.
+
+    public: the public URL in the directory's settings.
+    """
+    address = own_address(datadir, spec, public)
     found = Description(
         network=spec.name,
         genesis=hash_hex(spec.genesis_hash),
@@ -171,7 +176,16 @@ def own_port(datadir: Path, spec: ChainSpec) -> int:
     return (is_in_use(datadir) and p2p_port_of(datadir)) or spec.p2p_port
 
 
-def own_address(datadir: Path, spec: ChainSpec) -> NetAddress | None:
-    """Returns the address at which other machines reach this node, or None if this machine has no network address."""
+def own_address(datadir: Path, spec: ChainSpec, public: NetAddress | None = None) -> NetAddress | None:
+    """Returns the address at which other machines reach this node, or None if this machine has no network address.
+
+    public: the public URL in the settings. It counts only while no node runs, because a node may have other flags.
+    """
+    if is_in_use(datadir):
+        with suppress(ClientError):  # a command holds the directory, and not a node
+            url = public_url_of(datadir)
+            public = None if url is None else NetAddress.parse_given(url)
+    if public is not None:
+        return public
     host = reachable_host("0.0.0.0") or reachable_host("::")
     return None if host is None else NetAddress.observed(host, own_port(datadir, spec))

@@ -13,7 +13,7 @@ import click
 
 from pychain.base.errors import PychainError
 from pychain.cli.context import Context
-from pychain.client.endpoint import endpoint_of, remote_url_of, serves_web, tls_of
+from pychain.client.endpoint import endpoint_of, public_url_of, remote_url_of, serves_web, tls_of
 from pychain.daemon.net.listeners import reachable_host
 from pychain.daemon.web_settings import is_loopback
 from pychain.system.layout import CONFIG_FILE
@@ -41,15 +41,22 @@ def to_url(ctx: click.Context, parameter: click.Parameter, text: str | None) -> 
     if not is_valid or not text.isprintable() or any(each in text for each in "#?@\\ "):
         example = "https://HOST[:PORT], without a user, a query or a fragment"
         raise click.BadParameter(f"it must have the form {example}", ctx, parameter)
-    if url.scheme == "http" and not is_loopback(url.hostname or ""):
+    if not _lets_browsers_sign(text):
         raise click.BadParameter("browsers sign only over https, unless the host is localhost", ctx, parameter)
     return f"{text.rstrip('/')}/"
+
+
+def _lets_browsers_sign(url: str) -> bool:
+    parts = urlsplit(url)
+    return parts.scheme == "https" or is_loopback(parts.hostname or "")
 
 
 def find_site(context: Context, url: str | None) -> Site:
     """Returns where the links lead. Raises PychainError if no node runs, or if it serves no browser."""
     context.query_node(lambda node: node.call("uptime"))
-    tls = tls_of(context.datadir)
+    tls, public = tls_of(context.datadir), public_url_of(context.datadir)
+    if url is None and public is not None and _lets_browsers_sign(public):
+        url = public
     if url is not None:
         is_ours = tls is not None and url.startswith("https:") and urlsplit(url).port == urlsplit(tls.url).port
         return Site(url, is_ours and tls is not None and tls.is_self_signed)
@@ -60,6 +67,8 @@ def find_site(context: Context, url: str | None) -> Site:
 
 def _explain_missing_site(context: Context, *, has_tls: bool) -> str:
     """Returns why the running node has no address for phones, and the remedy."""
+    if (public := public_url_of(context.datadir)) is not None:
+        return f"browsers sign only over https, and not at {public}. Restart the node with an https URL in --public-url"
     if serves_web(context.datadir):
         if has_tls and reachable_host("0.0.0.0") is None:
             return (
@@ -81,6 +90,8 @@ def _explain_missing_site(context: Context, *, has_tls: bool) -> str:
 
 def site_warnings(context: Context, site: Site) -> Iterator[str]:
     """Yields a warning for each reason why the links may not open, now or later."""
+    if site.url == public_url_of(context.datadir) and not serves_web(context.datadir):
+        yield "this node does not serve browsers yet. The links will work once you restart it with --web"
     host = urlsplit(site.url).hostname or ""
     is_address = _is_ip_address(host)
     # The node accepts the IP address on which a request arrives, which a request on loopback cannot show.

@@ -36,6 +36,8 @@ def startup_lines(ready: Ready, bound: tuple[NetAddress, ...], datadir: Path) ->
         if ready.api_tls_remote is not None:
             yield f"HTTPS from other machines: {ready.api_tls_remote}"
         yield f"SHA-256 fingerprint of the certificate: {ready.api_tls_fingerprint}"
+    if ready.public_url is not None:
+        yield f"public URL: {ready.public_url} (it must lead to the API's port)"
     if bound:
         yield f"listening for peers on {describe_listening(bound)}"
     for address in ready.multiaddrs or ("nothing: this node accepts no connections",):

@@ -123,6 +123,8 @@ class LiveView:
         """Returns the dashboard rows with the explorer, Stratum and P2P addresses and the log file."""
         machine = self._context.process
         places: list[Fact] = [("explorer", self._ready.api)]
+        if self._ready.public_url is not None:
+            places.append(("public", self._ready.public_url))
         if self._ready.api_remote is not None:
             places.append(("remote", self._ready.api_remote))
         if self._ready.api_tls is not None:

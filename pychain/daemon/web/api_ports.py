@@ -70,8 +70,10 @@ class ApiPorts:
         return f"http://{local_host_port(self.plain[-1])}"
 
     def add_to(self, ready: Ready) -> Ready:
-        """Returns `ready` with the present URL for other machines, and with the URLs and the certificate of TLS."""
+        """Returns `ready` with the present URLs for other machines, and with the URLs and the certificate of TLS."""
         ready = structs.replace(ready, api_remote=_remote_url("http", self.plain[0]), web=self._web.is_on)
+        if self._web.public is not None:
+            ready = structs.replace(ready, public_url=self._web.public.http_url)
         if self.certificate is None:
             return ready
         return structs.replace(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -15,10 +15,11 @@ from pychain.api.endpoint import ROOT
 from pychain.api.http.assets import INDEX, Asset, load_files
 from pychain.api.http.guard import BasicAuth, HostGuard, credential
 from pychain.api.http.limiter import RateLimiter
-from pychain.api.http.message import App, Audience, Files, RouteDef
+from pychain.api.http.message import App, Audience, Files, Route, RouteDef
 from pychain.api.http.router import Router
 from pychain.api.http.server import MAX_CONNECTIONS, HttpServer
 from pychain.api.route_table import EXPLORER, FILES, routes
+from pychain.daemon.net.connection import Connection
 from pychain.daemon.settings import COOKIE_USER, Settings
 from pychain.daemon.web.api_ports import ApiPorts
 from pychain.daemon.web_settings import WebSettings
@@ -35,11 +36,20 @@ CLIENT = Files(EXPLORER.package, "web", "/web/")
 class ApiServer:
     """Serves one node's API."""
 
-    def __init__(self, settings: Settings, context: Context, ports: ApiPorts, cookie: str, room: int) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        context: Context,
+        ports: ApiPorts,
+        cookie: str,
+        room: int,
+        new_peer: Callable[[], Connection],
+    ) -> None:
         """Set up the routes and access control.
 
         cookie: the password of the cookie user.
         room: the most connections that the file descriptor limit allows.
+        new_peer: makes the connection for a peer that arrives by WebSocket.
         """
         options, web = settings.options, settings.web
         self._context = context
@@ -47,14 +57,17 @@ class ApiServer:
         context.serves_web, context.serves_site = web.is_on, web.site is not None
         logins = _create_logins(settings, context)
         users = {COOKIE_USER: credential(cookie), **settings.api_users, **settings.api_readers}
+        public_hosts = [] if web.public is None else [web.public.host]
         router = Router(
-            HostGuard(options.api_allowed_hosts),
+            HostGuard(options.api_allowed_hosts + public_hosts),
             BasicAuth(users, read_only=settings.api_readers),
             RateLimiter(options.api_rate_limit),
             open_reads=options.api_open_reads,
             hides_peers=options.api_hide_peers,
             trusted_proxies=web.trusted_proxies,
             cookies=logins,
+            https_host=web.public.host if web.public is not None and web.public.scheme == "wss" else None,
+            websocket=_websocket_route(web, new_peer),
         )
         if options.api_faults:
             context.faults.configure(parse_misbehaviour(options.api_faults))
@@ -97,6 +110,15 @@ def check_web_files(web: WebSettings) -> None:
         from pychain.daemon.web.site_files import check_site
 
         check_site(web.site)
+
+
+def _websocket_route(web: WebSettings, new_peer: Callable[[], Connection]) -> Route | None:
+    """Returns the route for peers, or None if the node has no public URL."""
+    if web.public is None:
+        return None
+    from pychain.daemon.web.peers import peer_route  # few nodes need its library
+
+    return peer_route(web.websocket_origins, new_peer)
 
 
 def _create_logins(settings: Settings, context: Context) -> Logins | None:

@@ -39,8 +39,8 @@ def large_blocks() -> list[Forged]:
 class Victim:
     """A daemon with a few large blocks, and its memory use while idle."""
 
-    def __init__(self, directory: Path, client_class: type[WireClient] = WireClient) -> None:
-        """`client_class` is the class of the peers that `connect_peer` returns."""
+    def __init__(self, directory: Path, client_class: type[WireClient] = WireClient, **flags: Any) -> None:
+        """`client_class` is the class of the peers that `connect_peer` returns. `flags` are the node's settings."""
         self._client_class = client_class
         spec = directory / "besieged.toml"
         spec.write_text(NETWORK.toml())
@@ -50,11 +50,16 @@ class Victim:
             assert self.daemon.rpc("submitblock", block.raw.hex()) is None
         # The restart resets the peak memory, which connecting the large blocks has raised.
         self.daemon.kill()
-        self.daemon = Daemon(directory / "victim", network=str(spec)).wait_ready()
+        self.daemon = Daemon(directory / "victim", network=str(spec), **flags).wait_ready()
         self.assert_serves_a_block()
         self._idle_memory = self._peak_memory()
         self._block_numbers = itertools.count()
         self.tip = self.blocks[-1]
+
+    @property
+    def address(self) -> str:
+        """The `host:port` to which peers connect."""
+        return self.daemon.p2p
 
     def _peak_memory(self) -> int:
         """Returns the peak resident memory in bytes, from /proc."""
@@ -68,7 +73,7 @@ class Victim:
 
     def connect_peer(self, source: str | None = None, **fields: Any) -> WireClient:
         """Connects a peer from the IP address `source`. The peer sends a hello with these fields."""
-        peer = self._client_class(self.daemon.p2p, source=source)
+        peer = self._client_class(self.address, source=source)
         peer.send(hello(NETWORK.genesis_hash, nonce=next(_NONCES), **fields))
         peer.receive_until("hello")
         return peer
