@@ -58,7 +58,6 @@ from pychain.node.inputs import (
     Tick,
     TransfersVerified,
 )
-from pychain.node.requests import SubmitBlock
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.netaddress import NetAddress
 
@@ -317,10 +316,9 @@ class Node:
         if self._stopping:
             self._parts.requests.refuse(asked.request_id)
             return
-        request = asked.request
-        if type(request) is SubmitBlock and request.is_external and self._log is not None:
-            self._log.blocks.on_submitted(request.raw)
-        self._parts.requests.dispatch(asked.request_id, request, now)
+        if self._log is not None:
+            self._log.on_request(asked.request)
+        self._parts.requests.dispatch(asked.request_id, asked.request, now)
 
     def _on_asked_together(self, together: AskedTogether, now: Now) -> None:
         for asked in together.asked:

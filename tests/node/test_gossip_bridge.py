@@ -16,6 +16,7 @@ from pychain.libp2p.identify import About
 from pychain.node.config import Libp2pConfig
 from pychain.node.inputs import BlockMined
 from pychain.node.libp2p.gossip_bridge import block_message, message_id, topics
+from pychain.node.log.lines import Line, Output
 from pychain.p2p.connections.buckets import Buckets
 from pychain.p2p.connections.libp2p_channel import PROTOCOL
 from pychain.p2p.connections.secure_channel import channels, libp2p_channels
@@ -24,7 +25,7 @@ from pychain.p2p.messages import STANDARD, CompactBlock, Prefilled
 from pychain.testing.chainspec.forge import Forged
 from tests.libp2p.pair import identity
 from tests.node.libp2p_client import Libp2pClient
-from tests.support.vocabulary import NETWORK, Blocks, NodeWithChain
+from tests.support.vocabulary import ALICE, BOB, NETWORK, Blocks, NodeWithChain
 
 BLOCKS_TOPIC, TXS_TOPIC = topics(NETWORK.genesis_hash)
 DELIVERY_S = 2
@@ -125,6 +126,16 @@ def test_reconnected_guest_receives_blocks_whichever_connection_dies() -> None:
     third = GossipGuest(node, number=3)
     node.closed(third.wire, "it leaves")
     assert receives_when_mined(reconnected, blocks["a3"]), "the node falls back to the older connection"
+
+
+def test_log_names_the_guest_that_published_a_transfer() -> None:
+    node = bridge_node()
+    lines: list[Line] = []
+    node.node.open_log(Output(lines.append, lambda: node.mono_ns, lambda *_: None))
+
+    GossipGuest(node).publish(TXS_TOPIC, ALICE.pay(BOB))
+
+    assert [(line.event, line.fields["peer"]) for line in lines] == [("TransferAccepted", 1)]
 
 
 def test_published_block_is_connected_and_forwarded_once() -> None:

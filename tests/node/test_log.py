@@ -15,7 +15,7 @@ from pychain.node.inputs import BodyDamaged
 from pychain.node.log import node_log
 from pychain.node.log.lines import Line, Output
 from pychain.node.log.throttle import SUMMARY_PERIOD_S
-from pychain.node.requests import InvalidateBlock, LoadBlocks, SubmitBlock
+from pychain.node.requests import ForgetBlocks, InvalidateBlock, LoadBlocks, SubmitBlock
 from tests.support.puppet import TRANSACTION, frame
 from tests.support.vocabulary import ALICE, BOB, NEWCOMER, Blocks, NodeWithChain, txid, with_bad_signature
 
@@ -228,6 +228,18 @@ def test_reconnecting_gives_a_peer_no_new_allowance(monkeypatch: pytest.MonkeyPa
 
     assert len(node.texts(" bytes")) == 50
     assert len(node.texts("connected")) == 100
+
+
+def test_revert_writes_the_summaries_and_renews_the_limits() -> None:
+    node = LoggingNode()
+    for _ in range(200):
+        node.publish(Notice("info", "before"))
+
+    node.request(ForgetBlocks(1))
+    node.publish(Notice("info", "after"))
+    node.end_period()
+
+    assert node.texts("")[100:] == ["the rate limit suppressed 99 lines about this node's state", "before", "after"]
 
 
 def test_slow_events_are_all_logged() -> None:

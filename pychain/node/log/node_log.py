@@ -30,6 +30,7 @@ from pychain.node.log.messages import LoggingCodec, MessageLog
 from pychain.node.log.sources import PeerSources
 from pychain.node.log.throttle import Topic
 from pychain.node.log.transfers import TRANSFER_LINE_RATE, TransferLog
+from pychain.node.requests import ForgetBlocks, Request, SubmitBlock
 
 RARE_LINE_RATE = Rate(tokens=1, period_ns=2 * NS, burst=100)
 """30 lines a minute, with bursts of 100. Even a busy node's peers and warnings change less often."""
@@ -43,16 +44,21 @@ class NodeLog:
     """Writes the lines of one node. Create it with `Node.open_log`."""
 
     def __init__(self, parts: Parts, output: lines.Output, *, is_debugging: bool) -> None:
+        self._parts = parts
         self._output = output
         self._is_debugging = is_debugging
         self._peers = PeerSources(parts.peers)
-        self.blocks = BlockLog(output, parts.ledger, self._peers)
-        rate = DEBUG_LINE_RATE if is_debugging else TRANSFER_LINE_RATE
-        self._transfers = TransferLog(output, rate, self._peers, parts.bridge)
-        self._topics: dict[str, Topic] = {}
+        self._start_topics()
         if is_debugging:
             messages = MessageLog(partial(self._write, "messages", rate=DEBUG_LINE_RATE), parts.ledger, self._peers)
             parts.peers.wrap_codec = partial(LoggingCodec, messages)
+
+    def _start_topics(self) -> None:
+        """Create all topics, each with its full allowance of lines."""
+        self._blocks = BlockLog(self._output, self._parts.ledger, self._peers)
+        rate = DEBUG_LINE_RATE if self._is_debugging else TRANSFER_LINE_RATE
+        self._transfers = TransferLog(self._output, rate, self._peers, self._parts.bridge)
+        self._topics: dict[str, Topic] = {}
 
     @property
     def kinds(self) -> list[type[Event]]:
@@ -60,10 +66,19 @@ class NodeLog:
         ignored = (TransferAccepted,) if self._is_debugging else (TransferAccepted, TransferDropped)
         return [kind for kind in get_args(Event) if kind not in ignored]
 
+    def on_request(self, request: Request) -> None:
+        """Read a request before the node handles it."""
+        if type(request) is SubmitBlock and request.is_external:
+            self._blocks.on_submitted(request.raw)
+        elif type(request) is ForgetBlocks:
+            # Tests reuse a node by reverting it, and one test's lines must not depend on the tests before it.
+            self.flush()
+            self._start_topics()
+
     def on_outcomes(self, outcomes: Outcomes) -> None:
         """Read the outcomes of a turn. Unlike events, they name the sources of blocks and transfers."""
         if outcomes.headers or outcomes.bodies:
-            self.blocks.on_outcomes(outcomes)
+            self._blocks.on_outcomes(outcomes)
         if outcomes.accepted:
             self._transfers.on_accepted(outcomes.accepted)
         if self._is_debugging:
@@ -74,9 +89,9 @@ class NodeLog:
         """Write the lines of an event that the node has published."""
         match event:
             case NewTip():
-                self.blocks.on_new_tip(event)
+                self._blocks.on_new_tip(event)
             case BlockRefused(block_hash):
-                self._write("refused blocks", lines.describe_refused_block(event, self.blocks.pop_source(block_hash)))
+                self._write("refused blocks", lines.describe_refused_block(event, self._blocks.pop_source(block_hash)))
             case TransferDropped() if self._is_debugging:
                 self._write("dropped transfers", lines.describe_dropped_transfer(event), DEBUG_LINE_RATE)
             case PeerUp():
@@ -91,7 +106,7 @@ class NodeLog:
     def flush(self) -> None:
         """Write the summaries that are not due yet. The runtime calls this when the node has stopped."""
         self._transfers.throttle.flush()
-        self.blocks.flush()
+        self._blocks.flush()
         for topic in self._topics.values():
             topic.throttle.flush()
 
