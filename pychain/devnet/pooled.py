@@ -11,8 +11,9 @@ from __future__ import annotations
 import asyncio
 import os
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
+from pathlib import Path
 
 import msgspec
 
@@ -20,13 +21,17 @@ from pychain.client import Call, ClientError, RefusedError
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.links import Link, Quality
 from pychain.devnet.network import KILL_TIMEOUT_S, Devnet, DevnetNode, Plan
+from pychain.devnet.processes import LOG_TAIL_BYTES, Log, NodeProcess
 from pychain.devnet.record import NodeRecord, change_record
 from pychain.devnet.stores import remove_stores
 from pychain.devnet.topology import Links
+from pychain.system.layout import LOG_FILE
 
 CONNECT_TIMEOUT_S = 30.0
 """The timeout for connecting all nodes, which takes some hundredths of a second on an idle machine."""
 CLEAN_TIMEOUT_S = 10.0
+OUTPUT_TIMEOUT_S = 2.0
+"""The longest wait for a line in a node's output. The node drops lines in a flood, so the line may never come."""
 _POLL_S = 0.002
 
 
@@ -47,19 +52,53 @@ class PooledDevnet(Devnet):
         """The topology of the current test, with the lower index first in each pair."""
         self._known: dict[tuple[int, int], Link] = {}
         """A copy of the relay's links. It stays accurate because no other process changes them."""
+        self._unapplied: set[tuple[int, int]] = set()
+        """The pairs that `set_link` has changed while their dialling node was not awake."""
 
     async def grow(self, count: int) -> None:
-        """Start more nodes until there are at least `count`."""
-        if count <= len(self.nodes):
+        """Start more nodes until there are at least `count`. If one of them fails to start, none is added."""
+        before = len(self.nodes)
+        if count <= before:
             return
         async with self._locked():
-            indexes = range(len(self.nodes), count)
-            self.plan = replace(self.plan, count=count)
-            more = [NodeRecord(f"node{index}") for index in indexes]
-            change_record(
-                self.plan.directory, lambda record: msgspec.structs.replace(record, nodes=[*record.nodes, *more])
-            )
-            await self._start_nodes(indexes, [])
+            self._resize(count)
+            processes: list[NodeProcess] = []
+            try:
+                await self._start_nodes(range(before, count), processes)
+            except DevnetError:
+                await self._remove_last(before, processes)
+                raise
+
+    def _resize(self, count: int) -> None:
+        """Change the number of nodes in the plan and in the record."""
+        self.plan = replace(self.plan, count=count)
+        nodes = self.record.nodes[:count]
+        nodes += [NodeRecord(f"node{index}") for index in range(len(nodes), count)]
+        change_record(self.plan.directory, lambda record: msgspec.structs.replace(record, nodes=nodes))
+
+    async def _remove_last(self, first: int, processes: Iterable[NodeProcess]) -> None:
+        """Remove the nodes from index `first` on, which have these processes, and delete their data."""
+        for node in self.nodes[first:]:
+            await node.close()
+            self._snapshots.pop(node.index, None)
+            self._log_sizes.pop(node.index, None)
+        for process in processes:
+            process.kill()
+            await process.wait(KILL_TIMEOUT_S)
+            remove_stores(process.datadir)
+        del self.nodes[first:]
+        self._resize(first)
+
+    async def add_node(self, index: int, prepare: Callable[[Path], None] | None) -> None:
+        """Add a node without links to the current test, which has `index` nodes so far.
+
+        prepare: writes files into the data directory before the node starts. With None, a spare node may serve.
+        """
+        if prepare is not None:
+            await self._remove_last(index, [spare.process for spare in self.nodes[index:]])
+            prepare(self.plan.directory / f"node{index}")
+        await self.grow(index + 1)
+        await self._lend(self.nodes[index])
 
     async def _set_and_record_links(self, links: Iterable[Link]) -> list[Link]:
         after = await super()._set_and_record_links(links)
@@ -83,6 +122,7 @@ class PooledDevnet(Devnet):
         connections are up.
         """
         self.pairs = set(pairs)
+        self._unapplied.clear()
         wanted = [self._planned_link(pair) for pair in dict.fromkeys([*self._known, *pairs])]
         if wanted != list(self._known.values()):
             async with self._locked():
@@ -91,6 +131,41 @@ class PooledDevnet(Devnet):
         for index in range(count):  # in ascending order, because the lower node of each pair must be listening
             await self._lend(self.nodes[index])
         await self._until_connected(Counter(index for pair in pairs for index in pair))
+
+    async def set_link(self, pair: tuple[int, int], is_wanted: bool) -> None:
+        """Add a link to the current test's topology and dial it, or remove it and reset its connection."""
+        if is_wanted != (pair in self.pairs):
+            self.pairs ^= {pair}
+            if not is_wanted:  # before the cut, because the node would otherwise redial and warn of the failure
+                await self._update_manual_peer(pair)
+            async with self._locked():
+                await self._revive_relay()
+                await self._set_and_record_links([self._planned_link(pair)])
+        if is_wanted:
+            await self._update_manual_peer(pair)
+
+    async def resume(self, index: int) -> None:
+        """Resume a paused node, and apply the changes of its links that it has missed."""
+        await super().resume(index)
+        for pair in [pair for pair in self._unapplied if pair[1] == index]:
+            self._unapplied.remove(pair)
+            await self._update_manual_peer(pair)
+
+    async def _update_manual_peer(self, pair: tuple[int, int]) -> None:
+        """Make the higher node of a pair dial its link if that is in the topology, and otherwise stop dialling it."""
+        link, node = self._known[pair], self.nodes[pair[1]]
+        if not node.is_awake:
+            self._unapplied.add(pair)
+        elif pair in self.pairs:
+            await self._dial([link])
+            await self._redial([link])
+        elif link.dialled in await _manual_peers(node):
+            await node.client.call("addnode", link.dialled, "remove")
+
+    def node_addresses(self) -> dict[str, int]:
+        """Returns a node's index for each address that leads to it, directly or through the relay."""
+        relayed = {link.dialled: link.one for link in self._known.values()}
+        return relayed | {node.p2p: node.index for node in self.nodes}
 
     def _planned_link(self, pair: tuple[int, int]) -> Link:
         """Returns the relay's settings for a pair. The link is cut unless the pair is in the topology."""
@@ -102,6 +177,7 @@ class PooledDevnet(Devnet):
         log = node.process.log.path
         if node.index not in self._snapshots:
             self._snapshots[node.index] = await node.client.call("dev_snapshot", result=int)
+        await _until_output_is_written(node.process)
         # The node appends to the file, so it continues at the new end.
         if node.index in self._log_sizes:
             os.truncate(log, self._log_sizes[node.index])
@@ -109,7 +185,7 @@ class PooledDevnet(Devnet):
             self._log_sizes[node.index] = log.stat().st_size
         wanted = [link.dialled for link in await self.links() if link.other == node.index]
         # The node is asked, because an earlier test may have called `addnode` itself.
-        present = [each["addednode"] for each in await node.client.call("getaddednodeinfo")]
+        present = await _manual_peers(node)
         for address in present:
             if address not in wanted:
                 await node.client.call("addnode", address, "remove")
@@ -178,3 +254,17 @@ class PooledDevnet(Devnet):
             self._log_sizes.pop(node.index, None)
             remove_stores(node.process.datadir)
             await self._start_again(node)
+
+
+async def _until_output_is_written(process: NodeProcess) -> None:
+    """Wait until a node's output, which a thread writes, has the last line of its log file, which has no such delay."""
+    line = Log(process.datadir / LOG_FILE).last_line()
+    give_up = asyncio.get_running_loop().time() + OUTPUT_TIMEOUT_S
+    while line and line not in process.log.last_lines(LOG_TAIL_BYTES):
+        if asyncio.get_running_loop().time() > give_up:
+            return
+        await asyncio.sleep(_POLL_S)
+
+
+async def _manual_peers(node: DevnetNode) -> list[str]:
+    return [each["addednode"] for each in await node.client.call("getaddednodeinfo")]

@@ -264,7 +264,7 @@ class Host:
 
     def set_rulebook(self, rulebook: Rulebook) -> None:
         """Switch to other consensus rules, as in a software upgrade. The node uses them from its next start."""
-        self._config = replace(self._config, rulebook=rulebook)
+        reconfigure(self, rulebook=rulebook)
 
     @property
     def is_running(self) -> bool:
@@ -702,3 +702,8 @@ class Host:
         if self._api is not None:
             self._api.end()
         self._world.drop_connections(self)
+
+
+def reconfigure(host: Host, **changes: Any) -> None:
+    """Replace fields of a host's `NodeConfig`. The node uses them from its next start."""
+    host._config = replace(host._config, **changes)

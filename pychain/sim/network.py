@@ -145,6 +145,8 @@ class Network:
         self._cuts: dict[frozenset[str], None] = {}
         self.has_cuts = False
         """Whether any link is cut."""
+        self.refuses_cut_dials = False
+        """Whether a dial across a cut fails at once, instead of timing out. It ends with the cuts."""
         self._holding: dict[Stream, None] = {}
         self.changed: Callable[[], None] = lambda: None
         """Called when links were cut or healed."""
@@ -206,7 +208,7 @@ class Network:
 
     def _forget_cuts(self) -> None:
         self._cuts.clear()
-        self.has_cuts = False
+        self.has_cuts = self.refuses_cut_dials = False
 
     def _release(self) -> None:
         """Let all held streams send again. A stream that is still cut holds itself again."""

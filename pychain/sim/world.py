@@ -194,6 +194,8 @@ class World:
         self._by_address: dict[NetAddress, Host] = {}
         self._connections: dict[int, _Connection] = {}
         """The open ends of all connections, by end number."""
+        self._resets: dict[tuple[Host, Host | None], int] = {}
+        """How often `reset_between` has reset each direction. A dial fails if its count changes on the way."""
         self._nowhere = BlackHoleStream(self.network, "", "")
         self._next_peer = 1
         self.shared = SharedResults(rulebook.spec)
@@ -355,9 +357,13 @@ class World:
         """
         target = self._by_address.get(endpoint.address)
         link = self.network.link if target is None else self.network.link_between(host.name, target.name)
+        resets = self._resets.get((host, target))
 
         def complete() -> None:
-            if target is None or not target.is_running or not self.network.can_dial(host.name, target.name):
+            is_cut = target is not None and self.network.is_cut(host.name, target.name)
+            if (is_cut and self.network.refuses_cut_dials) or resets != self._resets.get((host, target)):
+                host.feed(DialFailed(endpoint, "connection reset"))
+            elif target is None or not target.is_running or not self.network.can_dial(host.name, target.name):
                 host.later(DIAL_TIMEOUT_NS, lambda: host.feed(DialFailed(endpoint, "no answer")))
             else:
                 self._connect(host, target, endpoint)
@@ -471,6 +477,16 @@ class World:
             if self.tap is not None:
                 self.tap.closed(host, connection.other)
             host.feed(PeerClosed(peer, reason))
+
+
+def reset_between(world: World, pairs: Iterable[tuple[Host, Host]]) -> None:
+    """Reset the connections between these pairs of hosts, including those that are being dialled."""
+    directions = dict.fromkeys([each for one, other in pairs for each in ((one, other), (other, one))])
+    for direction in directions:
+        world._resets[direction] = world._resets.get(direction, 0) + 1
+    for end in list(world._connections.values()):
+        if (end.host, end.other) in directions:
+            world._close_end(end.host, end.peer, "connection reset")
 
 
 def _ephemeral_port(connection: int) -> int:

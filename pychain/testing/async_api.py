@@ -105,9 +105,18 @@ class AsyncProxy:
         return lambda *arguments, **named: self._call_in_thread(value, *arguments, **named)
 
     async def _call_in_thread(self, function: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
-        """Call `function` on the worker thread, unwrapping proxies in `arguments` and wrapping the result."""
-        plain = [each._plain if isinstance(each, AsyncProxy) else each for each in arguments]
-        return self._worker.wrap(await self._worker.run(function, *plain, **named))
+        """Call `function` on the worker thread, unwrapping proxies in its arguments and wrapping the result."""
+        keywords = {name: self._unwrap(value) for name, value in named.items()}
+        return self._worker.wrap(await self._worker.run(function, *map(self._unwrap, arguments), **keywords))
+
+    @classmethod
+    def _unwrap(cls, value: Any) -> Any:
+        """Returns the object behind a proxy, also for the items of a plain collection or an iterator."""
+        if isinstance(value, AsyncProxy):
+            return value._plain
+        if type(value) in (list, tuple, set, frozenset):
+            return type(value)(map(cls._unwrap, value))
+        return map(cls._unwrap, value) if isinstance(value, Iterator) else value
 
     def __getitem__(self, index: Any) -> Any:
         return self._worker.wrap(self._plain[index])

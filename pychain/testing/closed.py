@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -11,7 +11,6 @@ from nacl.signing import SigningKey
 
 from pychain.chain.spec import ChainSpec
 from pychain.daemon.closed.files import Member, administrator_files, member_files, write_files
-from pychain.devnet.topology import Links
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.keys import ED25519_BYTES
 from pychain.libp2p.noise import KEY_BYTES
@@ -37,11 +36,10 @@ def member_name(index: int) -> str:
 class Administrator:
     """Holds the network key of a test network. All keys follow from the seed, so they protect nothing."""
 
-    def __init__(self, spec: ChainSpec, spec_text: str, seed: int, links: Links = ()) -> None:
-        """Make the key and the first manifest. `links` are the pairs of nodes that keep a connection."""
+    def __init__(self, spec: ChainSpec, spec_text: str, seed: int) -> None:
+        """Make the key and the first manifest."""
         self._spec = spec
         self._seed = seed
-        self._links = links
         self.key = NetworkKey.generate(SeededEntropy(seed, "network key"))
         self.manifest = ManifestSet((sign_manifest(self.key, spec.genesis_hash, spec.genesis_time, spec_text),))
         """The newest manifest."""
@@ -74,16 +72,17 @@ class Administrator:
         admin.call("submitmanifest", new.message.body.hex(), new.message.signature.hex())
         self.manifest = self.manifest.with_manifest(new)
 
-    def is_enforced(self, nodes: Sequence[Node], index: int) -> bool:
+    def is_enforced(self, nodes: Sequence[Node], links: Iterable[tuple[int, int]], index: int) -> bool:
         """Returns True if the nodes that node 0 can reach have the newest manifest, and no connection to node `index`.
 
         nodes: the running nodes on node 0's side of any partition.
+        links: the pairs of nodes that keep a connection.
         """
         online = {member_name(node.index): node for node in nodes if node.call("getnetworkinfo")["networkactive"]}
         peers = {name: [peer.get("member") for peer in node.call("getpeerinfo")] for name, node in online.items()}
         # A planned link counts even while it is down, because its nodes are about to connect again.
         neighbours = {name: set(connected) for name, connected in peers.items()}
-        for one, other in (map(member_name, link) for link in self._links):
+        for one, other in (map(member_name, link) for link in links):
             if one in online and other in online:
                 neighbours[one].add(other)
                 neighbours[other].add(one)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, overload
 
@@ -12,12 +12,15 @@ from pychain.chain.header import HEADER_BYTES, decode_header
 from pychain.chain.spec import ChainSpec
 from pychain.client.errors import METHOD_NOT_FOUND
 from pychain.daemon.chain_files.format import read_chain, write_chain
-from pychain.devnet.links import Quality, check_index, complete_groups
+from pychain.devnet.links import Groups, Quality, check_index, complete_groups
+from pychain.devnet.topology import links_of
 from pychain.system.files import open_input, open_output
+from pychain.testing.divergence import explain_divergence, split
 from pychain.testing.errors import RpcError, UnansweredError, WaitError
 from pychain.testing.fork_tree import collect_tree, render_svg
 from pychain.testing.node import Node
 from pychain.testing.runtime import WAIT_S, Runtime, World
+from pychain.testing.settings import Values, change_settings
 from pychain.testing.wallet import FEE
 from pychain.wallet.keys import DEV_KEY_COUNT
 
@@ -53,12 +56,16 @@ class Network:
     `net[0]`, `len(net)` and iteration work.
     """
 
-    def __init__(self, runtime: Runtime, admin: Administrator | None = None) -> None:
+    def __init__(self, runtime: Runtime, admin: Administrator | None = None, settings: Values | None = None) -> None:
         self._runtime = runtime
         self._admin = admin
-        self._groups: Iterable[Collection[int]] = ()
+        self._settings = settings or {}
+        self._groups: Groups = ()
         """The sides of the current partition."""
-        self.nodes = [Node(runtime, index) for index in range(runtime.count)]
+        self._partition_resets = False
+        self._saved_offsets_s: dict[Snapshot, int] = {}
+        """The common offset of the clocks at each unused snapshot."""
+        self.nodes = [Node(runtime, index, settings) for index in range(runtime.count)]
         """All nodes, running or not, in index order."""
         for node in self.nodes:
             node.network = self
@@ -119,16 +126,93 @@ class Network:
         """A monotonic clock in seconds, for measuring durations. In a virtual network it shows virtual time."""
         return self._runtime.now_s()
 
+    def _index_of(self, node: int | Node) -> int:
+        """Returns the index of a node that a test has named, after checking that it is in this network."""
+        if not isinstance(node, Node):
+            check_index(node, len(self))
+            return node
+        if node.network is not self:
+            raise ValueError(f"node {node.index} belongs to another network")
+        return node.index
+
+    # --- the topology
+
+    def add_node(self, **settings: Any) -> Node:
+        """Start one more node with an empty chain and no links, and return it. `connect` links it to others.
+
+        It has the network's clock, applications and settings, and is a member if the network is closed. During a
+        partition it is a group of its own. Earlier snapshots become invalid.
+
+        settings: changes for this node, as in `Node.restart`.
+        """
+        own = change_settings(self._settings, settings, self.world)
+        self._runtime.add_node(own)
+        node = Node(self._runtime, len(self), own)
+        node.network = self
+        self.nodes.append(node)
+        node.clock(self._runtime.clock_offset_s)
+        if self._groups:
+            self.partition(*self._groups, reset=self._partition_resets)
+        return node
+
+    def connect(self, a: int | Node, b: int | Node) -> None:
+        """Add a link to the topology, and wait until both nodes have finished the handshake. It may be repeated.
+
+        The node with the higher index dials, and a new link has no lag. If a node is killed or paused, the call does
+        not wait, and the nodes connect when both run again.
+
+        Raises ValueError if a partition separates the nodes, or if one is revoked.
+        """
+        pair = self._pair_of(a, b)
+        if split(pair, self._groups):
+            raise ValueError(f"a partition separates nodes {pair[0]} and {pair[1]}: call heal() first")
+        for index in pair:
+            if self._admin is not None and self._admin.is_revoked(index):
+                raise ValueError(f"node {index} is revoked, so no member accepts it")
+        links_of([*self._runtime.links, pair], len(self), self.seed)  # checks the limit of manual peers
+        self._runtime.set_link(pair, True)
+        if all(map(self._runtime.is_awake, pair)):
+            self._wait_for_link(*pair, is_up=True)
+
+    def disconnect(self, a: int | Node, b: int | Node) -> None:
+        """Remove a link from the topology, and wait until its running nodes have noticed. It may be repeated.
+
+        Neither `heal` nor `Node.restart` restores the link.
+        """
+        pair = self._pair_of(a, b)
+        self._runtime.set_link(pair, False)
+        self._wait_for_link(*pair, is_up=False)
+
+    def _pair_of(self, a: int | Node, b: int | Node) -> tuple[int, int]:
+        low, high = sorted(map(self._index_of, (a, b)))
+        if low == high:
+            raise ValueError(f"node {low} cannot have a link to itself")
+        return low, high
+
+    def _wait_for_link(self, one: int, other: int, *, is_up: bool) -> None:
+        """Wait until each of the two nodes that is awake has the other as a peer, or no longer has."""
+        ends = [(node, peer) for node, peer in ((one, other), (other, one)) if self._runtime.is_awake(node)]
+        what = f"nodes {one} and {other} to {'connect' if is_up else 'disconnect'}"
+        self.wait(lambda: all((peer in self._runtime.peers(node)) == is_up for node, peer in ends), what=what)
+
     # --- faults
 
-    def partition(self, *groups: Iterable[int]) -> None:
-        """Split the network so that nodes reach only the nodes of their own group: `net.partition([0], [1, 2])`.
+    def partition(self, *groups: Iterable[int | Node], reset: bool = False) -> None:
+        """Split the network so that nodes reach only their own group: `net.partition([0], [1, 2], reset=True)`.
 
-        Each group is a list of node indexes. Nodes that are in no group form one more group. The call replaces any
+        Each group is a list of nodes or indexes. Nodes that are in no group form one more group. The call replaces any
         earlier partition, and `heal` undoes it.
+
+        reset: close the connections between the groups, refuse new ones, and wait until the nodes have noticed. Real
+            nodes always get a reset. Without it, simulated nodes are cut silently and keep their peers until a timeout.
         """
-        self._groups = complete_groups(groups, len(self))
-        self._runtime.partition(self._groups)
+        self._groups = complete_groups([map(self._index_of, group) for group in groups], len(self))
+        self._partition_resets = reset
+        self._runtime.partition(self._groups, reset)
+        if reset:
+            for pair in sorted(self._runtime.links):
+                if split(pair, self._groups):
+                    self._wait_for_link(*pair, is_up=False)
 
     def heal(self) -> None:
         """Remove all partitions and lag. Killed and paused nodes stay killed and paused."""
@@ -152,7 +236,7 @@ class Network:
         admin.revoke(self.nodes[0], index)
         side = next((group for group in self._groups if 0 in group), range(len(self)))
         nodes = [node for node in self.awake if node.index in side]
-        self.wait(lambda: admin.is_enforced(nodes, index), what=f"the revocation of node {index}")
+        self.wait(lambda: admin.is_enforced(nodes, self._runtime.links, index), what=f"the revocation of node {index}")
 
     def lag(
         self,
@@ -253,13 +337,17 @@ class Network:
 
     def snapshot(self) -> Snapshot:
         """Save the chain, mempool and clock of every node. Pass the result to `revert` to restore them."""
-        return Snapshot(tuple([node.call("dev_snapshot") for node in self.nodes]))
+        snapshot = Snapshot(tuple([node.call("dev_snapshot") for node in self.nodes]))
+        self._saved_offsets_s[snapshot] = self._runtime.clock_offset_s
+        return snapshot
 
     def revert(self, snapshot: Snapshot) -> None:
         """Restore every node to `snapshot`, and reconnect the nodes. A snapshot can be used only once.
 
-        Raises ValueError if the snapshot was already used, or if a node has been restarted since it was taken.
+        Raises ValueError if the snapshot was already used, or if a node has been restarted or added since it was taken.
         """
+        if len(snapshot.numbers) != len(self):
+            raise ValueError("a node has been added since this snapshot: take the snapshot after add_node()")
         reverted = [node.call("dev_revert", number) for node, number in zip(self.nodes, snapshot.numbers, strict=True)]
         # Reconnect only after every node has reverted. Otherwise a reverted node would download the discarded blocks
         # again from a peer.
@@ -267,6 +355,7 @@ class Network:
             node.call("setnetworkactive", True)
         if not all(reverted):
             raise ValueError("this snapshot was used already, or a node has been restarted since")
+        self._runtime.clock_offset_s = self._saved_offsets_s.pop(snapshot, self._runtime.clock_offset_s)
 
     def save(self, path: str | os.PathLike[str]) -> None:
         """Write the active chain of the first running node to a file that `start_from` and `pychain chain import` can
@@ -291,7 +380,8 @@ class Network:
         # max_future_s.
         for node in self.awake:
             now = node.call("getblocktemplate")["maxtime"] - self.spec.max_future_s
-            node.clock(max(0, latest - now))
+            self._runtime.clock_offset_s = max(0, latest - now)
+            node.clock(self._runtime.clock_offset_s)
         for height, raw in enumerate(blocks, 1):
             if (reason := self._first_awake.call("submitblock", raw.hex())) not in (None, "duplicate"):
                 raise ValueError(f"{path}: block {height} is refused: {reason}")
@@ -308,12 +398,40 @@ class Network:
         Raises WaitError on timeout. Its message includes each node's tip and last log lines.
         """
         if not self._runtime.wait(lambda: bool(condition()), timeout):
-            text = f"timed out after {timeout:g} s waiting for {what or 'the condition'}\n{self.describe()}"
-            raise WaitError(text, self)
+            raise self._timeout_error(timeout, what or "the condition")
 
-    def wait_converged(self, timeout: float = WAIT_S) -> None:
-        """Wait until all running nodes that are not revoked have the same tip. Raises WaitError after `timeout` s."""
-        self.wait(lambda: len({node.tip for node in self._awake_members}) <= 1, timeout, "one tip for all")
+    def wait_converged(
+        self, timeout: float = WAIT_S, *, nodes: Iterable[int | Node] | None = None, mempools: bool = False
+    ) -> None:
+        """Wait until all running nodes that are not revoked have the same tip.
+
+        nodes: wait only for these nodes, such as one side of a partition. They must be running.
+        mempools: also wait until the mempools have the same txids, so that any of the nodes can mine a payment.
+
+        Raises WaitError after `timeout` seconds. The second line of its message gives the cause.
+        """
+        named = None if nodes is None else [self.nodes[self._index_of(each)] for each in nodes]
+
+        def chosen() -> list[Node]:
+            return self._awake_members if named is None else named
+
+        def agree() -> bool:
+            if len({node.tip for node in chosen()}) > 1:
+                return False
+            return not mempools or len({frozenset(node.call("getrawmempool")) for node in chosen()}) <= 1
+
+        if not self._runtime.wait(agree, timeout):
+            cause = explain_divergence(self._runtime, chosen(), self._groups, mempools=mempools)
+            raise self._timeout_error(timeout, f"one tip for all\n{cause}")
+
+    def _timeout_error(self, timeout: float, what: str) -> WaitError:
+        return WaitError(f"timed out after {timeout:g} s waiting for {what}\n{self.describe()}", self)
+
+    def _skip_logs(self) -> None:
+        """Make `Node.wait_log` ignore all lines so far, because another test begins to use this network."""
+        if self._is_open:
+            for node in self.nodes:
+                node._skip_log()
 
     # --- checks and load
 

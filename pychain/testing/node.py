@@ -12,6 +12,7 @@ from pychain.devnet.keys import node_address
 from pychain.testing.listening import Listener
 from pychain.testing.rpc import Rpc
 from pychain.testing.runtime import CALL_TIMEOUT_S, WAIT_S, Runtime, Tip
+from pychain.testing.settings import Values, change_settings
 from pychain.testing.wallet import SharedWallet, Wallet
 from pychain.wallet.keys import DEV_KEY_COUNT
 
@@ -29,13 +30,16 @@ LOG_LINES = 20
 class Node:
     """One node of a test network, real or simulated. Get it with `net[0]` or from the `pychain_node` fixture."""
 
-    def __init__(self, runtime: Runtime, index: int) -> None:
+    def __init__(self, runtime: Runtime, index: int, settings: Values | None = None) -> None:
         self._runtime = runtime
+        self._settings = settings or {}
+        self._log_position = 0
+        """The position in the log from which `wait_log` searches."""
         self.index = index
         """The node's position in its network, from 0."""
         self.rpc = Rpc(partial(runtime.call, index))
         """The JSON-RPC methods as Python methods with typed results: `node.rpc.getblock(block_hash).height`."""
-        self.network: Network  # set by Network.__init__
+        self.network: Network  # set by the network
         """The network that this node belongs to."""
 
     @property
@@ -149,6 +153,29 @@ class Node:
         named = [name for kind in kinds for name in ([kind] if isinstance(kind, str) else kind)]
         return Listener(self._runtime.events(self.index, named, timeout_s))
 
+    def wait_log(self, text: str, timeout: float = WAIT_S) -> str:
+        """Returns the next log line of this test that contains `text`, after the line that it returned last.
+
+        Raises WaitError if there is none within `timeout` seconds. The wording of the log may change in any release.
+        """
+        position, line = self._log_position, ""
+
+        def search() -> bool:
+            nonlocal position, line
+            for each in self._runtime.read_log(self.index, position):
+                line, position = each
+                if text in line:
+                    return True
+            return False
+
+        self.wait(search, timeout, f"{text!r} in the log of node {self.index}")
+        self._log_position = position
+        return line
+
+    def _skip_log(self) -> None:
+        for line in self._runtime.read_log(self.index, self._log_position):
+            self._log_position = line.end
+
     def dial(self, hear: Hear) -> Line:
         """Open a raw connection to the node's peer-to-peer port. Most tests use `puppet`, which is built on it.
 
@@ -160,8 +187,16 @@ class Node:
         """Kill the node without a clean shutdown, as a power cut would. Does nothing if it is not running."""
         self._runtime.kill(self.index)
 
-    def restart(self) -> None:
-        """Start the node again from its stored data. A running node is stopped cleanly first."""
+    def restart(self, **settings: Any) -> None:
+        """Start the node again from its stored data. A running node is stopped cleanly first.
+
+        settings: changes that last until the network is closed, such as `min_relay_fee=1000`. None restores the
+            default of `pychain node`. A mistake raises TypeError or ValueError before the node stops.
+        """
+        if settings:
+            changed = change_settings(self._settings, settings, self._runtime.world)
+            self._runtime.configure(self.index, changed)
+            self._settings = changed
         self._runtime.restart(self.index)
 
     def pause(self) -> None:

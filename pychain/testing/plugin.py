@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import sys
 import zlib
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from importlib.machinery import ModuleSpec, PathFinder
 from typing import TYPE_CHECKING, Any, Literal, cast
 
@@ -100,7 +100,7 @@ def pychain_seed(request: pytest.FixtureRequest) -> int:
 def pychain_network(
     request: pytest.FixtureRequest, _pychain_session: Session, pychain_seed: int
 ) -> Iterator[Callable[..., Network]]:
-    """A function that creates a `Network`: `pychain_network(3, topology="mesh", seed=None, closed=False)`.
+    """A function that creates a `Network`: `pychain_network(3, topology="mesh", closed=False, settings=None)`.
 
     The arguments are those of `pychain.testing.network`, and the seed defaults to `pychain_seed`. The networks are
     closed when the test ends.
@@ -116,10 +116,11 @@ def pychain_network(
         *,
         apps: Sequence[AppSource] = (),
         closed: bool = False,
+        settings: Mapping[str, Any] | None = None,
     ) -> Network:
         chosen = pychain_seed if seed is None else seed
         net = _pychain_session.network(
-            count, world=world, topology=topology, spec=spec, seed=chosen, apps=apps, closed=closed
+            count, world=world, topology=topology, spec=spec, seed=chosen, apps=apps, closed=closed, settings=settings
         )
         networks.append(net)
         return net
@@ -150,10 +151,18 @@ def pychain_shared_network(
         *,
         apps: Sequence[AppSource] = (),
         closed: bool = False,
+        settings: Mapping[str, Any] | None = None,
     ) -> Network:
         chosen = request.config.getoption("--pychain-seed") or 0 if seed is None else seed
         net = _pychain_session.network(
-            count, world=resolve_world(None), topology=topology, spec=spec, seed=chosen, apps=apps, closed=closed
+            count,
+            world=resolve_world(None),
+            topology=topology,
+            spec=spec,
+            seed=chosen,
+            apps=apps,
+            closed=closed,
+            settings=settings,
         )
         networks.append(net)
         return net
@@ -193,6 +202,13 @@ def _marker_argument(item: pytest.Item, name: str) -> Any:
     for wrong in (each for mark in marks for each in (*mark.args, *mark.kwargs) if each not in MARKER_ARGUMENTS):
         raise pytest.UsageError(f"the marker pychain() has {' and '.join(MARKER_ARGUMENTS)}, not '{wrong}'")
     return next((mark.kwargs[name] for mark in marks if name in mark.kwargs), None)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Hide from `Node.wait_log` what shared networks have logged in earlier tests."""
+    for net in item.config.stash.get(NETWORKS, []):
+        net._skip_logs()
 
 
 @pytest.hookimpl(wrapper=True)

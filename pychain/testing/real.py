@@ -6,6 +6,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from pychain.client import Call, ClientError, Endpoint, Event, RefusedError
@@ -14,7 +15,8 @@ from pychain.devnet.pooled import PooledDevnet
 from pychain.testing.errors import UnansweredError
 from pychain.testing.listening import listen
 from pychain.testing.loop import LoopThread, check_not_forked, steady_s
-from pychain.testing.runtime import CALL_TIMEOUT_S, Runtime, Tip
+from pychain.testing.runtime import CALL_TIMEOUT_S, LogLine, Runtime, Tip
+from pychain.testing.settings import NodeDirectories, Values, write_settings
 
 if TYPE_CHECKING:
     from pychain.testing.peer_connections import Hear, Line
@@ -29,17 +31,29 @@ class RealNetwork(Runtime):
     world = "real"
 
     def __init__(
-        self, devnet: PooledDevnet, count: int, seed: int, loop: LoopThread, ended: Callable[[], None]
+        self,
+        devnet: PooledDevnet,
+        count: int,
+        seed: int,
+        loop: LoopThread,
+        directories: NodeDirectories,
+        ended: Callable[[RealNetwork], None],
     ) -> None:
         """Wrap the devnet. `close` calls `ended`, which must reset or stop the nodes."""
         self.spec = devnet.plan.spec
         self.seed = seed
         self.count = count
+        self.links = devnet.pairs
+        self.has_changed_settings = False
+        """True once a node has got settings that a later test would not expect."""
         self._devnet = devnet
+        self._directories = directories
         self._loop = loop
         self._on_close = ended
         self._offsets_s: defaultdict[int, int] = defaultdict(int)
         """How many seconds each node's clock is ahead, by node index."""
+        self._saved_offsets_s: dict[tuple[int, int], int] = {}
+        """The clock offsets that snapshots restore, by node index and snapshot id."""
 
     # --- calls
 
@@ -53,9 +67,17 @@ class RealNetwork(Runtime):
         # `batch` returns the node's error response instead of raising it.
         if isinstance(answer, RefusedError):
             raise answer
-        if method == "dev_shiftclock":
-            self._offsets_s[node] = params["seconds"] if isinstance(params, dict) else params[0]
+        self._track_offset(node, method, [*(params.values() if isinstance(params, dict) else params)], answer)
         return answer
+
+    def _track_offset(self, node: int, method: str, params: Sequence[Any], result: Any) -> None:
+        """Record what a successful call has done to a node's clock."""
+        if method == "dev_shiftclock":
+            self._offsets_s[node] = params[0]
+        elif method == "dev_snapshot":
+            self._saved_offsets_s[node, result] = self._offsets_s[node]
+        elif method == "dev_revert" and result:
+            self._offsets_s[node] = self._saved_offsets_s.pop((node, params[0]), self._offsets_s[node])
 
     def find(self, node: int, address: str) -> list[str]:
         return [*self.call(node, "generatetoaddress", [1, address], CALL_TIMEOUT_S)]
@@ -84,6 +106,30 @@ class RealNetwork(Runtime):
     def log(self, node: int, lines: int) -> list[str]:
         return self._devnet.nodes[node].process.log.last_lines(lines)
 
+    def read_log(self, node: int, position: int) -> Iterator[LogLine]:
+        with self._devnet.nodes[node].process.log.path.open("rb") as file:
+            file.seek(position)
+            for line in file:
+                if not line.endswith(b"\n"):  # the node is still writing it
+                    return
+                position += len(line)
+                yield LogLine(line[:-1].decode("utf-8", "replace"), position)
+
+    def peers(self, node: int) -> set[int]:
+        connections = self.call(node, "getpeerinfo", [], CALL_TIMEOUT_S)
+        found = [self._identify(peer) for peer in connections if peer["state"] == "ready"]
+        return {index for index in found if index is not None}
+
+    def _identify(self, peer: dict[str, Any]) -> int | None:
+        """Returns the node that an entry of `getpeerinfo` describes, or None for another peer, such as a puppet."""
+        if (known := self._devnet.node_addresses().get(peer.get("listens_on", ""))) is not None:
+            return known
+        # With the setting `proxy` or `external`, a node does not announce its real port.
+        for index in filter(self.is_awake, range(self.count)):
+            if self.call(index, "getnetworkinfo", [], CALL_TIMEOUT_S)["node_id"] == peer.get("peerid"):
+                return index
+        return None
+
     def is_awake(self, node: int) -> bool:
         check_not_forked(self._loop.owner_pid)  # in a child, the parent's processes would seem to have ended
         return self._devnet.nodes[node].is_awake
@@ -110,6 +156,7 @@ class RealNetwork(Runtime):
         """Add `seconds` to every node's clock offset. A node that is down gets its offset when it comes back."""
         for node in range(self.count):
             self._set_offset(node, self._offsets_s[node] + seconds)
+        self.clock_offset_s += seconds
 
     def _set_offset(self, node: int, offset_s: int) -> None:
         """Set a node's clock offset, or only remember it if the node is down."""
@@ -123,9 +170,30 @@ class RealNetwork(Runtime):
         if self._offsets_s[node]:
             self._set_offset(node, self._offsets_s[node])
 
+    # --- nodes and links
+
+    def set_link(self, pair: tuple[int, int], is_wanted: bool) -> None:
+        self._loop.run(self._devnet.set_link(pair, is_wanted))
+
+    def add_node(self, settings: Values) -> None:
+        self._directories.check(settings)
+        prepare = None
+        if settings or self._directories.admin is not None:
+            self.has_changed_settings = True
+            prepare = partial(self._directories.create, index=self.count, settings=settings)
+        self._loop.run(self._devnet.add_node(self.count, prepare))
+        self.count += 1
+
+    def configure(self, node: int, settings: Values) -> None:
+        check_not_forked(self._loop.owner_pid)
+        self._directories.check(settings)
+        self.has_changed_settings = True
+        write_settings(self._devnet.nodes[node].process.datadir, settings)
+
     # --- faults
 
-    def partition(self, groups: Iterable[Iterable[int]]) -> None:
+    def partition(self, groups: Iterable[Iterable[int]], reset: bool = False) -> None:
+        """Cut the links between the groups. The relay always resets their connections."""
         self._loop.run(self._devnet.partition(groups))
 
     def heal(self) -> None:
@@ -156,4 +224,4 @@ class RealNetwork(Runtime):
         return self._devnet.nodes[node].process.is_running
 
     def close(self) -> None:
-        self._on_close()
+        self._on_close(self)

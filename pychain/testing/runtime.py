@@ -20,6 +20,7 @@ from pychain.testing.errors import UnansweredError
 if TYPE_CHECKING:
     from pychain.sim.world import World as Simulation
     from pychain.testing.peer_connections import Hear, Line
+    from pychain.testing.settings import Values
 
 World = Literal["real", "virtual"]
 
@@ -48,6 +49,13 @@ class Tip(NamedTuple):
     hash: str
 
 
+class LogLine(NamedTuple):
+    """A line of a node's log. `end` is the position from which `Runtime.read_log` gives the lines after it."""
+
+    text: str
+    end: int
+
+
 class Runtime(ABC):
     """A running network of `count` nodes."""
 
@@ -57,6 +65,10 @@ class Runtime(ABC):
     count: int
     simulation: Simulation | None = None
     """The simulation behind a virtual network; None for real nodes."""
+    links: set[tuple[int, int]]
+    """The topology: the pairs of nodes that keep a connection, with the lower index first."""
+    clock_offset_s = 0
+    """The offset that the kit has given to all clocks, and that a new node therefore needs."""
 
     @abstractmethod
     def call(self, node: int, method: str, params: Sequence[Any] | dict[str, Any], timeout_s: float) -> Any:
@@ -104,6 +116,14 @@ class Runtime(ABC):
         """Returns the last `lines` lines of a node's log."""
 
     @abstractmethod
+    def read_log(self, node: int, position: int) -> Iterable[LogLine]:
+        """Returns the lines of a node's log from `position`, which is 0 or the `end` of a line."""
+
+    @abstractmethod
+    def peers(self, node: int) -> set[int]:
+        """Returns the nodes with which a running node has a connection that has finished its handshake."""
+
+    @abstractmethod
     def is_awake(self, node: int) -> bool:
         """Returns True if a node is running and not paused."""
 
@@ -129,8 +149,23 @@ class Runtime(ABC):
         """Move all clocks forward. Real clocks jump, and a virtual network simulates the interval."""
 
     @abstractmethod
-    def partition(self, groups: Iterable[Iterable[int]]) -> None:
-        """Cut the links between groups of nodes. Nodes that are in no group form one more group."""
+    def set_link(self, pair: tuple[int, int], is_wanted: bool) -> None:
+        """Add a link to `links` and dial it, or remove it and reset its connection. A new link has no lag."""
+
+    @abstractmethod
+    def add_node(self, settings: Values) -> None:
+        """Start one more node, without links. Raises ValueError if the settings conflict."""
+
+    @abstractmethod
+    def configure(self, node: int, settings: Values) -> None:
+        """Replace the settings for a node's later starts. Raises ValueError if they conflict."""
+
+    @abstractmethod
+    def partition(self, groups: Iterable[Iterable[int]], reset: bool = False) -> None:
+        """Cut the links between groups of nodes. Nodes that are in no group form one more group.
+
+        reset: close the connections and refuse dials. Without it, a runtime may cut them silently.
+        """
 
     @abstractmethod
     def heal(self) -> None:

@@ -19,7 +19,7 @@ from pychain.daemon.settings import load_spec
 from pychain.devnet.network import Plan
 from pychain.devnet.pooled import PooledDevnet
 from pychain.devnet.programs import PLAIN, detect_features, write_plain_spec
-from pychain.devnet.topology import Links, Topology, links_of
+from pychain.devnet.topology import Topology, links_of
 from pychain.system.files import make_directory
 from pychain.system.networks import find_network
 from pychain.testing.loop import LoopThread, check_not_forked
@@ -27,6 +27,7 @@ from pychain.testing.networks import Network
 from pychain.testing.real import RealNetwork
 from pychain.testing.run_directory import RunDirectory
 from pychain.testing.runtime import World, resolve_world
+from pychain.testing.settings import NodeDirectories, Values, change_settings
 
 if TYPE_CHECKING:
     from pychain.base.registry import Plugin
@@ -73,6 +74,7 @@ class Session:
         programs: Mapping[int, str] | None = None,
         apps: Sequence[AppSource] = (),
         closed: bool = False,
+        settings: Values | None = None,
     ) -> Network:
         """Returns a network of `count` connected nodes whose chain has only the genesis block.
 
@@ -81,6 +83,7 @@ class Session:
         programs: the `pychain` executables of other installations that real nodes run, by node index.
         apps: the applications that every node runs. See `network`.
         closed: make the nodes members of a closed network.
+        settings: the settings of all nodes.
 
         Raises ValueError if the world or topology is invalid, and RuntimeError for real nodes in a forked child.
         """
@@ -89,27 +92,29 @@ class Session:
             check_not_forked(self._owner_pid)
         spec, rules = self._dev_spec(os.fspath(spec))
         links = links_of(topology, count, seed)
-        admin = _new_administrator(spec, rules, seed, links) if closed else None
-        files = _check_apps(self._copy_apps(apps, rules.hrp), rules)
+        admin = _new_administrator(spec, rules, seed) if closed else None
+        values = {} if settings is None else change_settings({}, settings, world)
+        paths = self._copy_apps(apps, rules.hrp)
+        files = _check_apps(paths, rules)
         if world == "virtual":
             from pychain.testing.virtual import VirtualNetwork  # real networks do not need the simulator
 
-            return Network(
-                VirtualNetwork.create(rules, count, links, seed, participants, admin, [path for path, _ in files]),
-                admin,
-            )
+            runtime = VirtualNetwork.create(rules, count, links, seed, participants, admin, paths, values)
+            return Network(runtime, admin, values)
+        directories = NodeDirectories(spec, paths, admin)
+        if values:
+            directories.check(values)
         if self._loop is None:
             self._loop = LoopThread()
-        # Later tests expect open nodes of this version, so other devnets bypass the pool.
-        free = None if programs or closed else self._free.setdefault((spec, files), [])
+        # Later tests expect open nodes of this version with default settings, so other devnets bypass the pool.
+        free = None if programs or closed or values else self._free.setdefault((spec, files), [])
         if files and not free:
             self._stop_idle_with_apps()
-        devnet = free.pop() if free else self._start(spec, rules, count, programs or {}, files, admin)
+        devnet = free.pop() if free else self._start(directories, rules, count, programs or {}, values)
         self._loop.run(devnet.grow(count))
         self._loop.run(devnet.connect(links, count))
-        return Network(
-            RealNetwork(devnet, count, seed, self._loop, partial(self._release, devnet, count, files, free)), admin
-        )
+        release = partial(self._release, devnet, files, free)
+        return Network(RealNetwork(devnet, count, seed, self._loop, directories, release), admin, values)
 
     def _dev_spec(self, spec: str) -> tuple[str, ChainSpec]:
         """Returns the name or path of a development network with its rules: `spec` itself, or else a copy of it."""
@@ -149,18 +154,20 @@ class Session:
             self._directory = RunDirectory()
         return self._directory.path
 
-    def _release(self, devnet: PooledDevnet, count: int, files: _AppFiles, free: list[PooledDevnet] | None) -> None:
-        """Reset the first `count` nodes of a devnet and return it to the pool `free`.
+    def _release(
+        self, devnet: PooledDevnet, files: _AppFiles, free: list[PooledDevnet] | None, used: RealNetwork
+    ) -> None:
+        """Reset the nodes that a test has used, and return their devnet to the pool `free`.
 
-        The devnet is stopped instead if it has no pool, or if the test has changed the file of an application.
+        The devnet is stopped instead if it has no pool, or if the test has changed settings or an application's file.
         """
         assert self._loop is not None
         if os.getpid() != self._owner_pid:  # the parent of this forked child still uses the nodes
             return
-        if free is None or not all(_read_app_versions(path) == old for path, old in files):
+        if free is None or used.has_changed_settings or not all(_read_app_versions(path) == old for path, old in files):
             self._stop(devnet)
         else:
-            self._loop.run(devnet.clean(range(count)))
+            self._loop.run(devnet.clean(range(used.count)))
             free.append(devnet)
 
     def _stop_idle_with_apps(self) -> None:
@@ -176,23 +183,16 @@ class Session:
         self._loop.run(devnet.stop())
 
     def _start(
-        self,
-        spec: str,
-        rules: ChainSpec,
-        count: int,
-        programs: Mapping[int, str],
-        files: _AppFiles,
-        admin: Administrator | None,
+        self, directories: NodeDirectories, rules: ChainSpec, count: int, programs: Mapping[int, str], settings: Values
     ) -> PooledDevnet:
         """Start a devnet of `count` unconnected nodes in the session's temporary directory."""
         assert self._loop is not None
         directory = self._own_directory() / f"devnet{self._started}"
         self._started += 1
-        options = tuple([word for path, _ in files for word in ("--app", path)])
-        if admin is not None:
-            for index in range(count):
-                admin.write_directory(directory / f"node{index}", index)
-        plan = Plan(directory, spec, rules, count, topology="apart", options=options)
+        options = tuple([word for path in directories.apps for word in ("--app", path)])
+        for index in range(count):
+            directories.create(directory / f"node{index}", index, settings)
+        plan = Plan(directory, directories.network, rules, count, topology="apart", options=options)
         devnet = PooledDevnet(_with_programs(plan, programs) if programs else plan)
         self._loop.run(devnet.start())
         self._all.append(devnet)
@@ -211,13 +211,13 @@ class Session:
             self._directory = None
 
 
-def _new_administrator(spec: str, rules: ChainSpec, seed: int, links: Links) -> Administrator:
+def _new_administrator(spec: str, rules: ChainSpec, seed: int) -> Administrator:
     """Create the administrator of a closed network whose chain spec has the name or path `spec`."""
     from pychain.testing.closed import Administrator
 
     text = packaged_text(spec) if spec in PACKAGED_NETWORKS else find_network(spec, os.curdir).spec_text
     assert text is not None
-    return Administrator(rules, text, seed, links)
+    return Administrator(rules, text, seed)
 
 
 def _check_apps(paths: Sequence[str], spec: ChainSpec) -> _AppFiles:
@@ -300,6 +300,7 @@ def network(
     seed: int = 0,
     closed: bool = False,
     apps: Sequence[AppSource] = (),
+    settings: Mapping[str, Any] | None = None,
 ) -> NetworkContext:
     """Start a network of `count` connected nodes for the duration of a `with` or `async with` block.
 
@@ -316,11 +317,13 @@ def network(
     apps: the files or version directories of the applications that every node runs. `Node.app` returns their clients.
         A pair such as `("land.py", {"REGISTRAR": dev_key(3)})` runs a copy in which these constants have other values.
     closed: accept only members. Node 0 is the member `admin`, and node `i` is `node{i}`. See `Network.revoke`.
+    settings: settings for all nodes, named as in `pychain.toml`, such as `{"plugins": ["chat.py"]}`. An unknown name
+        raises TypeError. A bad value raises ValueError, as does a setting that the kit owns or the world lacks.
     """
     chosen = resolve_world(world)
     return NetworkContext(
         lambda session: session.network(
-            count, world=chosen, topology=topology, spec=spec, seed=seed, apps=apps, closed=closed
+            count, world=chosen, topology=topology, spec=spec, seed=seed, apps=apps, closed=closed, settings=settings
         )
     )
 

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import gc
+import logging
 import os
 import secrets
 import time
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from itertools import permutations
+from itertools import combinations, permutations
 from typing import TYPE_CHECKING, Any
+
+from msgspec import structs
 
 from pychain.api.errors import RpcError as ApiError
 from pychain.base.time import NS
@@ -27,19 +29,23 @@ from pychain.devnet.topology import Links
 from pychain.ledger.mempool import network_limits
 from pychain.node.config import NodeConfig
 from pychain.node.events import Event as NodeEvent
-from pychain.node.requests import SetNetworking
+from pychain.node.requests import AddPeer, RemovePeer, SetNetworking
+from pychain.p2p.connections.states import PeerState
+from pychain.p2p.endpoint import Endpoint
 from pychain.sim.api import HostDownError
 from pychain.sim.api import UnansweredError as SimulatedSilence
 from pychain.sim.driven import DrivenHost
-from pychain.sim.host import Host
+from pychain.sim.host import Host, reconfigure
 from pychain.sim.network import LinkModel
 from pychain.sim.participants import Participant
-from pychain.sim.world import World
+from pychain.sim.world import World, reset_between
 from pychain.testing.errors import RpcError, UnansweredError
 from pychain.testing.loop import LoopThread
-from pychain.testing.runtime import CALL_TIMEOUT_S, Runtime, Tip
+from pychain.testing.runtime import CALL_TIMEOUT_S, LogLine, Runtime, Tip
+from pychain.testing.settings import Values, load_plugins
 from pychain.testing.sim_server.hosts import HostSite
 from pychain.testing.sim_server.world_lock import WorldLock
+from pychain.testing.virtual_log import VirtualLog
 from pychain.wallet.keys import DEV_KEY_COUNT
 
 if TYPE_CHECKING:
@@ -65,8 +71,6 @@ A simulated connection always ends with an event, and frequent pings would be mo
 """
 CONNECT_S = 60.0
 PASSWORD_BYTES = 32
-LOG_EVENTS = 200
-"""The number of events kept for each node's log."""
 
 
 @contextmanager
@@ -106,10 +110,10 @@ class VirtualNetwork(Runtime):
         self._hosts = [*(hosts or simulation.hosts.values())]
         self.count = len(self._hosts)
         self._move = move or simulation.run_for
-        self._logs: dict[str, deque[tuple[int, NodeEvent]]] = {
-            host.name: deque(maxlen=LOG_EVENTS) for host in self._hosts
-        }
-        """The recent (time in ns, event) pairs of each node, by host name."""
+        self.links = set()
+        self._admin: Administrator | None = None
+        self._apps: Sequence[str] = ()
+        self._logs = {host.name: VirtualLog() for host in self._hosts}
         self.password = secrets.token_hex(PASSWORD_BYTES)
         """The API password for programs that use the nodes over real connections."""
         self._lock = WorldLock()
@@ -129,6 +133,7 @@ class VirtualNetwork(Runtime):
         participants: Mapping[int, Participant] | None = None,
         admin: Administrator | None = None,
         apps: Sequence[str] = (),
+        settings: Values | None = None,
     ) -> VirtualNetwork:
         """Create a simulation of `count` nodes and run it until all `links` are connected.
 
@@ -136,30 +141,88 @@ class VirtualNetwork(Runtime):
             only when `find` is called.
         apps: the paths of the applications that every node runs.
         admin: the administrator that makes the nodes members of a closed network, or None for an open network.
+        settings: the settings of all nodes.
         """
-        rulebook = Rulebook(spec)
-        simulation = World(rulebook, seed, LinkModel(latency_ns=LATENCY_NS))
-        config = NodeConfig(
-            rulebook, ping_interval_s=PING_S, runs_apps=bool(apps), mempool=network_limits(spec, runs_apps=bool(apps))
-        )
-        driven = participants or {}
-        for index in range(count):
-            own = config if admin is None else admin.configure(config, index)
-            simulation.add(
-                _name(index),
-                connect=[_name(one) for one, other in links if other == index],
-                hash_rate=HASH_RATE if spec.dev and index not in driven else 0,
-                config=replace(own, mine_interval_s=0) if index in driven else own,
-                mine_to=node_key(DEV_KEY_COUNT + index).public_key if index in driven else None,
-                participant=driven.get(index),
-            )
-        if apps:
-            _install_apps(simulation, apps)
+        plugins = load_plugins(spec, settings) if settings else NodeConfig(Rulebook(spec))
+        simulation = World(plugins.rulebook, seed, LinkModel(latency_ns=LATENCY_NS))
         network = cls(simulation)
+        network.links, network._admin, network._apps = set(links), admin, apps
+        for index in range(count):
+            dialled = [one for one, other in links if other == index]
+            network._add_host(plugins, settings or {}, dialled, (participants or {}).get(index))
         degrees = [sum(index in link for link in links) for index in range(count)]
         simulation.start()
         simulation.run_until(lambda: all(map(_is_connected, network._hosts, degrees)), CONNECT_S)
         return network
+
+    # --- nodes and links
+
+    def _add_host(
+        self, plugins: NodeConfig, settings: Values, dialled: Iterable[int] = (), participant: Participant | None = None
+    ) -> Host:
+        """Add a host that dials the nodes `dialled`, without starting it. `plugins` is from `load_plugins`."""
+        index, is_driven = self.count, participant is not None
+        config = NodeConfig(plugins.rulebook, runs_apps=bool(self._apps), mine_interval_s=0 if is_driven else None)
+        host = self.simulation.add(
+            _name(index),
+            connect=map(_name, dialled),
+            hash_rate=HASH_RATE if self.spec.dev and not is_driven else 0,
+            config=config if self._admin is None else self._admin.configure(config, index),
+            mine_to=node_key(DEV_KEY_COUNT + index).public_key if is_driven else None,
+            participant=participant,
+        )
+        self._hosts.append(host)
+        self._logs[host.name] = VirtualLog()
+        self.count += 1
+        self._apply_settings(host, plugins, settings)
+        if self._apps:
+            _install_apps(host, self._apps)
+        return host
+
+    def _apply_settings(self, host: Host, plugins: NodeConfig, settings: Values) -> None:
+        usual = network_limits(self.spec, runs_apps=bool(self._apps))
+        reconfigure(
+            host,
+            rulebook=plugins.rulebook,
+            subprotocols=plugins.subprotocols,
+            ping_interval_s=settings.get("ping_interval_s", PING_S),
+            mempool=structs.replace(
+                usual,
+                relay_fee=settings.get("min_relay_fee", usual.relay_fee),
+                max_bytes=settings.get("max_mempool_bytes", usual.max_bytes),
+                max_idempotency_keys=settings.get("max_idempotency_keys", usual.max_idempotency_keys),
+            ),
+        )
+        self._logs[host.name].level = logging.getLevelNamesMapping()[settings.get("log_level", "info").upper()]
+
+    def add_node(self, settings: Values) -> None:
+        self._lock.run(lambda: self._add_host(load_plugins(self.spec, settings), settings).start())
+
+    def configure(self, node: int, settings: Values) -> None:
+        self._lock.run(lambda: self._apply_settings(self._hosts[node], load_plugins(self.spec, settings), settings))
+
+    def set_link(self, pair: tuple[int, int], is_wanted: bool) -> None:
+        self._lock.run(lambda: self._set_link(pair, is_wanted))
+
+    def _set_link(self, pair: tuple[int, int], is_wanted: bool) -> None:
+        listener, dialler = (self._hosts[index] for index in pair)
+        endpoint = Endpoint(listener.address)
+        if is_wanted != (pair in self.links):
+            self.links ^= {pair}
+            self.simulation.network.set_link(listener.name, dialler.name, self.simulation.network.link)
+            dialled = [self._hosts[one] for one, other in sorted(self.links) if other == pair[1]]
+            reconfigure(dialler, connect=tuple([Endpoint(host.address) for host in dialled]))
+        if is_wanted:
+            dialler.ask(AddPeer(endpoint))
+            self._dial_now()
+        else:
+            dialler.ask(RemovePeer(endpoint.address))
+            reset_between(self.simulation, [(listener, dialler)])
+
+    def peers(self, node: int) -> set[int]:
+        peers = self._lock.run(lambda: [*self._hosts[node].node.queries.peers()])
+        addresses = {peer.listen_address for peer in peers if peer.state is PeerState.READY}
+        return {index for index, host in enumerate(self._hosts) if host.address in addresses}
 
     # --- calls
 
@@ -248,9 +311,10 @@ class VirtualNetwork(Runtime):
         return SimulatedConnection(self.simulation, self._lock, self._hosts[node], hear)
 
     def log(self, node: int, lines: int) -> list[str]:
-        """Returns the node's last published events as log lines, each with its virtual time."""
-        events_seen = list(self._logs[self._hosts[node].name])[-lines:]
-        return [f"{now_ns / NS:10.3f} s  {describe(event)[1]}" for now_ns, event in events_seen]
+        return [line.text for line in self._lock.run(lambda: self._logs[self._hosts[node].name].last(lines))]
+
+    def read_log(self, node: int, position: int) -> list[LogLine]:
+        return self._lock.run(lambda: self._logs[self._hosts[node].name].read(position))
 
     def is_awake(self, node: int) -> bool:
         host = self._hosts[node]
@@ -285,9 +349,20 @@ class VirtualNetwork(Runtime):
 
     # --- faults
 
-    def partition(self, groups: Iterable[Iterable[int]]) -> None:
+    def partition(self, groups: Iterable[Iterable[int]], reset: bool = False) -> None:
         named = [[self._hosts[index].name for index in group] for group in complete_groups(groups, self.count)]
-        self._lock.run(lambda: self.simulation.network.partition(named))
+        self._lock.run(lambda: self._partition(named, reset))
+
+    def _partition(self, groups: Iterable[Iterable[str]], reset: bool) -> None:
+        network = self.simulation.network
+        was_reset = network.refuses_cut_dials
+        network.partition(groups)
+        network.refuses_cut_dials = reset
+        if reset:
+            pairs = combinations(self._hosts, 2)
+            reset_between(self.simulation, [(a, b) for a, b in pairs if network.is_cut(a.name, b.name)])
+        if reset or was_reset:  # the earlier partition may have cut links that are whole now
+            self._dial_now()
 
     def heal(self) -> None:
         self._lock.run(self._heal)
@@ -351,21 +426,21 @@ class VirtualNetwork(Runtime):
     # --- the world's watcher
 
     def published(self, host: Host, event: NodeEvent) -> None:
-        """Keep an event that a node published, for `log`."""
-        if (events_seen := self._logs.get(host.name)) is not None:
-            events_seen.append((self.simulation.heap.now_ns, event))
+        """Log an event that a node published."""
+        if (log := self._logs.get(host.name)) is not None:
+            level, text, _ = describe(event)
+            log.write(self.simulation.heap.now_ns, level, text)
 
     def found(self, host: Host, block: object) -> None:
         """Ignore a mined block. The watcher interface requires this method."""
 
 
-def _install_apps(simulation: World, paths: Sequence[str]) -> None:
-    """Make every host load these applications at each start."""
+def _install_apps(host: Host, paths: Sequence[str]) -> None:
+    """Make a host load these applications at each start."""
     from pychain.apps.version_loader import load_files  # imported late, because most tests run no application
     from pychain.sim.apps import HostApps
 
-    for host in simulation.hosts.values():
-        host.api.apps = HostApps(partial(load_files, paths, simulation.rulebook.spec.hrp))
+    host.api.apps = HostApps(partial(load_files, paths, host.rulebook.spec.hrp))
 
 
 def _name(index: int) -> str:

@@ -19,6 +19,14 @@ in_both_runtimes = pytest.mark.parametrize(
     "_world", [pytest.param(world, marks=pytest.mark.pychain(world=world)) for world in ("real", "virtual")]
 )
 """Runs a test once with real node processes and once with simulated nodes."""
+in_virtual_and_wide_real = pytest.mark.parametrize(
+    "_world",
+    [
+        pytest.param("virtual", marks=pytest.mark.pychain(world="virtual")),
+        pytest.param("real", marks=[pytest.mark.pychain(world="real"), pytest.mark.wide]),
+    ],
+)
+"""Like `in_both_runtimes`, for a test that starts too many processes for the default suite."""
 
 
 def environment() -> dict[str, str]:
