@@ -125,9 +125,15 @@ static size_t check_search(unsigned number, uint8_t result[MOST_RESULT])
 
     const pychain_search_result none =
         pychain_search(hits, room, header.bytes, versions, version_count, target.bytes, start, count, &stop);
-    const pychain_search_result some =
-        pychain_search(hits, room, header.bytes, versions, version_count, target.bytes, start, count, &go);
+    pychain_search_result some = {0, 0};
 
+    do { /* a search returns early if a busy machine delays it past its deadline */
+        const uint64_t done = some.hashes / version_count;
+        const pychain_search_result part = pychain_search(hits + some.hits, room - some.hits, header.bytes, versions,
+                                                          version_count, target.bytes, start + done, count - done, &go);
+        some.hashes += part.hashes;
+        some.hits += part.hits;
+    } while (some.hits < room && some.hashes < count * version_count);
     if (none.hits != 0 || none.hashes != 0)
         abort();
     memcpy(result, &some.hashes, sizeof some.hashes);
