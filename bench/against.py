@@ -24,7 +24,7 @@ import chains
 from store import directory_bytes
 from support.chain_sides import OverLibp2p, Pychain, Unencrypted, sync
 from support.daemons import cache_bytecode, wait_for_exit
-from support.processes import cpu_seconds, peak_resident_bytes, resident_bytes
+from support.processes import anonymous_bytes, cpu_seconds, peak_anonymous_bytes, peak_resident_bytes, resident_bytes
 from support.rounds import Results, compare
 
 POLL_S = 0.1
@@ -46,8 +46,14 @@ def time_command(command: list[str]) -> tuple[float, float]:
 
 
 def measure_import(side: Pychain, datadir: Path) -> Results:
-    _, cpu_s = time_command(side.import_command(datadir))
-    return {"import, CPU s": cpu_s, "its data directory, MB": directory_bytes(datadir) / 1e6}
+    process = subprocess.Popen(side.import_command(datadir), stdout=subprocess.DEVNULL)
+    peak, cpu_s = peak_anonymous_bytes(process.pid), wait_for_exit(process)
+    assert process.returncode == 0, f"{process.args} failed"
+    return {
+        "import, CPU s": cpu_s,
+        "its peak of anonymous memory, MiB": peak / 2**20,
+        "its data directory, MB": directory_bytes(datadir) / 1e6,
+    }
 
 
 def measure_reindex(side: Pychain, datadir: Path) -> Results:
@@ -64,7 +70,7 @@ def measure_sync(side: Pychain, datadir: Path) -> Results:
     with side.run_node(side.source) as source, side.run_node(datadir) as node:
         source_before, node_before = cpu_seconds(source.process.pid), cpu_seconds(node.process.pid)
         took, _ = sync(node, source, POLL_S)
-        peak = peak_resident_bytes(node.process.pid)
+        peak, anonymous = peak_resident_bytes(node.process.pid), anonymous_bytes(node.process.pid)
         node_cpu_s, source_cpu_s = node.stop() - node_before, source.stop() - source_before
     return {
         "sync, CPU s of both nodes": node_cpu_s + source_cpu_s,
@@ -72,6 +78,7 @@ def measure_sync(side: Pychain, datadir: Path) -> Results:
         "of the source": source_cpu_s,
         "sync, s": took,
         "peak memory of the new node, MiB": peak / 2**20,
+        "its anonymous memory afterwards, MiB": anonymous / 2**20,
     }
 
 

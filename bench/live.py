@@ -26,7 +26,7 @@ from pathlib import Path
 
 from support.daemons import CallError, Daemon, cache_bytecode, encode_call, wait_until
 from support.live_sides import ACCOUNTS, CometBft, Core, Pychain, Side
-from support.processes import cpu_seconds, peak_resident_bytes
+from support.processes import anonymous_bytes, cpu_seconds, peak_resident_bytes
 from support.rounds import Results, compare
 
 NODES = 4
@@ -151,11 +151,13 @@ def measure(side: Side, directory: Path, load: Load) -> Results:
         asyncio.run(run_load(cluster, requests, load))
         took = time.monotonic() - begin
         peak = max(peak_resident_bytes(node.process.pid) for node in nodes)
+        anonymous = max(anonymous_bytes(node.process.pid) for node in nodes)
         cpu_us = [1e6 * (node.stop() - earlier) / load.transfers for node, earlier in zip(nodes, before, strict=True)]
     return {
         "CPU time of a transfer on all nodes, us": sum(cpu_us),
         **{f"on node {number}, us": each for number, each in enumerate(cpu_us, 1)},
         "peak memory of a node, MiB": peak / 2**20,
+        "anonymous memory of a node afterwards, MiB": anonymous / 2**20,
         "transfers a second": load.transfers / took,
     }
 

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import os
+import time
 from pathlib import Path
+
+SAMPLE_S = 0.02
 
 
 def cpu_seconds(pid: int) -> float:
@@ -27,9 +30,18 @@ def peak_resident_bytes(pid: int) -> int:
 
 
 def anonymous_bytes(pid: int) -> int:
-    """Returns the resident memory without mapped files, which the kernel can drop at any time."""
+    """Returns the resident memory without mapped files, which the kernel can drop at any time. A zombie has none."""
     status = Path(f"/proc/{pid}/status").read_text()
-    return 1024 * int(status.partition("RssAnon:")[2].split()[0])
+    return 1024 * int(status.partition("RssAnon:")[2].split()[0]) if "RssAnon:" in status else 0
+
+
+def peak_anonymous_bytes(pid: int) -> int:
+    """Sample a child's anonymous memory until the child ends, and return the maximum. Linux records no such peak."""
+    peak = 0
+    while os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT | os.WNOHANG) is None:
+        peak = max(peak, anonymous_bytes(pid))
+        time.sleep(SAMPLE_S)
+    return peak
 
 
 def children(pid: int) -> list[int]:
