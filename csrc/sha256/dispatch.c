@@ -11,7 +11,7 @@ static const struct sha256_kernel *const TABLE[] = {
 #ifdef PYCHAIN_X86
     &SHA256_AVX512, &SHA256_AVX512_SERIAL,
 #ifdef __x86_64__
-    &SHA256_AVX512_SHANI, &SHA256_SHANI,
+    &SHA256_AVX512_SHANI, &SHA256_AVX512_BOTH, &SHA256_AVX512_HALF, &SHA256_SHANI,
 #endif
     &SHA256_SHANI_STREAMS, &SHA256_AVX2,
 #endif
@@ -117,29 +117,30 @@ static int hashes_right(const struct sha256_kernel *kernel)
     return !merkle_with(kernel, hash, data, KNOWN_LEAVES, hashes) && memcmp(hash, KNOWN_ROOT, DIGEST) == 0;
 }
 
-/* Returns whether a search with `count` versions finds the genesis block, whose version is the last of them. The nonce
+/* Returns whether a search with `count` versions finds the genesis block, whose version is at `position`. The nonce
  * is not in the first batch, so that the pipelined loops are past their start. */
-static int finds_genesis(const struct sha256_kernel *kernel, size_t count)
+static int finds_genesis(const struct sha256_kernel *kernel, size_t count, size_t position)
 {
     const uint64_t before = kernel->scan_lanes + 9, nonces = before + 2;
     uint32_t versions[MAX_VERSIONS];
     pychain_hit hits[2];
 
     for (size_t i = 0; i < count; i++)
-        versions[i] = (uint32_t)(count - i);
+        versions[i] = (uint32_t)(1 + position - i);
     const struct search_request request = {
         hits, 2, GENESIS, versions, count, GENESIS_TARGET, GENESIS_NONCE - before, nonces, NULL, NO_DEADLINE};
     const pychain_search_result result = search_with(kernel, &request);
-    return result.hits == 1 && hits[0].nonce == GENESIS_NONCE && hits[0].version == count - 1 &&
+    return result.hits == 1 && hits[0].nonce == GENESIS_NONCE && hits[0].version == position &&
            result.hashes == nonces * count;
 }
 
-/* The kernels have one loop for a single version. They process more in groups of 4 or 16, so the other counts give a
- * part of a group, whole groups with a remainder, and the miner's whole groups. */
+/* The kernels have one loop for a single version. They process more in groups of 4, 8 or 16, so the other counts give a
+ * part of a group, whole groups with a remainder, and the miner's whole groups. Positions 18 and 59 are in
+ * different halves of their groups of 8, which sha256:avx512-half gives to different units. */
 static int searches_right(const struct sha256_kernel *kernel)
 {
-    return finds_genesis(kernel, 1) && finds_genesis(kernel, 2) && finds_genesis(kernel, 19) &&
-           finds_genesis(kernel, MAX_VERSIONS);
+    return finds_genesis(kernel, 1, 0) && finds_genesis(kernel, 2, 1) && finds_genesis(kernel, 19, 18) &&
+           finds_genesis(kernel, MAX_VERSIONS, 59);
 }
 
 /* Returns the nanoseconds of one short search. It takes about 30 microseconds with AVX-512 or the SHA extensions. */
@@ -168,7 +169,7 @@ static int is_form_of_last(const struct sha256_kernel *kernel)
  * alternation, so that a change of the clock rate affects all of them. */
 static size_t fastest_form(size_t versions)
 {
-    enum { RUNS = 4 };
+    enum { RUNS = 3 };
     size_t forms = 1, fastest = 0;
     int64_t shortest = INT64_MAX;
 
@@ -176,6 +177,8 @@ static size_t fastest_form(size_t versions)
         forms++;
     for (int run = 0; run < RUNS && forms > 1; run++)
         for (size_t i = 0; i < forms; i++) {
+            if (versions == 1 && usable[i].is_for_rolling)
+                continue;
             const int64_t time = search_time(&usable[i], versions);
             fastest = time < shortest ? i : fastest;
             shortest = time < shortest ? time : shortest;

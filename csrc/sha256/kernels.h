@@ -15,6 +15,8 @@ extern const struct sha256_kernel SHA256_SHANI_STREAMS, SHA256_AVX2, SHA256_AVX5
 extern const struct sha256_kernel SHA256_SHANI, SHA256_AVX512_SHANI;
 uint64_t sha256_shani_scan(const struct search_job *jobs, size_t versions, uint32_t first, uint64_t batches,
                            uint32_t *candidates);
+/* These use AVX-512 and the SHA extensions in one loop, which needs 32 registers. */
+extern const struct sha256_kernel SHA256_AVX512_BOTH, SHA256_AVX512_HALF;
 #endif
 #ifdef PYCHAIN_ARM64
 extern const struct sha256_kernel SHA256_ARMV8;

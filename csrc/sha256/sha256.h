@@ -70,6 +70,7 @@ struct sha256_kernel {
     unsigned scan_lanes;
     uint64_t (*scan)(const struct search_job *jobs, size_t versions, uint32_t nonce, uint64_t batches,
                      uint32_t *candidates);
+    int is_for_rolling; /* with one version, `scan` runs another kernel's loop, so it is not timed for that */
     /* The kind of operation that limits the search, and the minimum number of them per batch: for one version, and for
      * each of many versions. */
     enum unit unit;

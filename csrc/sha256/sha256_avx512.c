@@ -62,15 +62,12 @@ TARGET static inline void put_pieces(uint8_t *a, uint8_t *b, uint8_t *c, uint8_t
 
 /* From this many messages on, sixteen lanes are faster than the SHA extensions. */
 #define WORTHWHILE 6
+#define BULK_HASHING .lanes = LANES, .worthwhile = WORTHWHILE, .many = many, .pairs = pairs, .subtrees = subtrees
 
 const struct sha256_kernel SHA256_AVX512 = {
     .name = "sha256:avx512",
     .needs = CPU_AVX512F | CPU_AVX512BW,
-    .lanes = LANES,
-    .worthwhile = WORTHWHILE,
-    .many = many,
-    .pairs = pairs,
-    .subtrees = subtrees,
+    BULK_HASHING,
     .scan_lanes = LANES,
     .unit = UNIT_AVX512,
     .operations = AVX512_OPERATIONS,
@@ -80,11 +77,7 @@ const struct sha256_kernel SHA256_AVX512 = {
 const struct sha256_kernel SHA256_AVX512_SERIAL = {
     .name = "sha256:avx512-serial",
     .needs = CPU_AVX512F | CPU_AVX512BW,
-    .lanes = LANES,
-    .worthwhile = WORTHWHILE,
-    .many = many,
-    .pairs = pairs,
-    .subtrees = subtrees,
+    BULK_HASHING,
     .scan_lanes = LANES,
     .unit = UNIT_AVX512,
     .operations = AVX512_OPERATIONS,
@@ -96,15 +89,35 @@ const struct sha256_kernel SHA256_AVX512_SERIAL = {
 const struct sha256_kernel SHA256_AVX512_SHANI = {
     .name = "sha256:avx512-shani",
     .needs = CPU_AVX512F | CPU_AVX512BW | CPU_SHANI | CPU_AVX,
-    .lanes = LANES,
-    .worthwhile = WORTHWHILE,
-    .many = many,
-    .pairs = pairs,
-    .subtrees = subtrees,
+    BULK_HASHING,
     .scan_lanes = 1,
     .unit = UNIT_SHA_ROUNDS,
     .operations = {SHA_ROUNDS, SHA_ROUNDS},
     .scan = sha256_shani_scan,
+};
+
+#include "lanes_both.h"
+
+const struct sha256_kernel SHA256_AVX512_BOTH = {
+    .name = "sha256:avx512-both",
+    .needs = CPU_AVX512F | CPU_AVX512BW | CPU_SHANI | CPU_AVX,
+    BULK_HASHING,
+    .scan_lanes = LANES,
+    .unit = UNIT_BOTH,
+    .operations = AVX512_BOTH_OPERATIONS,
+    .scan = scan_both,
+    .is_for_rolling = 1,
+};
+
+const struct sha256_kernel SHA256_AVX512_HALF = {
+    .name = "sha256:avx512-half",
+    .needs = CPU_AVX512F | CPU_AVX512BW | CPU_SHANI | CPU_AVX,
+    BULK_HASHING,
+    .scan_lanes = LANES,
+    .unit = UNIT_HALF,
+    .operations = AVX512_HALF_OPERATIONS,
+    .scan = scan_half,
+    .is_for_rolling = 1,
 };
 #endif
 

@@ -64,10 +64,12 @@ static int64_t run_trial(struct progress *progress, const struct sha256_kernel *
 
 /* Returns whether usable kernel `index` gets trials against `leader`. The portable kernel is never the fastest, and
  * kernels that share a search loop need only one trial. */
-static int is_rival(size_t index, const struct sha256_kernel *leader)
+static int is_rival(size_t index, const struct sha256_kernel *leader, int is_rolling)
 {
     const struct sha256_kernel *const kernel = sha256_usable(index);
 
+    if (kernel->is_for_rolling && !is_rolling)
+        return 0;
     for (size_t i = 0; i < index; i++)
         if (sha256_usable(i)->scan == kernel->scan)
             return 0;
@@ -77,12 +79,13 @@ static int is_rival(size_t index, const struct sha256_kernel *leader)
 /* Runs the trials, and returns the fastest kernel. Returns `leader` if the search ends before the trials do. */
 static const struct sha256_kernel *find_fastest(struct progress *progress, const struct sha256_kernel *leader)
 {
+    const int is_rolling = progress->rest.version_count > 1;
     const struct sha256_kernel *best = leader;
     int64_t best_ns = run_trial(progress, leader, INT64_MAX);
 
     best_ns -= best_ns / 100 * LEAD_PERCENT;
     for (size_t i = 0; sha256_usable(i) != NULL; i++) {
-        const int64_t took = is_rival(i, leader) ? run_trial(progress, sha256_usable(i), best_ns) : INT64_MAX;
+        const int64_t took = is_rival(i, leader, is_rolling) ? run_trial(progress, sha256_usable(i), best_ns) : INT64_MAX;
 
         if (took < best_ns) {
             best = sha256_usable(i);
@@ -91,7 +94,7 @@ static const struct sha256_kernel *find_fastest(struct progress *progress, const
     }
     if (progress->has_ended)
         return leader;
-    sha256_set_fastest(progress->rest.version_count > 1, best);
+    sha256_set_fastest(is_rolling, best);
     return best;
 }
 

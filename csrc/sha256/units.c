@@ -12,11 +12,12 @@ enum {
     RUNS = 100,
 };
 
+/* The thread's CPU clock would not do, because in a virtual machine it can report a short run as far too short. */
 static double nanoseconds(void)
 {
     struct timespec now;
 
-    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
+    clock_gettime(CLOCK_MONOTONIC, &now);
     return 1e9 * (double)now.tv_sec + (double)now.tv_nsec;
 }
 
@@ -54,7 +55,7 @@ static double nanoseconds(void)
 double cycle_ns(enum unit unit)
 {
 #define ADD512(n) "vpaddd %%zmm8, %%zmm" #n ", %%zmm" #n "\n"
-    if (unit == UNIT_AVX512)
+    if (unit == UNIT_AVX512 || unit == UNIT_BOTH || unit == UNIT_HALF)
         CYCLE(CLEAN, EIGHT(ADD512));
     CYCLE("", "");
 }
@@ -110,6 +111,23 @@ static double sha_versions(void)
             "", SHA_REGISTERS);
 }
 
+/* Rounds among vector operations. Those use the upper 16 registers, for the reason given in tools/both_units.py. */
+#define WIDE_ADD(n) "vpaddd %%zmm28, %%zmm28, %%zmm2" #n "\n"
+#define WIDE_TWO(n) WIDE_ADD(n) "vprord $7, %%zmm28, %%zmm2" #n "\n"
+#define WIDE_THREE(n) WIDE_TWO(n) "vpternlogd $0x96, %%zmm28, %%zmm28, %%zmm2" #n "\n"
+#define EIGHT_ROUNDS(beside)                                                            \
+    ROUNDS(1, beside(0)) ROUNDS(2, beside(1)) ROUNDS(3, beside(2)) ROUNDS(4, beside(3)) \
+    ROUNDS(5, beside(4)) ROUNDS(6, beside(5)) ROUNDS(7, beside(6)) ROUNDS(8, beside(7))
+#define BOTH_REGISTERS VECTORS, "xmm20", "xmm21", "xmm22", "xmm23", "xmm24", "xmm25", "xmm26", "xmm27"
+
+__attribute__((target("avx512f"))) static double both_units(enum unit unit)
+{
+#define WIDE_EIGHT(n) WIDE_THREE(n) WIDE_THREE(n) WIDE_TWO(n)
+    if (unit == UNIT_BOTH)
+        MEASURE(8, EIGHT_ROUNDS(WIDE_THREE), "", BOTH_REGISTERS);
+    MEASURE(8, EIGHT_ROUNDS(WIDE_EIGHT), "", BOTH_REGISTERS);
+}
+
 double operation_ns(enum unit unit, int versions)
 {
     switch (unit) {
@@ -119,6 +137,9 @@ double operation_ns(enum unit unit, int versions)
         return avx2();
     case UNIT_SHA_ROUNDS:
         return versions ? sha_versions() : sha_one_version();
+    case UNIT_BOTH:
+    case UNIT_HALF:
+        return versions ? both_units(unit) : avx512();
     case UNIT_UNKNOWN:
         break;
     }

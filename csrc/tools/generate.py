@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import both_units
 import shani
 from fips180 import FUNCTIONS, IV, MASK, K
 
@@ -306,7 +307,11 @@ def files() -> dict[str, str]:
     made["search_prologue.inc"] = text("Once per search: from `midstate` and `tail` to `u`.", prologue.code())
     made["search_slots.h"] = text("Slots of the array `u`.", [f"enum {{ SEARCH_SLOTS = {len(prologue.slots)} }};"])
     made |= shani.files()
+    made |= {name: text(title, lines) for name, (title, lines) in both_units.files(search_second()).items()}
     counts = [f"#define {isa.upper()}_OPERATIONS {{{', '.join(map(str, batch_operations(isa)))}}}" for isa in COSTS]
+    for form, nonces in both_units.NONCES.items():
+        rounds = len(list(both_units.first_hashes(nonces)))
+        counts.append(f"#define AVX512_{form.upper()}_OPERATIONS {{{batch_operations('avx512')[0]}, {rounds}}}")
     made["operations.h"] = text("Operations of a batch: for one version, and for each of many.", counts)
     made["padding_64.inc"] = text("Schedule plus constants of the padding of 64 bytes.", padding_schedule())
     return made

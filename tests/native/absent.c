@@ -4,4 +4,5 @@
 
 const struct sha256_kernel SHA256_AVX512 = {.needs = ~0u}, SHA256_AVX512_SERIAL = {.needs = ~0u};
 const struct sha256_kernel SHA256_AVX512_SHANI = {.needs = ~0u};
+const struct sha256_kernel SHA256_AVX512_BOTH = {.needs = ~0u}, SHA256_AVX512_HALF = {.needs = ~0u};
 const struct ed25519_kernel ED25519_IFMA = {.needs = ~0u};

@@ -157,10 +157,13 @@ def test_rolling_search_matches_hashlib_for_every_number_of_versions(kernel: str
 
 
 def test_rolling_search_finds_a_block_at_every_position_of_its_version(kernel: str) -> None:
-    """The hit comes after 40 nonces without a candidate, when every pipelined loop is in its steady state."""
+    """The hit comes after 40 nonces without a candidate, when every pipelined loop is in its steady state.
+
+    In `sha256:avx512-half`, the last version and the fifth from the end use different units.
+    """
     block = BITCOIN_BLOCKS[0]
     for count in range(1, native.MAX_VERSIONS + 1):
-        for position in range(count) if count == native.MAX_VERSIONS else (0, count - 1):
+        for position in range(count) if count == native.MAX_VERSIONS else {0, max(count - 5, 0), count - 1}:
             versions = [block.version if index == position else 100 + index for index in range(count)]
             found = native.search_rolling(block.header, versions, block.target, block.nonce - 40, 50)
             assert found == ((block.nonce, block.version), 40 * count + position + 1)

@@ -46,7 +46,7 @@ const struct sha256_kernel SHA256_PORTABLE = {.name = "unused"};
 static const struct sha256_kernel USABLE[KERNELS] = {
     {.compress = compress, .scan_lanes = 1, .scan = scan0},
     {.compress = compress, .scan_lanes = 1, .scan = scan1},
-    {.compress = compress, .scan_lanes = 1, .scan = scan2},
+    {.compress = compress, .scan_lanes = 1, .scan = scan2, .is_for_rolling = 1},
 };
 
 /* Searches 200 million hashes in calls of at most `call` hashes. Returns the percentage that `kernel` computed. */
@@ -86,6 +86,9 @@ int main(void)
     assert(share_of(1, 1, 1000 * MILLION) >= 97 && share_of(2, 64, 1000 * MILLION) >= 97);
     assert(sha256_search_kernel(0) == &USABLE[1] && sha256_search_kernel(1) == &USABLE[2]);
     assert(sha256_kernel() == &USABLE[0]);
+
+    /* A kernel for version rolling gets no trial with one version. */
+    assert(share_of(1, 1, 1000 * MILLION) >= 97 && hashes[2] == 0);
 
     /* The load changes. Short searches, as those of a miner at a low load, follow too. */
     set_times(1, 30, 40, 45);
