@@ -38,6 +38,10 @@ KEPT_HEADS: Final = 4_000
 """Of the older heads only those with receipts stay, so the file and its check do not grow with empty blocks. A deeper
 reorganisation goes back to the last block with a receipt, and passes the blocks from there again.
 """
+MAX_UNCOMMITTED_BLOCKS: Final = 360
+"""Empty blocks share a commit, since one writes a hundred times the size of a head. After a kill, the application
+passes up to this many again, which takes milliseconds.
+"""
 RULES_VERSION: Final = 2
 """Increase it when the same files and blocks can give other rows or receipts than before."""
 MAX_LOG_BYTES: Final = 8_000_000
@@ -73,6 +77,7 @@ class SqliteStorage:
         self._lookup = database.cursor()
         self._checksum: int = self._execute("SELECT checksum FROM origin").fetchone()[0]
         self._head = next(iter(self.last_heads(1)), None)
+        self._committed_head = self._head
         self._is_writing = False
         self._thinned_height = 0
         """All heads up to this height have receipts."""
@@ -86,17 +91,41 @@ class SqliteStorage:
         self._database.close()
 
     @contextmanager
-    def transaction(self) -> Iterator[None]:
-        """Store the blocks that are appended or removed inside, all or none. After an exception, close the storage."""
-        self._execute("BEGIN")
+    def transaction(self, *, only_empty_blocks: bool = False) -> Iterator[None]:
+        """Store the blocks that are appended or removed inside, all or none. After an exception, close the storage.
+
+        only_empty_blocks: whether the caller only appends blocks without transfers. If they change nothing, they stay
+            in SQLite's open transaction until a later commit. Reads see them at once.
+        """
+        if self._head == self._committed_head:
+            self._execute("BEGIN")
+        elif not self._database.in_transaction:  # SQLite may roll back if a read runs out of memory
+            raise sqlite3.OperationalError("the last empty blocks were rolled back")
+        # The end of a rebuild is committed, because the next start would otherwise report its result again.
+        may_wait = only_empty_blocks and self.discarded is None
         yield
         # The executor turns a MemoryError into a stall, even if it comes from the middle of a write.
         if self._is_writing:
             raise sqlite3.OperationalError("a block was written only in part")
+        if not (may_wait and self._can_commit_later()):
+            self.commit()
+
+    def _can_commit_later(self) -> bool:
+        """Whether the uncommitted blocks are few and have changed nothing. An upgrade can run in an empty block."""
+        old, new = self._committed_head, self._head
+        if old is None or new is None:
+            return False
+        return new.digest == old.digest and 0 < new.height - old.height < MAX_UNCOMMITTED_BLOCKS
+
+    def commit(self) -> None:
+        """Write the blocks that `transaction` has left uncommitted, if there are any."""
+        if not self._database.in_transaction:
+            return
         if self._appended >= KEPT_HEADS:
             self._delete_old_heads()
         self._execute("UPDATE origin SET checksum = ?", (self._checksum,))
         self._execute("COMMIT")
+        self._committed_head = self._head
 
     def _delete_old_heads(self) -> None:
         self._appended = 0

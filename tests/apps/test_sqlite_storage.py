@@ -13,7 +13,7 @@ from msgspec import msgpack
 from pychain.apps import sqlite_storage
 from pychain.apps.history import last_heads
 from pychain.apps.jobs import Discarded
-from pychain.apps.sqlite_storage import MAX_LOG_BYTES, open_storage
+from pychain.apps.sqlite_storage import MAX_LOG_BYTES, MAX_UNCOMMITTED_BLOCKS, SqliteStorage, open_storage
 from pychain.apps.storage import BlockChanges, Head, MemoryStorage, Receipt, Storage
 from pychain.apps.versions import Version
 
@@ -144,6 +144,41 @@ def test_old_heads_without_receipts_are_deleted(tmp_path: Path, monkeypatch: pyt
             storage.pop()
         assert storage.head() == model.head_at(max(with_receipts))
         assert list(storage.scan(b"", b"\xff", reverse=False)) == list(model.scan(b"", b"\xff", reverse=False))
+
+
+def pass_empty_blocks(storage: SqliteStorage, heights: range, digest: bytes = GENESIS) -> None:
+    for height in heights:
+        with storage.transaction(only_empty_blocks=True):
+            storage.append(BlockChanges(Head(height, GENESIS, digest), {}, {}, []))
+
+
+def stored_height(path: Path) -> int:
+    with closing(open_storage(path, GENESIS, FIRST)) as storage:
+        return storage.last_heads(1)[0].height
+
+
+def test_empty_blocks_share_a_commit_up_to_a_limit(tmp_path: Path) -> None:
+    """Closing does not commit, so it stands for a kill."""
+    with closing(open_storage(tmp_path / "app", GENESIS, FIRST)) as storage:
+        pass_empty_blocks(storage, range(1, MAX_UNCOMMITTED_BLOCKS + 10))
+        assert storage.last_heads(1)[0].height == MAX_UNCOMMITTED_BLOCKS + 9
+    assert stored_height(tmp_path / "app") == 1 + MAX_UNCOMMITTED_BLOCKS
+
+
+def test_upgrade_in_an_empty_block_is_committed_at_once(tmp_path: Path) -> None:
+    with closing(open_storage(tmp_path / "app", GENESIS, FIRST)) as storage:
+        pass_empty_blocks(storage, range(1, 5))
+        pass_empty_blocks(storage, range(5, 9), digest=b"\x01" * 32)
+    assert stored_height(tmp_path / "app") == 5
+
+
+def test_rollback_of_uncommitted_blocks_is_noticed(tmp_path: Path) -> None:
+    with closing(open_storage(tmp_path / "app", GENESIS, FIRST)) as storage:
+        pass_empty_blocks(storage, range(1, 5))
+        storage._database.rollback()
+        with pytest.raises(sqlite3.OperationalError):
+            pass_empty_blocks(storage, range(5, 6))
+    assert stored_height(tmp_path / "app") == 1
 
 
 def test_write_ahead_log_shrinks_after_a_large_block(tmp_path: Path) -> None:

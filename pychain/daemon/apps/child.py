@@ -26,7 +26,7 @@ from msgspec import msgpack
 from pychain.api.apps.worker import Worker, describe
 from pychain.apps.copies import keep_previous, set_aside_running, store_running
 from pychain.apps.definition import Definition
-from pychain.apps.jobs import Connect, Discarded, DryRun, Failure, Message, Read, Rewind, RunView
+from pychain.apps.jobs import Connect, Discarded, DryRun, EmptyBlocks, Failure, Message, Read, Rewind, RunView
 from pychain.apps.loader import AppFile, load_application
 from pychain.apps.sqlite_storage import SqliteStorage, open_storage
 from pychain.apps.version_loader import load_versions
@@ -110,7 +110,7 @@ class _Child:
         self._is_connecting = False
         self._request: Load
         self._loaded: LoadedList
-        self._storage: SqliteStorage
+        self._storage: SqliteStorage | None = None
         self._worker: Worker
 
     def answer(self, message: Load | Open | Connect | Rewind | Reads) -> Message:
@@ -119,6 +119,11 @@ class _Child:
         if isinstance(message, Open):
             return self._open(message)
         return self._read(message.jobs) if isinstance(message, Reads) else self._move(message)
+
+    def commit(self) -> None:
+        """Store the last empty blocks, so that a changed file is compared with the tables at their true height."""
+        if self._storage is not None:
+            self._storage.commit()
 
     def _load(self, request: Load) -> Message:
         self._request = request
@@ -157,8 +162,10 @@ class _Child:
 
     def _move(self, job: Connect | Rewind) -> Message:
         """Connect or undo blocks in one transaction."""
+        assert self._storage is not None
         self._is_connecting = True
-        with self._storage.transaction():
+        is_empty = isinstance(job, Connect) and all(isinstance(each, EmptyBlocks) for each in job.blocks)
+        with self._storage.transaction(only_empty_blocks=is_empty):
             result = self._worker.move(job)
             self._timer.stop()
             self._note[:] = bytes(NOTE_BYTES)
@@ -195,6 +202,7 @@ def _serve(connection: socket.socket, child: _Child) -> None:
         while head := incoming.read(LENGTH.size):
             message = decoder.decode(incoming.read(LENGTH.unpack(head)[0]))
             connection.sendall(frame(child.answer(message)))
+    child.commit()
 
 
 def _limit_process(parent: int) -> None:
@@ -219,6 +227,7 @@ def main() -> None:
         _serve(socket.socket(fileno=os.dup(connection)), _Child(mmap.mmap(note, NOTE_BYTES)))
     except (OSError, sqlite3.Error) as error:
         sys.exit(f"cannot use its tables: {error}")
+    os._exit(0)  # the node waits for the exit, which the application's threads and exit handlers must not delay
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -50,6 +51,8 @@ from pychain.system.plugins.settings import FIXED_VARIABLES
 
 _log = logging.getLogger(__name__)
 
+STOP_S = 1.0
+"""How long a child may take for its last commit, which usually needs a millisecond. It is then killed."""
 OUTPUT_RATE = Rate(tokens=100, period_ns=NS, burst=2_000)
 """The lines of an application's output that are logged. Anyone can make a view print, so the rest is dropped."""
 MAX_LINE_BYTES = 2_000
@@ -123,7 +126,7 @@ class ChildHost:
     def close(self) -> None:
         child, self._child, self.is_open = self._child, None, False
         if child is not None:
-            child.kill()
+            child.stop()
 
     async def _start(self) -> None:
         """Start a child, load the files and set `description`. Raises WorkerEndedError if that fails."""
@@ -207,6 +210,14 @@ class _Child(asyncio.Protocol):
         self._asked = message, answer
         self._transport.write(frame(message))
         return answer
+
+    def stop(self) -> None:
+        """End the child. If it has no job, it first commits its last empty blocks."""
+        if self._transport is not None and self._asked is None:
+            with suppress(OSError, subprocess.TimeoutExpired):
+                self._socket.shutdown(socket.SHUT_WR)
+                self._process.wait(STOP_S)
+        self.kill()
 
     def kill(self) -> None:
         """End the child at once. Its tables are safe, because SQLite stores only whole transactions."""

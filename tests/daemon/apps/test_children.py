@@ -6,12 +6,13 @@ import os
 import re
 import shutil
 import signal
+import sqlite3
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -222,6 +223,55 @@ def test_tables_equal_a_replay_after_random_kills(tmp_path: Path, kills: int) ->
         assert "is damaged" not in node.log
     finally:
         node.kill()
+
+
+def pass_empty_blocks(node: Daemon, count: int) -> None:
+    """Mine blocks one by one, and wait for the application after each."""
+    for _ in range(count):
+        mine(node)
+        node.rpc("viewapp", "trouble", "join", {"name": "well"})
+
+
+def test_empty_blocks_are_written_only_when_the_node_stops(tmp_path: Path) -> None:
+    tables = tmp_path / "node/apps/trouble.sqlite"
+    with start_node(tmp_path / "node", TROUBLE) as node:
+        pass_empty_blocks(node, 1)
+        log = Path(f"{tables}-wal").read_bytes()
+
+        pass_empty_blocks(node, 5)
+        assert Path(f"{tables}-wal").read_bytes() == log
+        assert node.stop() == 0
+
+    with closing(sqlite3.connect(tables)) as database:
+        assert database.execute("SELECT max(height) FROM heads").fetchone() == (6,)
+
+
+@needs_proc
+@pytest.mark.wide
+def test_tables_with_uncommitted_blocks_survive_reorganisations_kills_and_a_backup(tmp_path: Path) -> None:
+    with start_node(tmp_path / "node", TROUBLE) as node:
+        # The fork is among the uncommitted blocks, just below them, and below the last calls.
+        for depth in (2, 4, 5):
+            send_notes(node.rpc, Random(depth), 3, key=depth)
+            pass_empty_blocks(node, 5)
+            node.rpc("dev_reorg", depth)
+            pass_empty_blocks(node, 3)
+            assert assert_equals_replay(node.rpc) > 0
+
+            os.kill(*app_processes(node), signal.SIGKILL)
+            pass_empty_blocks(node, 1)
+            assert assert_equals_replay(node.rpc) > 0
+        before = app_status(node)
+        for command, name in (("backup", "node"), ("restore", "restored")):
+            options = ["--network=dev", f"--datadir={tmp_path / name}"]
+            subprocess.run([sys.executable, "-m", "pychain", command, tmp_path / "backup.tar", *options], check=True)
+        node.kill()
+
+    for name in ("node", "restored"):
+        with start_node(tmp_path / name, TROUBLE) as node:
+            assert assert_equals_replay(node.rpc) > 0
+            assert app_status(node) == before
+            assert "is damaged" not in node.log
 
 
 @pytest.mark.wide
