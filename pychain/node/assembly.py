@@ -403,9 +403,11 @@ class Parts:
         tables: dict[str, Table] = {"bans": self.misbehaviour, "anchors": self.slots.anchors}
         if self.dialler is not None:
             tables["members"] = self.dialler
+        essentials = {}
         if self.attendance is not None:
             tables["member reports"] = self.attendance
-        self.tables = Tables(ledger, tables, {"addresses": self.addresses})
+            essentials["member reports"] = self.attendance.essentials
+        self.tables = Tables(ledger, tables, {"addresses": self.addresses}, essentials)
         names = self._used_seeds()
         self.seeds = Seeds(names, self.addresses, self.slots, peers, outbox, self.deadlines, proxied=config.proxied)
         self.commit_pace = CommitPace(ledger, self.sync)

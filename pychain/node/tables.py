@@ -3,7 +3,7 @@ regularly, and when the node stops."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Protocol
 
 import msgspec
@@ -77,11 +77,14 @@ class Tables:
         ledger: Ledger,
         tables: Mapping[str, Table],
         addresses: Mapping[str, Table],
+        essentials: Mapping[str, Callable[[], object]] | None = None,
     ) -> None:
         """Set up the periodic saving of the node's small state, such as bans, known addresses and the mempool.
 
         tables: the tables that are saved every minute, by their names in the store.
         addresses: the tables of peer addresses, by name. They are saved less often.
+        essentials: for those of `tables` that change all the time, a function that returns the part that matters.
+            While that part stays the same, the table is saved only as often as the addresses.
         """
         self._ledger = ledger
         self._pool = {_MEMPOOL: PendingTable(ledger.transfers)}
@@ -92,6 +95,8 @@ class Tables:
         self._tables = {**addresses, **tables}
         self._last: dict[str, bytes] = {}
         """The last saved content of each table, by name. An unchanged table is not written again."""
+        self._essentials = essentials or {}
+        self._saved_essentials: dict[str, object] = {}
         self._backup_writes: dict[str, dict[str, bytes]] = {}
         """For each table, the backup rows to write or clear in the commit that next writes the table."""
         self._next_save_ns: int | None = None
@@ -151,11 +156,19 @@ class Tables:
             if is_full:
                 self._next_full_save_ns = now.mono_ns + ADDRESSES_INTERVAL_NS
                 self.local.record_running_time(now)
-            self._save(self._tables if is_full else self._frequently_saved)
+            self._save(self._tables if is_full else self._urgent_tables())
             if self._ledger.mempool.bytes <= MAX_POOL_BYTES_PER_TURN:
                 self._save(self._pool)
             if self._ledger.transfers.local.unmined_bytes <= MAX_POOL_BYTES_PER_TURN:
                 self._save_local()
+
+    def _urgent_tables(self) -> dict[str, Table]:
+        """Returns the tables whose changes must not wait for the next full save."""
+        return {
+            name: table
+            for name, table in self._frequently_saved.items()
+            if name not in self._essentials or self._essentials[name]() != self._saved_essentials.get(name)
+        }
 
     def on_outcomes(self, outcomes: Outcomes, now: Now) -> None:
         """Write the log of local transfers, and schedule a save. The node calls this before each turn's commit."""
@@ -196,6 +209,8 @@ class Tables:
     def _save(self, tables: Mapping[str, Table]) -> None:
         """Put each of these tables into the next commit, if its content has changed since it was last saved."""
         for name, table in tables.items():
+            if name in self._essentials:
+                self._saved_essentials[name] = self._essentials[name]()
             content = table.dump()
             if self._last.get(name) != content:
                 self._last[name] = content

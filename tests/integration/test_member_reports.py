@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from pychain.ledger.overlay import Overlay
 from pychain.p2p.membership import attendance
 from pychain.testing import Network, Node, network
 
@@ -57,6 +58,36 @@ def test_member_that_leaves_stays_offline_and_is_remembered_after_a_restart(net:
     net.sleep(600)
     assert member_row(net[0], name) == offline_row
     net[1].kill()
+    net[0].restart()
+    assert member_row(net[0], name) == offline_row
+
+
+def test_times_and_heights_are_saved_only_every_15_minutes(net: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+    saved, put_table = [], Overlay.put_table
+
+    def record(overlay: Overlay, name: str, content: bytes) -> None:
+        saved.append(name)
+        put_table(overlay, name, content)
+
+    net.sleep(160)
+    monkeypatch.setattr(Overlay, "put_table", record)
+    for _ in range(10):
+        net[0].mine()
+        net.sleep(60)
+    assert saved == []
+
+    net.sleep(600)
+    assert saved.count("member reports") == len(net)
+
+
+def test_departure_of_a_member_is_saved_without_waiting_for_the_times(net: Network) -> None:
+    net.sleep(300)
+    name = member_row(net[0], net[1])["name"]
+    net[1].kill()
+    net.sleep(180)
+    offline_row = member_row(net[0], name)
+
+    net[0].kill()
     net[0].restart()
     assert member_row(net[0], name) == offline_row
 

@@ -284,6 +284,10 @@ class Attendance(Manager):
 
     # --- storage
 
+    def essentials(self) -> list[MemberReport]:
+        """Returns the reports without the fields that move with every block or second, and so need no prompt save."""
+        return [replace(each.report, height=None, clock_offset_s=None, apps=None) for each in self._sightings.values()]
+
     def dump(self) -> bytes:
         """Serialise the sightings for storage. After a restart, nobody is online until there is news."""
         offline = [replace(each, report=replace(each.report, online=False)) for each in self._sightings.values()]
