@@ -82,6 +82,8 @@ class Context:
         self.serves_web = False
         """True if browsers may log in and send. The runtime sets it, and `serves_site` if it has a site for them."""
         self.serves_site = False
+        self.generates_batches = True
+        """Whether generated blocks may share a commit. A simulation checks and times each block on its own."""
         self.faults = ApiFaults(backend)
         self.broadcaster = Broadcaster(backend, Ring(backend.entropy.bytes(RUN_ID_BYTES).hex()))
         backend.listen(self.events.on_event)

@@ -21,6 +21,7 @@ from collections.abc import Iterable, Sequence
 from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.chain.block import Block
 from pychain.consensus.rules import Blame, RuleError
+from pychain.consensus.semantic import verify_blocks
 from pychain.ledger.jobs import BlocksRead, BlocksVerified, ReadBlocks, VerifyBlocks
 from pychain.ledger.outbox import Outbox
 from pychain.ledger.outcomes import BodyVerified, InvalidBlock, Outcomes, Verification
@@ -110,6 +111,12 @@ class Bodies:
             self._queued = []
             self._queued_bytes = 0
 
+    def verify_at_once(self, entries: Sequence[Entry], raws: Sequence[bytes]) -> None:
+        """Verify and store bodies that were mined here, without a job. They must be empty, as signatures take long."""
+        results = verify_blocks(self._tree.rulebook.spec, raws, heights=[entry.height for entry in entries])
+        verifications = [Verification(entry, peer=None, asked=True) for entry in entries]
+        self._apply_results(list(map(BodyVerified, verifications, results)))
+
     def is_stored_or_verifying(self, entry: Entry) -> bool:
         """Whether the body is stored or being verified, so that it need not be downloaded."""
         return self._is_stored(entry) or entry.hash in self._under_verification
@@ -182,19 +189,24 @@ class Bodies:
         return len(self._under_verification)
 
     def on_verified(self, incoming: BlocksVerified) -> None:
-        """Process the results of a verification job.
+        """Process the results of a verification job."""
+        verifications = self._verifying.pop(incoming.job)
+        for verification in verifications:
+            block_hash = verification.entry.hash
+            # A local copy and a peer's copy of one block can be verified at the same time, so this is a count.
+            if (pending := self._under_verification.pop(block_hash)) > 1:
+                self._under_verification[block_hash] = pending - 1
+        self._apply_results(list(map(BodyVerified, verifications, incoming.results)))
 
-        A valid body is added to the tree and the overlay. A block that breaks a rule is marked invalid, unless the
-        fault is that the body does not match its header.
+    def _apply_results(self, verified: list[BodyVerified]) -> None:
+        """Add each valid body to the tree and the overlay.
+
+        A block that breaks a rule is marked invalid, unless the fault is that the body does not match its header.
         """
-        verified = list(map(BodyVerified, self._verifying.pop(incoming.job), incoming.results))
         arrived: dict[int, None] = {}
         invalid: list[InvalidBlock] = []
         for each in verified:
             entry, result = each.verification.entry, each.result
-            # A local copy and a peer's copy of one block can be verified at the same time, so this is a count.
-            if (pending := self._under_verification.pop(entry.hash)) > 1:
-                self._under_verification[entry.hash] = pending - 1
             if isinstance(result, RuleError):
                 # `Blame.BODY` proves nothing about the block, because the real body may still arrive from another peer.
                 if result.rule.blame is not Blame.BODY:

@@ -41,6 +41,8 @@ class Commits:
         """The job id and the tip of the commit in progress."""
         self.durable: Entry = tree.tip
         """The durable tip: the tip of the last finished commit. Queries show this tip."""
+        self.reports_each_block = False
+        """Whether the next move of the durable tip gets an event for each block, unless it is a reorganisation."""
         self.has_state = overlay.empty
         """Whether the store has the account state at that tip. A new store has none until genesis is committed."""
 
@@ -78,8 +80,8 @@ class Commits:
         """Forget all headers but the first `count`, and their blocks, in memory and on disk."""
         self._overlay.forget(self._tree.forget(count))
 
-    def on_commit_done(self, job: int) -> NewTip | None:
-        """Record that a commit is durable. Returns the `NewTip` event, or None if the durable tip has not moved."""
+    def on_commit_done(self, job: int) -> list[NewTip]:
+        """Record that a commit is durable. Returns the events, of which there are none if the tip has not moved."""
         assert self._in_progress is not None
         expected, tip = self._in_progress
         assert job == expected, "a commit was reported out of order"
@@ -88,10 +90,13 @@ class Commits:
         self.has_state = True
         before, self.durable = self.durable, tip
         if tip is before:
-            return None
-        # One batch may cover several tip changes. The event describes only their net effect.
+            return []
         fork = self._tree.fork_point(before, tip)
-        return NewTip(tip.header, tip.height, self._hashes_above(fork, before)[::-1], self._hashes_above(fork, tip))
+        reports_each_block, self.reports_each_block = self.reports_each_block, False
+        if reports_each_block and fork is before:
+            return [NewTip(entry.header, entry.height, (), (entry.hash,)) for entry in self._tree.path(fork, tip)]
+        # One batch may cover several tip changes. The event describes only their net effect.
+        return [NewTip(tip.header, tip.height, self._hashes_above(fork, before)[::-1], self._hashes_above(fork, tip))]
 
     def _hashes_above(self, fork: Entry, last: Entry) -> tuple[bytes, ...]:
         """Hashes of the blocks after `fork` up to `last`."""

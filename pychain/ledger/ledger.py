@@ -155,8 +155,9 @@ class Ledger:
             self.transfers.on_verified(result.job, result.valid)
         elif isinstance(result, BlocksRead):
             return self.bodies.on_read(result)
-        elif (change := self.commits.on_commit_done(result.job)) is not None:
-            self.outbox.publish(change)
+        else:
+            for change in self.commits.on_commit_done(result.job):
+                self.outbox.publish(change)
         return True
 
     # --- the stages of a turn
@@ -183,6 +184,7 @@ class Ledger:
         self.bodies.flush()
         if moving:
             self.activation.work()
+        if self.outcomes.tips:
             self.stored_rules.legacy.on_outcomes(self.outcomes, now)
         if self.transfers.has_work:
             self.mempool.running.read(now)

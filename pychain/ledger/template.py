@@ -114,10 +114,17 @@ def template_on(
     rulebook: Rulebook, parent: Entry, wall_s: int, transfers: tuple[Transfer, ...] = (), fees: int = 0
 ) -> BlockTemplate:
     """Build a template on any known block. The transfers must be valid on `parent`, and pay `fees` in total."""
-    spec, branch, height = rulebook.spec, EntryBranch(parent), parent.height + 1
+    return template_after(rulebook, EntryBranch(parent), wall_s, transfers, fees)
+
+
+def template_after(
+    rulebook: Rulebook, branch: EntryBranch, wall_s: int, transfers: tuple[Transfer, ...] = (), fees: int = 0
+) -> BlockTemplate:
+    """Build a template like `template_on`, on a branch whose last blocks need not be in the block tree yet."""
+    spec, height = rulebook.spec, branch.height + 1
     return BlockTemplate(
         height=height,
-        prev_hash=parent.hash,
+        prev_hash=branch.last_hash,
         bits=rulebook.next_bits(branch),
         time=template_time(rulebook, branch, wall_s),
         min_time=least_time(rulebook, branch),

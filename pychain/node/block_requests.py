@@ -14,6 +14,7 @@ from pychain.base.time import Now
 from pychain.chain.header import HEADER_BYTES, PREV_HASH, decode_header, decode_headers
 from pychain.consensus.rules import Blame, Rule, RuleError
 from pychain.ledger.activation import why_final
+from pychain.ledger.extension import extend
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mining import Pace
 from pychain.ledger.outcomes import HeaderList, Outcomes
@@ -24,6 +25,7 @@ from pychain.node.requests import (
     INCONCLUSIVE,
     Answer,
     AwaitRest,
+    ExtendChain,
     ForgetBlocks,
     InvalidateBlock,
     LoadBlocks,
@@ -252,6 +254,13 @@ class BlockRequests:
             return
         self._submitted.setdefault(headers[-1].hash, []).append(request_id)
         self._ledger.headers.submit(HeaderList(peer=None, headers=headers, raws=request.raws))
+
+    def extend_chain(self, request_id: int, request: ExtendChain, now: Now) -> None:
+        """Handle `ExtendChain`: connect the blocks now, and answer once they are durable."""
+        if extend(self._ledger, request.blocks, now):
+            self._submitted.setdefault(self._tree.tip.hash, []).append(request_id)
+        else:
+            self._reply(request_id, INCONCLUSIVE)
 
     def invalidate(self, request_id: int, request: InvalidateBlock, now: Now) -> None:
         """Handle `InvalidateBlock`. Refuses a block that is unknown, is genesis, or can no longer be disconnected."""

@@ -18,6 +18,7 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.state import Account
 from pychain.consensus.upgrades import HeightRules, rules_at
 from pychain.ledger.entry import median_time
+from pychain.ledger.extension import can_extend
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.mempool import MempoolReader
 from pychain.ledger.mempool.local import DroppedTransfer
@@ -152,6 +153,11 @@ class Queries:
         """
         commits = self._ledger.commits
         return self._tree.tip is not commits.durable or not (commits.has_state and self._ledger.transfers.matches_tip)
+
+    @property
+    def can_extend(self) -> bool:
+        """Whether the node would accept a batch of empty blocks on its tip now."""
+        return can_extend(self._ledger)
 
     @property
     def is_first_run(self) -> bool:

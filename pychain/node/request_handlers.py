@@ -26,6 +26,7 @@ from pychain.node.requests import (
     DisconnectPeer,
     DropTransfer,
     DropTransfers,
+    ExtendChain,
     ForgetBlocks,
     ForgetUnusedKeys,
     GetTemplate,
@@ -108,6 +109,7 @@ class RequestHandlers:
         self._handlers: dict[type[Request], Callable[[int, Any, Now], None]] = {
             SubmitBlock: blocks.submit,
             LoadBlocks: blocks.load,
+            ExtendChain: blocks.extend_chain,
             AwaitRest: blocks.await_rest,
             InvalidateBlock: blocks.invalidate,
             ReconsiderBlock: blocks.reconsider,

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from pychain.chain.block import Block
 from pychain.chain.header import Header
 from pychain.ledger.idempotency_key import IdempotencyKey
 from pychain.ledger.jobs import Answer as Answer
@@ -41,6 +42,16 @@ class LoadBlocks(Struct, frozen=True):
     durable chain; otherwise a rule's code, or "inconclusive" if it is not on the best chain."""
 
     raws: tuple[bytes, ...]
+
+
+class ExtendChain(Struct, frozen=True):
+    """Connect a batch of empty blocks that were mined on the tip (see `pychain.ledger.extension`).
+
+    The answer is None once its valid blocks are durable. It is "inconclusive" if none was connected, for example
+    because a block or a transfer came first.
+    """
+
+    blocks: tuple[Block, ...]
 
 
 class AwaitRest(Struct, frozen=True):
@@ -228,6 +239,7 @@ class CallSubprotocol(Struct, frozen=True):
 Request = (
     SubmitBlock
     | LoadBlocks
+    | ExtendChain
     | AwaitRest
     | SubmitTransfer
     | SubmitTransfers

@@ -35,6 +35,7 @@ class Server:
         """The number of responses, by HTTP status."""
         self.connections: dict[Sink, EventStream] = {}
         self.context = Context(backend)
+        self.context.generates_batches = False
         self._routes = Routes()
         self._routes.mount(routes(self.context, self))
         self._routes.mount(files)

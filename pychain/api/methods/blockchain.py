@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Annotated, Any, Literal
 
 import msgspec
@@ -34,6 +35,7 @@ from pychain.api.views.warnings import CodedWarnings, warning_views
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.upgrades import Upgrades
+from pychain.ledger.entry import Entry
 from pychain.node.requests import InvalidateBlock, PreciousBlock, ReconsiderBlock
 
 group = Group("blockchain", "The chain")
@@ -411,8 +413,7 @@ async def waitfornewblock(
     If `current_tip` is given, the call waits until the tip differs from that hash.
     """
     old = hash_hex(context.queries.tip.hash) if current_tip is None else current_tip.lower()
-    await wait_for_tip(context.backend, lambda tip: hash_hex(tip.hash) != old, timeout / 1000 or None)
-    return _tip(context)
+    return await _await_tip(context, lambda tip: hash_hex(tip.hash) != old, timeout)
 
 
 @group.method(read_only=True, waits=True, example=(100, 1000))
@@ -422,8 +423,7 @@ async def waitforblockheight(
     timeout: Milliseconds = 0,  # noqa: ASYNC109  # Core's name
 ) -> TipView:
     """Waits until the chain reaches a height or the timeout expires, and returns the tip."""
-    await wait_for_tip(context.backend, lambda tip: tip.height >= height, timeout / 1000 or None)
-    return _tip(context)
+    return await _await_tip(context, lambda tip: tip.height >= height, timeout)
 
 
 @group.method(read_only=True, waits=True, example=("00" * 32, 1000))
@@ -434,8 +434,7 @@ async def waitforblock(
 ) -> TipView:
     """Waits until the given block is the tip or the timeout expires, and returns the tip."""
     wanted = blockhash.lower()
-    await wait_for_tip(context.backend, lambda tip: hash_hex(tip.hash) == wanted, timeout / 1000 or None)
-    return _tip(context)
+    return await _await_tip(context, lambda tip: hash_hex(tip.hash) == wanted, timeout)
 
 
 @group.method(
@@ -503,6 +502,6 @@ def _upgrades_view(upgrades: Upgrades) -> UpgradesView:
     return UpgradesView(shared_accounts=upgrades.shared_accounts, max_block_bytes=sizes[::-1], retarget=retargets[::-1])
 
 
-def _tip(context: Context) -> TipView:
-    tip = context.queries.tip
+async def _await_tip(context: Context, condition: Callable[[Entry], bool], timeout_ms: int) -> TipView:
+    tip = await wait_for_tip(context.backend, condition, timeout_ms / 1000 or None)
     return TipView(hash_hex(tip.hash), tip.height)

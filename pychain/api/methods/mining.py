@@ -12,7 +12,7 @@ from pychain.api.errors import Code, RpcError, raise_if_refused
 from pychain.api.lookups import from_hex, payable_key, require_transfer
 from pychain.api.method import Group
 from pychain.api.render import encode_in_thread
-from pychain.api.services.generate import search_block
+from pychain.api.services.generate import generate_batch, search_block
 from pychain.api.services.proposal import check_proposal
 from pychain.api.services.waiting import long_poll_id, wait_for_template
 from pychain.api.types import Address, Bits, Count, Difficulty, HashHex, Height, Hex, Ignored, Target
@@ -268,11 +268,22 @@ async def generatetoaddress(
     mine more than six blocks per second, or if the clock is frozen. A block may be at most `max_future_s` ahead. On
     `dev` that is two hours, or about 43,000 blocks in one burst. To mine more, advance the clock with `dev_shiftclock`
     or `setmocktime`.
+
+    While no transfer is pending, a call for many easy blocks stores up to 100 in one commit. Each block still has its
+    own `tip` event and `blocknotify`. Peers download such blocks together, so their events may cover several blocks.
     """
     recipient = payable_key(context, address)
     hashes: list[HashHex] = []
     try:
         while len(hashes) < nblocks and maxtries:
+            # The first block is mined on its own, so that the node can refuse a template. So is the last one, because
+            # work that a new tip starts, such as pruning, may still be busy with the beginning of a batch.
+            if hashes and context.generates_batches:
+                batch, tries = await generate_batch(context.backend, recipient, nblocks - len(hashes) - 1, maxtries)
+                maxtries -= tries
+                hashes += [hash_hex(block.hash) for block in batch]
+                if batch:
+                    continue
             block, tries = await search_block(context.backend, await _get_template(context), recipient, maxtries)
             maxtries -= tries
             # A block that lost a race to another block is not counted. The loop mines again on the new tip.

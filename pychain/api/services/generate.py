@@ -1,4 +1,4 @@
-"""Mines blocks on demand, with a nonce search on a worker thread that stops if its caller is cancelled."""
+"""Mines blocks on demand: one at a time on a worker thread, or easy and empty blocks in batches that share a commit."""
 
 from __future__ import annotations
 
@@ -9,9 +9,18 @@ from pychain.api.backend import Backend
 from pychain.base.entropy import Entropy
 from pychain.chain.block import Block
 from pychain.chain.transaction import MIN_EXTRA_BYTES
-from pychain.ledger.template import BlockTemplate
+from pychain.ledger.entry import EntryBranch
+from pychain.ledger.extension import MAX_BATCH_BLOCKS
+from pychain.ledger.template import BlockTemplate, template_after
+from pychain.node.requests import ExtendChain
 
 NONCES = 2**32
+MIN_BATCH_BLOCKS = 20
+"""Fewer blocks are quick enough without a batch, and reach the peers one by one."""
+MAX_BATCH_TRIES = 4_096
+"""A batch is mined on the event loop, because it reads the block tree. These hashes take milliseconds in Python."""
+MIN_BATCH_TARGET = 2**247
+"""A block with this target needs 512 hashes on average, so a batch of harder blocks would be too short."""
 
 
 class Search(NamedTuple):
@@ -19,6 +28,41 @@ class Search(NamedTuple):
 
     block: Block | None
     tries: int
+
+
+async def generate_batch(backend: Backend, recipient: bytes, count: int, max_tries: int) -> tuple[list[Block], int]:
+    """Mine up to `count` empty blocks on the tip. Returns those that are on the durable chain, and the tries used.
+
+    Returns no block if the next one must be mined on its own, which also reveals the error if there is one.
+    """
+    queries = backend.queries
+    if count < MIN_BATCH_BLOCKS or not queries.can_extend:
+        return [], 0
+    blocks, tries = _search_batch(backend, recipient, min(count, MAX_BATCH_BLOCKS), min(max_tries, MAX_BATCH_TRIES))
+    if blocks:
+        await backend.ask(ExtendChain(tuple(blocks)))
+    # Another block may have come first, so the chain decides which blocks count.
+    while blocks and not ((last := queries.entry(blocks[-1].hash)) and queries.is_active(last)):
+        blocks.pop()
+    return blocks, tries
+
+
+def _search_batch(backend: Backend, recipient: bytes, count: int, max_tries: int) -> tuple[list[Block], int]:
+    """Mine a chain of empty blocks on the tip, while they are easy and not too new. Returns them and the tries used."""
+    rulebook, branch = backend.queries.rulebook, EntryBranch(backend.queries.tip)
+    wall_s, stop = backend.clock.now().wall_s, native.StopFlag()
+    blocks: list[Block] = []
+    tries = 0
+    while len(blocks) < count and tries < max_tries:
+        template = template_after(rulebook, branch, wall_s)
+        if template.early_s or template.target < MIN_BATCH_TARGET:
+            break
+        block, used = search(backend.entropy, template, recipient, max_tries - tries, stop)
+        tries += used
+        if block is not None:
+            blocks.append(block)
+            branch.grow(block.header)
+    return blocks, tries
 
 
 async def search_block(backend: Backend, template: BlockTemplate, recipient: bytes, max_tries: int) -> Search:

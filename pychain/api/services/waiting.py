@@ -18,25 +18,31 @@ MEMPOOL_POLL_S = 10.0
 """How often a long poll checks the mempool after `SAME_TIP_S`."""
 
 
-async def wait_for_tip(backend: Backend, condition: Callable[[Entry], bool], timeout_s: float | None) -> None:
-    """Wait until the committed tip satisfies `condition`, or until the timeout expires.
+async def wait_for_tip(backend: Backend, condition: Callable[[Entry], bool], timeout_s: float | None) -> Entry:
+    """Wait until the committed tip satisfies `condition`, or until the timeout expires. Returns that tip.
 
     Raises RpcError if the node stops, or if this subscriber falls too far behind its events.
     """
-    clock = backend.clock
+    clock, queries = backend.clock, backend.queries
     until_ns = None if timeout_s is None else clock.mono_ns() + seconds(timeout_s)
     # Subscribe before testing the condition, so that no new tip is missed between the test and the wait.
     with backend.subscribe(NewTip) as events:
-        while not condition(backend.queries.tip):
+        tip = queries.tip
+        while not condition(tip):
             left_s = None if until_ns is None else (until_ns - clock.mono_ns()) / NS
             if left_s is not None and left_s <= 0:
-                return
+                return queries.tip
             try:
                 event = await events.next(left_s)
             except TimeoutError:
-                return
+                return queries.tip
             if event is None:
                 raise RpcError(Code.MISC_ERROR, "the wait ended because the node is stopping or too busy")
+            # Generated blocks share a commit, so the chain may be past the block that the caller waits for.
+            assert isinstance(event, NewTip)
+            entry = queries.entry(event.header.hash)
+            tip = entry if entry is not None and queries.is_active(entry) else queries.tip
+    return tip
 
 
 def long_poll_id(backend: Backend, prev_hash: bytes) -> str:
@@ -55,17 +61,18 @@ async def wait_for_template(backend: Backend, poll_id: str) -> None:
     if built_on is None:
         return
 
-    def is_outdated(tip: Entry) -> bool:
+    def is_outdated() -> bool:
         """Returns True if the template's parent is not the tip and is not about to become it.
 
         A template can build on a block that is still being committed. If no commit is pending, a tip below the
         template's parent means that the chain was rolled back.
         """
+        tip = queries.tip
         return tip is not built_on and not (queries.is_settling and built_on.descends_from(tip))
 
     wait_s = SAME_TIP_S
-    while not is_outdated(queries.tip):
-        await wait_for_tip(backend, is_outdated, wait_s)
+    while not is_outdated():
+        await wait_for_tip(backend, lambda _: is_outdated(), wait_s)
         if str(queries.mempool.revision) != revision:
             return
         wait_s = MEMPOOL_POLL_S

@@ -471,6 +471,13 @@ class TransferIntake:
         """Whether the mempool matches the tip, and no saved or held transfer is on its way into it."""
         return self.matches_tip and not self._held.has_unblocked and not self._has_returning_transfers()
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether no transfer is in the mempool, on its way there, or held until a later block makes it valid."""
+        return self.matches_tip and not (
+            self._pending or self._held or self._submitted or self._arrived or self.unverified
+        )
+
     # --- dropping
 
     def drop(self, accounts: int) -> None:

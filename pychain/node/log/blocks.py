@@ -135,7 +135,9 @@ class BlockLog:
         else:
             self._add_to_summary(tip, origins)
             self._write_summary()
-        self._write_other_blocks()
+        # In a batch of generated blocks, the later ones are durable already, and their events are yet to come.
+        if tip.height == self._ledger.commits.durable.height:
+            self._write_other_blocks()
 
     def _is_syncing(self) -> bool:
         lead = self._tree.best_header.height - self._ledger.commits.durable.height
