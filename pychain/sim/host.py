@@ -366,6 +366,7 @@ class Host:
             refreshes_template=False,
         )
         self._node = Node(config, self.store, entropy)
+        self._world.on_node_created(self)
         self.feed(Start())
         for damage in self.store.damaged:
             self.feed(BodyDamaged(damage.block_hash))

@@ -186,6 +186,8 @@ class World:
         """An optional observer of connections and traffic."""
         self.furnish: Callable[[Host], None] = lambda host: None
         """A hook that `add` calls with each new host, for example to set its clock offset."""
+        self.on_node_created: Callable[[Host], None] = lambda host: None
+        """A hook that is called at each start of a host, before its new node gets the first input."""
         self.keeps_alive = True
         """Whether hosts added from now on ping idle peers. Without pings they do not detect a dead connection."""
         self.bulk: BlockPadding | None = None

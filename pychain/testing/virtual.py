@@ -22,7 +22,6 @@ from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
 from pychain.client import Event
 from pychain.consensus.rulebook import Rulebook
-from pychain.daemon.reporting.log import describe
 from pychain.devnet.keys import node_key
 from pychain.devnet.links import Quality, check_quality, complete_groups
 from pychain.devnet.topology import Links
@@ -113,7 +112,7 @@ class VirtualNetwork(Runtime):
         self.links = set()
         self._admin: Administrator | None = None
         self._apps: Sequence[str] = ()
-        self._logs = {host.name: VirtualLog() for host in self._hosts}
+        self._logs = {host.name: VirtualLog(simulation.heap) for host in self._hosts}
         self.password = secrets.token_hex(PASSWORD_BYTES)
         """The API password for programs that use the nodes over real connections."""
         self._lock = WorldLock()
@@ -121,6 +120,10 @@ class VirtualNetwork(Runtime):
         self._sites: dict[int, HostSite] = {}
         """The HTTP servers of the nodes that are served on real ports, by node index."""
         simulation.watchers.append(self)
+        simulation.on_node_created = self._open_log
+        for host in self._hosts:
+            if host.is_running:
+                self._open_log(host)
 
     @classmethod
     @_gc_disabled()
@@ -172,7 +175,7 @@ class VirtualNetwork(Runtime):
             participant=participant,
         )
         self._hosts.append(host)
-        self._logs[host.name] = VirtualLog()
+        self._logs[host.name] = VirtualLog(self.simulation.heap)
         self.count += 1
         self._apply_settings(host, plugins, settings)
         if self._apps:
@@ -425,11 +428,14 @@ class VirtualNetwork(Runtime):
 
     # --- the world's watcher
 
+    def _open_log(self, host: Host) -> None:
+        if (log := self._logs.get(host.name)) is not None:
+            log.follow(host.node)
+
     def published(self, host: Host, event: NodeEvent) -> None:
         """Log an event that a node published."""
         if (log := self._logs.get(host.name)) is not None:
-            level, text, _ = describe(event)
-            log.write(self.simulation.heap.now_ns, level, text)
+            log.on_event(event)
 
     def found(self, host: Host, block: object) -> None:
         """Ignore a mined block. The watcher interface requires this method."""

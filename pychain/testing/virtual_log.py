@@ -7,7 +7,12 @@ from collections import deque
 from itertools import islice
 
 from pychain.base.text import printable
-from pychain.base.time import NS
+from pychain.base.time import NS, seconds
+from pychain.node.events import Event
+from pychain.node.log.lines import Line, Output
+from pychain.node.log.node_log import NodeLog
+from pychain.node.node import Node
+from pychain.sim.events import EventHeap
 from pychain.testing.runtime import LogLine
 
 KEPT_LINES = 10_000
@@ -17,17 +22,32 @@ KEPT_LINES = 10_000
 class VirtualLog:
     """The latest lines of one node, across its restarts. They look like a real node's, but have the virtual time."""
 
-    def __init__(self) -> None:
+    def __init__(self, heap: EventHeap) -> None:
+        self._heap = heap
+        self._node_log: NodeLog | None = None
         self.level = logging.INFO
         """The least severe level that is logged."""
         self._lines: deque[LogLine] = deque(maxlen=KEPT_LINES)
         self._written = 0
 
-    def write(self, now_ns: int, level: int, text: str) -> None:
-        if level >= self.level:
+    def follow(self, node: Node) -> None:
+        """Log the lines of `node`, which replaces the node from before a restart."""
+        if self._node_log is not None:
+            self._node_log.flush()
+        heap = self._heap
+        output = Output(self._write, lambda: heap.now_ns, lambda delay_s, action: heap.after(seconds(delay_s), action))
+        self._node_log = node.open_log(output, is_debugging=self.level <= logging.DEBUG)
+
+    def on_event(self, event: Event) -> None:
+        assert self._node_log is not None, "only a running node publishes events"
+        self._node_log.on_event(event)
+
+    def _write(self, line: Line) -> None:
+        if line.level >= self.level:
             self._written += 1
-            line = f"{now_ns / NS:10.3f} s  {logging.getLevelName(level).lower():<7} {printable(text)}"
-            self._lines.append(LogLine(line, self._written))
+            level = logging.getLevelName(line.level).lower()
+            text = f"{self._heap.now_ns / NS:10.3f} s  {level:<7} {printable(line.text)}"
+            self._lines.append(LogLine(text, self._written))
 
     def last(self, count: int) -> list[LogLine]:
         """Returns the last `count` lines, oldest first."""

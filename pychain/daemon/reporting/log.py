@@ -20,25 +20,14 @@ from typing import Literal, TextIO, cast
 from pychain.base.rate import Rate, TokenBucket
 from pychain.base.text import counted, printable
 from pychain.base.time import NS
-from pychain.chain.hashes import hash_hex
 from pychain.node.events import (
-    BlockRefused,
-    Event,
-    NewTip,
     Notice,
-    PeerDown,
-    PeerUp,
-    Published,
-    TransferAccepted,
-    TransferDropped,
 )
 from pychain.node.log.lines import Line, describe_notice
-from pychain.p2p.connections.peer import name_peer
 from pychain.system.files import open_internal
 from pychain.system.streams import NonBlockingWriter
 
 LogFormat = Literal["text", "json"]
-Fields = dict[str, str | int | bool]
 
 LOG_FILE_BYTES = 10_000_000
 LOG_FILES_KEPT = 3
@@ -46,8 +35,6 @@ LOG_FILES_KEPT = 3
 STATEMENT_RATE = Rate(tokens=1, period_ns=NS, burst=1_000)
 """How often one logging statement may write. Only a flood reaches this."""
 
-MAX_PUBLISHED_TEXT = 500
-"""The log shows this many characters of what a sub-protocol publishes."""
 _log = logging.getLogger("pychain.node")
 
 
@@ -199,61 +186,3 @@ def log_notice(notice: Notice) -> None:
     """Log a notice that does not come from the node, such as an application's."""
     line = describe_notice(notice)
     _log.log(line.level, "%s", printable(line.text), extra={"fields": {"event": line.event}})
-
-
-def describe(event: Event) -> tuple[int, str, Fields]:
-    """Returns the log level, the message and the JSON fields for an event. Hashes are in display order."""
-    match event:
-        case NewTip():
-            return _describe_tip(event)
-        case BlockRefused(block_hash, code, detail):
-            block = hash_hex(block_hash)
-            text = f"block {block} refused: {code}" + (f" ({detail})" if detail else "")
-            return logging.WARNING, text, {"hash": block, "code": code, "detail": detail}
-        case TransferAccepted(transfer):
-            txid = hash_hex(transfer.txid)
-            return logging.DEBUG, f"transfer {txid} accepted", {"txid": txid}
-        case TransferDropped(transfer, reason):
-            txid = hash_hex(transfer.txid)
-            fields: Fields = {"txid": txid, "reason": reason}
-            return logging.DEBUG, f"transfer {txid} dropped: {reason}", fields
-        case PeerUp(peer, address, inbound, agent, member):
-            direction = "from" if inbound else "to"
-            fields = {"peer": peer, "address": address, "inbound": inbound, "agent": agent}
-            text = f"{name_peer(peer, member)} connected {direction} {address}, {agent}"
-            return logging.INFO, text, _with_member(fields, member)
-        case PeerDown(peer, address, reason, member):
-            fields = {"peer": peer, "address": address, "reason": reason}
-            text = f"{name_peer(peer, member)} at {address} disconnected: {reason}"
-            return logging.INFO, text, _with_member(fields, member)
-        case Published(name, data):
-            text = data.decode()
-            text = text if len(text) <= MAX_PUBLISHED_TEXT else f"{text[:MAX_PUBLISHED_TEXT]}..."
-            return logging.INFO, f"{name}: {printable(text)}", {"name": name}
-        case Notice(notice_level, text):
-            return getattr(logging, notice_level.upper()), text, {}
-
-
-def _with_member(fields: Fields, member: str | None) -> Fields:
-    return fields if member is None else fields | {"member": member}
-
-
-def _describe_tip(event: NewTip) -> tuple[int, str, Fields]:
-    """Returns the log level, the message and the JSON fields for a new tip or reorganisation."""
-    tip = hash_hex(event.header.hash)
-    fields: Fields = {
-        "hash": tip,
-        "height": event.height,
-        "time": event.header.time,
-        "disconnected": len(event.disconnected),
-        "connected": len(event.connected),
-    }
-    if event.disconnected:
-        left, taken = len(event.disconnected), len(event.connected)
-        return (
-            logging.INFO,
-            f"reorganised to height {event.height}, {left} blocks disconnected, {taken} connected: {tip}",
-            fields,
-        )
-    more = f" ({len(event.connected)} blocks)" if len(event.connected) > 1 else ""
-    return logging.INFO, f"new tip at height {event.height}{more}: {tip}", fields
