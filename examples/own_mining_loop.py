@@ -6,7 +6,6 @@ A block is serialised as in Bitcoin: the header, the number of transactions, the
     height 2: nonce ..., searched by ...
     height 3: nonce ..., searched by ...
     height 3 in the chain, 100 coins to spend
-    the node exited with code 0
 """
 
 from __future__ import annotations
@@ -14,11 +13,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from dev_node import dev_node
-
-from pychain import native
+from pychain import native, open_node
 from pychain.chain import Header, encode_address, new_block, new_header, packaged_spec, parse_hash_hex
-from pychain.client import Client
 from pychain.consensus import parse_transaction
 from pychain.wallet import PrivateKey
 
@@ -47,18 +43,17 @@ def solve(template: dict[str, Any]) -> tuple[bytes, int]:
 
 async def main() -> None:
     address = encode_address(packaged_spec("dev").hrp, KEY.public_key)
-    with dev_node() as endpoint:
-        async with Client(endpoint) as node:
-            for _ in range(BLOCKS):
-                template = await node.call("getblocktemplate", {"address": address})
-                raw, nonce = solve(template)
-                reason = await node.call("submitblock", raw.hex())
-                if reason is not None:
-                    raise SystemExit(f"the node rejected the block: {reason}")
-                print(f"height {template['height']}: nonce {nonce}, searched by {native.kernel.split(',')[0]}")
-            height = await node.call("getblockcount", result=int)
-            balance = (await node.account(address)).balance  # the newest reward is not mature yet
-            print(f"height {height} in the chain, {balance // COIN} coins to spend")
+    async with open_node() as node:
+        for _ in range(BLOCKS):
+            template = await node.client.call("getblocktemplate", {"address": address})
+            raw, nonce = solve(template)
+            reason = await node.client.call("submitblock", raw.hex())
+            if reason is not None:
+                raise SystemExit(f"the node rejected the block: {reason}")
+            print(f"height {template['height']}: nonce {nonce}, searched by {native.kernel.split(',')[0]}")
+        height = await node.client.call("getblockcount", result=int)
+        balance = (await node.client.account(address)).balance  # the newest reward is not mature yet
+        print(f"height {height} in the chain, {balance // COIN} coins to spend")
 
 
 if __name__ == "__main__":

@@ -7,7 +7,6 @@ This program reads them with urllib, and makes its calls with the typed client.
     mined ... at height 1
     event: tip
     data: {..."height":1,...}
-    the node exited with code 0
 """
 
 from __future__ import annotations
@@ -16,21 +15,17 @@ import asyncio
 from collections.abc import Iterable
 from urllib.request import urlopen
 
-from dev_node import dev_node
-
-from pychain.chain import encode_address, packaged_spec
-from pychain.client import Client, Endpoint
+from pychain import open_node
+from pychain.client import Client
 from pychain.wallet import dev_key
 
 TIMEOUT_S = 30.0
 
 
-async def mine_one(endpoint: Endpoint) -> None:
+async def mine_one(client: Client) -> None:
     """Ask the node to mine a block. This works only on development networks."""
-    address = encode_address(packaged_spec("dev").hrp, dev_key(0).public_key)
-    async with Client(endpoint) as node:
-        [block_hash] = await node.call("generatetoaddress", 1, address, result=list[str])
-        print(f"mined {block_hash} at height {await node.call('getblockcount', result=int)}")
+    [block_hash] = await client.call("generatetoaddress", 1, await client.address(dev_key(0)), result=list[str])
+    print(f"mined {block_hash} at height {await client.call('getblockcount', result=int)}")
 
 
 def read_until(lines: Iterable[bytes], prefix: str) -> str:
@@ -42,17 +37,16 @@ def read_until(lines: Iterable[bytes], prefix: str) -> str:
     raise SystemExit("the node closed the connection")
 
 
-def main() -> None:
-    with (
-        dev_node() as endpoint,
-        urlopen(f"http://{endpoint.host_port}/api/v1/events?types=tip", timeout=TIMEOUT_S) as events,
-    ):
-        read_until(events, "retry")  # the subscription is active, so no later event is missed
-        print("listening")
-        asyncio.run(mine_one(endpoint))
-        print(read_until(events, "event: tip"))
-        print(read_until(events, "data:"))
+async def main() -> None:
+    async with open_node() as node:
+        # urllib runs on a thread, because a blocking call would freeze the node, which shares this event loop.
+        with await asyncio.to_thread(urlopen, f"{node.api}/api/v1/events?types=tip", timeout=TIMEOUT_S) as events:
+            await asyncio.to_thread(read_until, events, "retry")  # from here on, no event is missed
+            print("listening")
+            await mine_one(node.client)
+            print(await asyncio.to_thread(read_until, events, "event: tip"))
+            print(await asyncio.to_thread(read_until, events, "data:"))
 
 
 if __name__ == "__main__":
-    main()
+    asyncio.run(main())

@@ -27,7 +27,15 @@ from pychain.p2p.limits import FRAME_LIMIT_BEFORE_HELLO
 from pychain.p2p.messages import Hello, decode
 from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import signer
-from tests.daemon.process import QUICK_NETWORK, TIMEOUT_S, Daemon, DaemonProcess, RpcFailedError, daemon_command
+from tests.daemon.process import (
+    QUICK_NETWORK,
+    TIMEOUT_S,
+    Daemon,
+    DaemonProcess,
+    RpcFailedError,
+    daemon_command,
+)
+from tests.daemon.threaded import threaded_node
 from tests.support.puppet import hello
 from tests.support.wire_client import WireClient
 
@@ -318,7 +326,7 @@ Mining.on_outcomes = broken
 
 
 def test_oversized_frame_gets_a_goodbye_and_a_close(tmp_path: Path) -> None:
-    with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
+    with threaded_node(tmp_path / "node", network="dev") as node:
         with WireClient(node.p2p) as client:
             # The length prefix announces a frame of 4 GiB.
             client.send((2**32 - 1).to_bytes(4, "big") + random.Random(1).randbytes(10_000))
@@ -326,7 +334,6 @@ def test_oversized_frame_gets_a_goodbye_and_a_close(tmp_path: Path) -> None:
         assert last.name == "goodbye"
         assert str(FRAME_LIMIT_BEFORE_HELLO) in last.fields[1]
         assert node.height == 0
-        assert node.stop() == 0
 
 
 @pytest.mark.parametrize(
@@ -339,20 +346,22 @@ def test_oversized_frame_gets_a_goodbye_and_a_close(tmp_path: Path) -> None:
     ids=["tls", "http", "a key of small order"],
 )
 def test_invalid_channel_greeting_gets_only_a_close(tmp_path: Path, greeting: bytes) -> None:
-    with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
-        with socket.create_connection(host_and_port(node.p2p), timeout=TIMEOUT_S) as client:
-            client.sendall(greeting)
-            with suppress(ConnectionResetError):
-                assert client.recv(4096) == b""
-        assert node.stop() == 0
+    with (
+        threaded_node(tmp_path / "node", network="dev") as node,
+        socket.create_connection(host_and_port(node.p2p), timeout=TIMEOUT_S) as client,
+    ):
+        client.sendall(greeting)
+        with suppress(ConnectionResetError):
+            assert client.recv(4096) == b""
 
 
 def test_plaintext_hello_is_refused_with_the_reason(tmp_path: Path) -> None:
-    with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
-        with socket.create_connection(host_and_port(node.p2p), timeout=TIMEOUT_S) as client:
-            client.sendall(hello(bytes.fromhex(node.tip)[::-1]))
-            assert b"speaks only encrypted" in client.recv(4096)
-        assert node.stop() == 0
+    with (
+        threaded_node(tmp_path / "node", network="dev") as node,
+        socket.create_connection(host_and_port(node.p2p), timeout=TIMEOUT_S) as client,
+    ):
+        client.sendall(hello(bytes.fromhex(node.tip)[::-1]))
+        assert b"speaks only encrypted" in client.recv(4096)
 
 
 def test_documented_wire_client_completes_the_handshake(tmp_path: Path) -> None:
@@ -360,7 +369,7 @@ def test_documented_wire_client_completes_the_handshake(tmp_path: Path) -> None:
     (program,) = re.findall(r"^```python\n(.*?)^```", page.partition("## A client")[2], re.MULTILINE | re.DOTALL)
     namespace: dict[str, Any] = {}
     exec(compile(program, "docs/wire.md", "exec"), namespace)
-    with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
+    with threaded_node(tmp_path / "node", network="dev") as node:
         channel = namespace["Channel"](*host_and_port(node.p2p), SigningKey.generate())
         # Bytes 6 to 37 of the proof are the node's public key.
         assert peer_id(channel.node_proof[6:38]) == node.ready["node_id"]
@@ -368,18 +377,16 @@ def test_documented_wire_client_completes_the_handshake(tmp_path: Path) -> None:
         (payload, *_) = FrameReader(2**20).feed(channel.receive())
         assert isinstance(decode(payload), Hello)
         channel.stream.close()
-        assert node.stop() == 0
 
 
 def test_network_spec_can_allow_plaintext(tmp_path: Path) -> None:
     path = tmp_path / "plain.toml"
     path.write_text(QUICK_NETWORK.toml() + "[node]\nplain = true\n")
-    with Daemon(tmp_path / "node", network=str(path)).wait_ready() as node:
+    with threaded_node(tmp_path / "node", network=str(path)) as node:
         with socket.create_connection(host_and_port(node.p2p), timeout=TIMEOUT_S) as client:
             client.sendall(hello(bytes.fromhex(node.tip)[::-1]))
             (payload, *_) = FrameReader(2**20).feed(client.recv(4096))
         assert isinstance(decode(payload), Hello)
-        assert node.stop() == 0
 
 
 def test_garbage_from_peers_does_not_harm_the_node(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from nacl.signing import SigningKey
 from pychain.api.http.guard import credential
 from pychain.client import BlockingClient, ClientError, endpoint_of
 from tests.cli.run import Shell
-from tests.daemon.process import Daemon, DaemonProcess
+from tests.daemon.process import Daemon, DaemonApi, DaemonProcess
 from tests.daemon.test_closed_node import (
     ADMIN,
     GENESIS,
@@ -22,9 +22,11 @@ from tests.daemon.test_closed_node import (
     manifest_serial,
     signed_manifest,
 )
+from tests.daemon.threaded import threaded_node
 from tests.node.test_subprotocols import CHAT_FILE
 from tests.support import puppet
 from tests.support.membership import Credential
+from tests.support.waiting import wait_until
 from tests.support.wire_client import WireClient
 
 pytestmark = pytest.mark.wide
@@ -71,7 +73,7 @@ def test_failing_init_ends_the_start_with_one_line(tmp_path: Path) -> None:
         assert "Traceback" not in daemon.log
 
 
-def greet(node: DaemonProcess, member: str | None, protocols: list[str]) -> WireClient:
+def greet(node: DaemonApi, member: str | None, protocols: list[str]) -> WireClient:
     """Connects, and sends a hello, a line of chat with the member's name, and a ping."""
     key = SigningKey.generate()
     named: dict[str, object] = {"subprotocols": protocols}
@@ -87,7 +89,7 @@ def greet(node: DaemonProcess, member: str | None, protocols: list[str]) -> Wire
 
 def test_only_members_take_part_on_a_closed_network(tmp_path: Path) -> None:
     ADMIN.write_directory(tmp_path / "node", 0)
-    with Daemon(tmp_path / "node", plugins=[CHAT_FILE]).wait_ready() as node:
+    with threaded_node(tmp_path / "node", plugins=[CHAT_FILE]) as node:
         node.rpc("submitmanifest", *[part.hex() for part in signed_manifest(manifest_serial(node) + 1, ("revoked",))])
         node.rpc("chat.say", "secret")
 
@@ -99,7 +101,7 @@ def test_only_members_take_part_on_a_closed_network(tmp_path: Path) -> None:
             joiner.receive_until("pong")
             with greet(node, "ben", ["chat"]) as member:
                 assert b"secret" in member.receive_until("custom").fields[2]
-                node.wait_until(lambda: "ben" in node.rpc("chat.history"))
+                wait_until(lambda: "ben" in node.rpc("chat.history"))
             node.rpc("disconnectnode", "", min(peer["id"] for peer in node.rpc("getpeerinfo")))
             assert "custom" not in [each.name for each in joiner.messages()]
 

@@ -21,7 +21,7 @@ EXAMPLES = Path(__file__).parents[2] / "examples"
 PLUGINS = [EXAMPLES / "chat.py"]
 """A node loads these files. The tests of sub-protocols run them."""
 PROGRAMS = [file for file in sorted(EXAMPLES.glob("*.py")) if file not in PLUGINS]
-QUICK_PROGRAMS = [EXAMPLES / "dev_node.py", EXAMPLES / "simulate_partition.py"]
+QUICK_PROGRAMS = [EXAMPLES / "watch_a_node.py", EXAMPLES / "simulate_partition.py"]
 PATIENCE_S = 120
 """An example takes a second or two, but much longer on a busy machine."""
 

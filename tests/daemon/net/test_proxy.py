@@ -15,7 +15,8 @@ import pytest
 from pychain.base.errors import ConfigError
 from pychain.daemon.settings import load_settings
 from pychain.system.proxy import Proxy
-from tests.daemon.process import QUICK_NETWORK, Daemon, RpcFailedError
+from tests.daemon.process import QUICK_NETWORK, Daemon, DaemonApi, RpcFailedError
+from tests.daemon.threaded import threaded_node
 from tests.support.ports import reserve_port
 from tests.support.socks import SocksServer
 from tests.support.waiting import wait_until
@@ -73,19 +74,18 @@ def test_proxied_node_listens_only_on_configured_hosts(tmp_path: Path) -> None:
     assert load_settings({"network": "main", "listen": ["192.0.2.1"], **flags}, {}).listen == ("192.0.2.1",)
 
 
-def outbound_addresses(node: Daemon) -> list[str]:
+def outbound_addresses(node: DaemonApi) -> list[str]:
     return [peer["addr"] for peer in node.rpc("getpeerinfo") if not peer["inbound"]]
 
 
 def test_onion_services_are_dialled_by_name_and_with_the_login(tmp_path: Path) -> None:
-    with Daemon(tmp_path / "other", network="dev").wait_ready() as other:
+    with threaded_node(tmp_path / "other", network="dev") as other:
         target = ("127.0.0.1", int(other.p2p.rpartition(":")[2]))
         with (
             SocksServer({(ONION, 8): target}, login=("zoe", "pass")) as proxy,
-            Daemon(tmp_path / "node", network="dev", connect=[f"{ONION}:8"], proxy=proxy.url).wait_ready() as node,
+            threaded_node(tmp_path / "node", network="dev", connect=[f"{ONION}:8"], proxy=proxy.url) as node,
         ):
-            node.wait_until(lambda: outbound_addresses(node) == [f"{ONION}:8"])
-            assert node.stop() == 0
+            wait_until(lambda: outbound_addresses(node) == [f"{ONION}:8"])
         assert set(proxy.requests) == {(ONION, 8)}
         assert proxy.faults == []
 
@@ -94,9 +94,8 @@ def test_each_connection_gets_its_own_proxy_login(tmp_path: Path) -> None:
     names = [ONION, "b" * 56 + ".onion"]
     with SocksServer({}, isolates=True) as proxy:
         connect = [f"{name}:8" for name in names]
-        with Daemon(tmp_path / "node", network="dev", connect=connect, proxy=proxy.url).wait_ready() as node:
-            node.wait_until(lambda: len(proxy.requests) >= 2)
-            assert node.stop() == 0
+        with threaded_node(tmp_path / "node", network="dev", connect=connect, proxy=proxy.url):
+            wait_until(lambda: len(proxy.requests) >= 2)
     assert len(set(proxy.logins)) == len(proxy.logins)
     assert proxy.faults == []
 
@@ -105,14 +104,13 @@ def test_seed_is_dialled_through_the_proxy(tmp_path: Path) -> None:
     """The node connects to the seed by name, and can then ask it for addresses."""
     spec = tmp_path / "seeded.toml"
     spec.write_text(QUICK_NETWORK.toml() + '[node]\nseeds = ["seed.invalid:9"]\n')
-    with Daemon(tmp_path / "seed", network=str(spec)).wait_ready() as seed:
+    with threaded_node(tmp_path / "seed", network=str(spec)) as seed:
         target = ("127.0.0.1", int(seed.p2p.rpartition(":")[2]))
         with (
             SocksServer({("seed.invalid", 9): target}) as proxy,
-            Daemon(tmp_path / "node", network=str(spec), proxy=proxy.url).wait_ready() as node,
+            threaded_node(tmp_path / "node", network=str(spec), proxy=proxy.url) as node,
         ):
-            node.wait_until(lambda: outbound_addresses(node) == ["seed.invalid:9"])
-            assert node.stop() == 0
+            wait_until(lambda: outbound_addresses(node) == ["seed.invalid:9"])
         assert proxy.requests[0] == ("seed.invalid", 9)
         assert proxy.faults == []
 
@@ -132,7 +130,7 @@ def test_node_dials_nothing_while_the_proxy_is_down(tmp_path: Path) -> None:
 
 
 def test_node_without_proxy_refuses_onion_names(tmp_path: Path) -> None:
-    with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
+    with threaded_node(tmp_path / "node", network="dev") as node:
         for command in ("add", "onetry"):
             with pytest.raises(RpcFailedError, match="only through a proxy"):
                 node.rpc("addnode", f"{ONION}:5", command)
@@ -164,10 +162,9 @@ def microsocks(*arguments: str) -> Iterator[int]:
 @pytest.mark.parametrize(("options", "login"), [(("-u", "zoe", "-P", "a:b@c"), "zoe:a%3Ab%40c@"), ((), "")])
 def test_node_connects_through_microsocks(tmp_path: Path, options: tuple[str, ...], login: str) -> None:
     with (
-        Daemon(tmp_path / "other", network="dev").wait_ready() as other,
+        threaded_node(tmp_path / "other", network="dev") as other,
         microsocks(*options) as port,
     ):
         url = f"socks5://{login}127.0.0.1:{port}"
-        with Daemon(tmp_path / "node", network="dev", connect=[other.p2p], proxy=url).wait_ready() as node:
-            node.wait_until(lambda: outbound_addresses(node) == [other.p2p])
-            assert node.stop() == 0
+        with threaded_node(tmp_path / "node", network="dev", connect=[other.p2p], proxy=url) as node:
+            wait_until(lambda: outbound_addresses(node) == [other.p2p])

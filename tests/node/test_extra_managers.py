@@ -1,39 +1,23 @@
-"""A sub-protocol from outside the package needs one class, one message and one line of registration. It runs on
-simulated and on real nodes.
-"""
+"""`NodeConfig(managers=)` adds a `Manager` with its own message types to a node."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Mapping
-from contextlib import AsyncExitStack
-from pathlib import Path
+from collections.abc import Mapping
 from typing import ClassVar
 
 import pytest
 
-from pychain.api.meters import Meters
 from pychain.base.errors import ConfigError
 from pychain.base.time import Now
 from pychain.chain.spec import packaged_spec
 from pychain.consensus.rulebook import Rulebook
-from pychain.daemon.engine.engine import DiskLimits, Engine
-from pychain.daemon.interpreter import DAEMON_TUNING
-from pychain.daemon.net.listeners import bind_listeners
-from pychain.daemon.net.transport import Transport
 from pychain.node.config import NodeConfig
-from pychain.node.effects import Dial, Effect, HangUp, Send
-from pychain.node.inputs import Input, Start, Stop
 from pychain.p2p.connections.peer import Peer
-from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.manager import Handler, Manager, Surroundings
 from pychain.p2p.messages import FIRST_PRIVATE_TYPE, Fields, Ping
-from pychain.p2p.netaddress import NetAddress
 from pychain.sim.world import World
-from tests.conftest import Run
 
 RULEBOOK = Rulebook(packaged_spec("dev"))
-LOOPBACK = "127.0.0.1"
 
 
 class Greeting(Fields, frozen=True):
@@ -50,7 +34,6 @@ class Greeter(Manager):
     def __init__(self, surroundings: Surroundings) -> None:
         self._wire = surroundings.wire
         self.greetings: list[str] = []
-        self.on_received: Callable[[], None] = lambda: None
 
     def handlers(self) -> Mapping[type[Fields], Handler]:
         return {Greeting: self._on_greeting}
@@ -60,7 +43,6 @@ class Greeter(Manager):
 
     def _on_greeting(self, peer: Peer, greeting: Greeting, now: Now) -> None:
         self.greetings.append(greeting.text)
-        self.on_received()
 
 
 class GreeterFactory:
@@ -98,60 +80,6 @@ def test_node_without_the_subprotocol_ignores_its_messages() -> None:
     (peer,) = plain_node.node.queries.peers()
     assert peer.is_open
     assert peer.unknown_messages == 1
-
-
-class RealNode:
-    """A node with a disk and sockets: a daemon without its API."""
-
-    def __init__(self, directory: Path, config: NodeConfig, stack: AsyncExitStack) -> None:
-        limits = DiskLimits(1 << 20, 0)
-        self.transport = Transport(self._feed, 10)
-        self.engine = Engine(directory, config, 1, limits, stack, Meters(), self._execute_effect, DAEMON_TUNING)
-        stack.push_async_callback(self.engine.workers.close)
-        stack.push_async_callback(self._stop)
-
-    def _feed(self, event: Input) -> None:
-        self.engine.driver.feed(event)
-
-    def _execute_effect(self, effect: Effect) -> None:
-        match effect:
-            case Send(peer, data):
-                self.transport.send(peer, data)
-            case HangUp(peer, reason):
-                self.transport.hang_up(peer, reason)
-            case Dial(endpoint):
-                self.transport.dial(endpoint)
-
-    async def _stop(self) -> None:
-        self.engine.driver.feed(Stop())
-        await self.engine.driver.ended
-        await self.transport.close("the test is over")
-
-
-def test_subprotocol_runs_between_two_real_nodes(run: Run[None], tmp_path: Path) -> None:
-    factory = GreeterFactory()
-    (tmp_path / "a").mkdir()
-    (tmp_path / "b").mkdir()
-
-    async def scenario() -> None:
-        async with AsyncExitStack() as stack:
-            (listener,) = bind_listeners((LOOPBACK,), 0)
-            endpoint_of_a = Endpoint(NetAddress(LOOPBACK, listener.getsockname()[1]))
-            a = RealNode(tmp_path / "a", NodeConfig(RULEBOOK, managers=(factory,)), stack)
-            b = RealNode(tmp_path / "b", NodeConfig(RULEBOOK, connect=(endpoint_of_a,), managers=(factory,)), stack)
-            greeted: asyncio.Queue[None] = asyncio.Queue()
-            for greeter in factory.greeters:
-                greeter.on_received = lambda: greeted.put_nowait(None)
-
-            # Node b dials node a, and each greets the other.
-            await a.transport.serve([listener])
-            a.engine.driver.feed(Start())
-            b.engine.driver.feed(Start())
-            await greeted.get()
-            await greeted.get()
-
-    run(scenario())
-    assert [greeter.greetings for greeter in factory.greeters] == [["hello there"], ["hello there"]]
 
 
 @pytest.mark.parametrize("number", [0, FIRST_PRIVATE_TYPE - 1, 256])
