@@ -71,6 +71,9 @@ PUBLIC_PACKAGES = (
 )
 """The packages whose `__all__` is public."""
 SINGLE_NAMES = (
+    "NodeError",
+    "RunningNode",
+    "open_node",
     "ledger.Entry",
     "ledger.Ledger",
     "netview.simulated.record",
@@ -91,7 +94,7 @@ NEEDS, DEFAULT = "needs ", "default "
 """Prefixes of facts that break callers when they are added: a new required input, or another default."""
 GIVEN = (
     "apps.Table apps.Transaction client.AppClient client.AsyncAppClient devnet.DevnetNode node.Queries sim.Host "
-    "sim.HostApi sim.Stage testing.Network testing.Node testing.Wallet"
+    "sim.HostApi sim.Stage testing.Network testing.Node testing.Wallet RunningNode"
 )
 """Classes whose instances a program receives but never constructs, so their constructors are not public."""
 DESCRIPTION = re.compile(r""", description=(["']).*?\1(?=\))""")
@@ -277,8 +280,8 @@ def python() -> Items:
         for name in package.__all__:
             yield from _described(f"pychain.{package_name}.{name}", getattr(package, name))
     for name in SINGLE_NAMES:
-        module, _, last = name.rpartition(".")
-        yield from _described(f"pychain.{name}", resolve_name(f"pychain.{module}:{last}"))
+        module, _, last = f"pychain.{name}".rpartition(".")
+        yield from _described(f"pychain.{name}", resolve_name(f"{module}:{last}"))
     for name in native.__all__:
         value = getattr(native, name)
         # The values of variables such as `fallback_reason` depend on the machine.

@@ -30,7 +30,7 @@ HIDDEN_BASES = ("_", "ABC", "Struct", "msgspec.Struct")
 OTHER = "Other modules"
 PROMISES = (ROOT / "docs" / "promises.md").read_text("utf-8")
 PURPOSES = {
-    **dict(re.findall(r"^\| `(pychain\.\w+)` \| (.*?) \|", PROMISES.replace("](", "](../"), re.MULTILINE)),
+    **dict(re.findall(r"^\| `(pychain[.\w]*)` \| (.*?) \|", PROMISES.replace("](", "](../"), re.MULTILINE)),
     "pychain.native": "[the C core](../kernels.md)",
     OTHER: "scenarios, forged blocks, scripted peers and the ledger",
 }

@@ -224,6 +224,7 @@ PYTHON = {
     "docs/consensus.md": ("consensus/test_document.py",),
     "docs/extending.md": ("project/test_guides.py",),
     "docs/libp2p.md": ("libp2p_host/test_document_snippets.py",),
+    "docs/library.md": ("project/test_library_page.py",),
     "docs/install.md": ("project/test_dependent_projects.py",),
     "docs/stamps.md": ("project/test_guides.py",),
     "docs/testing.md": ("testing/test_testing_page.py",),

@@ -70,9 +70,10 @@ def test_unknown_module_name_is_not_found(name):
 
 @pytest.mark.wide
 def test_imports_of_all_promised_names_pass_mypy(tmp_path):
-    names = [(package, name) for package in PUBLIC_PACKAGES for name in import_module(f"pychain.{package}").__all__]
-    names += [name.rpartition(".")[::2] for name in SINGLE_NAMES]
-    lines = [f"from pychain.{module} import {name} as name_{n}" for n, (module, name) in enumerate(names)]
+    packages = [f"pychain.{package}" for package in PUBLIC_PACKAGES]
+    names = [(package, name) for package in packages for name in import_module(package).__all__]
+    names += [f"pychain.{name}".rpartition(".")[::2] for name in SINGLE_NAMES]
+    lines = [f"from {module} import {name} as name_{n}" for n, (module, name) in enumerate(names)]
     (tmp_path / "program.py").write_text("\n".join(lines))
     options = ["--strict", "--follow-imports=silent", f"--cache-dir={tmp_path}", str(tmp_path / "program.py")]
     command = [sys.executable, "-m", "mypy", *options]

@@ -27,7 +27,7 @@ def sections() -> dict[str, str]:
     """The text under each heading of the reference, by its name in the record."""
     found = {}
     for page in (ROOT / "docs" / "python").glob("*.md"):
-        package = "" if page.stem == "other" else f"pychain.{page.stem}."
+        package = {"other": "", "pychain": "pychain."}.get(page.stem, f"pychain.{page.stem}.")
         for section in page.read_text("utf-8").split("\n## ")[1:]:
             text, *methods = section.split("\n### ")
             name = ("pytest fixture " if "@pytest.fixture" in text else package) + text.split()[0]

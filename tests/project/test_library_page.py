@@ -1,0 +1,75 @@
+"""Runs the programs of docs/library.md."""
+
+from __future__ import annotations
+
+import ast
+import asyncio
+import runpy
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.output import read_blocks
+from tests.testing.runtimes import run_pytest
+
+ROOT = Path(__file__).parents[2]
+FILES = {
+    block.kind.removeprefix("python file="): block
+    for block in read_blocks((ROOT / "docs" / "library.md").read_text("utf-8"))
+    if block.kind.startswith("python")
+}
+
+
+@pytest.fixture(autouse=True)
+def saved_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    for name, block in FILES.items():
+        (tmp_path / name).write_text(block.text)
+
+
+@pytest.mark.parametrize("name", ["two_nodes.py", pytest.param("simulate.py", marks=pytest.mark.wide)])
+def test_program_prints_what_the_page_shows(name: str) -> None:
+    done = subprocess.run([sys.executable, name], capture_output=True, text=True, check=False, timeout=120)
+
+    assert done.returncode == 0, done.stderr
+    assert (shown := FILES[name].shown) is not None
+    assert done.stdout == shown.text
+
+
+def test_chat_is_the_example() -> None:
+    assert (ROOT / "examples" / "chat.py").read_text("utf-8").endswith(f'"""\n\n{FILES["chat.py"].text}')
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("world", ["real", "virtual"])
+def test_chat_passes_its_test(world: str, tmp_path: Path) -> None:
+    done = run_pytest(tmp_path, "test_chat.py", f"--pychain-world={world}")
+    assert done.returncode == 0, done.stdout
+
+
+def test_node_of_a_notebook_outlives_its_cell() -> None:
+    variables: dict[str, Any] = {}
+    cells = [FILES["cell.py"].text, "height = await node.client.call('getblockcount')", "await node.close()"]
+
+    with asyncio.Runner() as runner:
+        for cell in cells:
+            runner.run(eval(compile(cell, "cell", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), variables))
+
+    assert variables["height"] == 0
+    assert not variables["node"].datadir.exists()
+
+
+@pytest.mark.foreign
+def test_fastapi_application_runs_its_node_for_its_lifespan() -> None:
+    pytest.importorskip("fastapi")
+    shop = runpy.run_path("shop.py")
+
+    async def serve() -> object:
+        async with shop["app"].router.lifespan_context(shop["app"]):
+            return await shop["height"]()
+
+    assert asyncio.run(serve()) == 0
+    assert not Path("chain/ready.json").exists()
