@@ -328,4 +328,4 @@ class _Output:
                 _log.warning("%s: %d printed lines were suppressed by the rate limit", self.label, self._suppressed)
                 self._suppressed = 0
             self.last_line = printable(line.decode("utf-8", "replace"), MAX_LINE_BYTES)
-            _log.info("%s: %s", self.label, self.last_line)
+            _log.info("%s: %s", self.label, self.last_line, extra={"has_own_limit": True})

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field
+from itertools import islice
 from logging import INFO
 
 from msgspec import Struct
@@ -33,6 +34,8 @@ MAX_LISTED_BLOCKS = 30
 """A catch-up or a reorganisation of up to this many blocks has a line for each, which is about one screen."""
 MAX_WAITING = 200_000
 """The most blocks that wait for their line. This is more than a sync connects between two commits."""
+MAX_EXAMINED = 100
+"""The most waiting blocks that one turn examines, because all blocks of a deep reorganisation wait until its end."""
 MAX_REMEMBERED = 1_000
 """The origins of so many blocks are kept after their line, because a reorganisation may connect them later."""
 
@@ -157,10 +160,10 @@ class BlockLog:
 
     def _write_other_blocks(self) -> None:
         """Write the lines of the waiting blocks that no `NewTip` is going to report."""
-        if not self._waiting or self._is_syncing():  # a sync has too many to go through them again and again
+        if not self._waiting or self._is_syncing():
             return
         tree, durable = self._tree, self._ledger.commits.durable
-        for block_hash in list(self._waiting):
+        for block_hash in list(islice(self._waiting, MAX_EXAMINED)):
             entry = tree.get(block_hash)
             if entry is None or entry.invalid:
                 self._remember(block_hash, self._waiting.pop(block_hash))
