@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -10,6 +11,7 @@ import click
 
 from pychain.base.errors import ConfigError, PychainError
 from pychain.base.text import escape_controls
+from pychain.chain.hashes import hash_hex
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_json, progress, warn
@@ -57,6 +59,8 @@ def command(context: Context, file: Path) -> None:
     name = "standard output" if file == STANDARD else str(saved.file)
     if saved.kept is not None:
         warn(_describe_kept(saved.kept))
+    if saved.damaged_hashes:
+        _report_to_node(context, saved.damaged_hashes)
     if saved.faults:
         more = f" This is the first of at least {len(saved.faults)} faults." if saved.faults[1:] else ""
         instead = "" if saved.file == file else f", and not to {file}"
@@ -86,6 +90,19 @@ def _describe_kept(kept: Kept) -> str:
         f"the earlier backup is kept as {kept.file}, because the new one lacks what it has: {what}. If this is "
         "unexpected, check that the node's disks are mounted, and that each node has its own file name"
     )
+
+
+def _report_to_node(context: Context, damaged_hashes: list[bytes]) -> None:
+    """Make a running node read the damaged blocks, so that it warns about them and fetches them from a peer."""
+    from pychain.client import Client, RefusedError
+
+    async def read_blocks(node: Client) -> None:
+        for block_hash in damaged_hashes:
+            with suppress(RefusedError):  # the answer for a damaged block
+                await node.call("getblock", hash_hex(block_hash), 0)
+
+    with suppress(PychainError):  # The node need not be running, and the command reports the damage itself.
+        context.query_node(read_blocks)
 
 
 def _load_settings(context: Context, config: str | None) -> Settings:

@@ -18,7 +18,8 @@ from pychain.daemon.backup.archive import ArchiveReader, Description, small_file
 from pychain.daemon.backup.destination import is_on_same_disk, write_destination
 from pychain.wallet.keys import dev_key
 from tests.cli.run import EXIT_FAILURE, Shell
-from tests.cli.stopped_node import copy_stopped_node
+from tests.cli.stopped_node import copy_stopped_node, flip_bit
+from tests.daemon.process import Daemon
 from tests.support.kills import read_tree, states_after_each_write
 
 FIRST, SECOND = "blocks/blk00000.dat", "blocks/blk00001.dat"
@@ -244,6 +245,17 @@ def test_damaged_block_that_no_export_has_gets_a_remedy_that_works(shell: Shell)
     assert "pychain chain reindex" in shell.fails(EXIT_FAILURE, "backup", "b.tar", *node)
     shell.ok("chain", "reindex", *node)
     shell.ok("backup", "b.tar", *node)
+
+
+@pytest.mark.wide
+def test_damaged_block_that_a_backup_finds_becomes_a_warning_of_the_running_node(shell: Shell) -> None:
+    answers = copy_stopped_node(Path("node"))
+    flip_bit(Path("node", FIRST), bytes.fromhex(answers["blocks"][2]))
+    with Daemon(Path("node").absolute(), network="dev").wait_ready() as node:
+        assert node.rpc("getblockchaininfo")["warnings"] == ""
+
+        shell.fails(EXIT_FAILURE, "backup", "b.tar", "--datadir", "node", "--network", "dev")
+        node.wait_until(lambda: "block 2 is damaged" in node.rpc("getblockchaininfo")["warnings"])
 
 
 def test_wrong_network_is_not_blamed_on_the_earlier_backup(shell: Shell) -> None:

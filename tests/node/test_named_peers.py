@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
-import pytest
+from dataclasses import replace
 
+import pytest
+from msgspec import structs
+
+from pychain.consensus.rulebook import Rulebook
+from pychain.node import NodeConfig
 from pychain.node.inputs import DialFailed, NameResolved
 from pychain.node.requests import AddPeer, Refused, RemovePeer, SetNetworking, TryPeer
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
+from pychain.sim.world import World
+from tests.api.visitor import ADMIN, SPEC
 from tests.support.vocabulary import NodeWithChain
 
 HOST = "203.0.113.7"
@@ -101,6 +108,21 @@ def test_single_attempt_is_only_logged_and_an_automatic_dial_is_not() -> None:
 
     node.deliver(REFUSED)
     assert (len(node.logged_warnings()), failures(node)) == (1, [])
+
+
+def test_address_of_an_invitation_is_a_warning_until_any_member_connects() -> None:
+    world = World(Rulebook(SPEC), seed=1)
+    config = ADMIN.configure(NodeConfig(Rulebook(SPEC)), 1)
+    assert config.membership is not None
+    host = world.add("anna", config=replace(config, membership=structs.replace(config.membership, joined_at=NAMED)))
+    other = world.add("ben", config=ADMIN.configure(NodeConfig(Rulebook(SPEC)), 2))
+    world.start()
+    world.run_for(30)
+    assert [HOST in line for line in host.node.queries.warnings()] == [True]
+
+    other.ask(AddPeer(Endpoint(host.address)))
+    world.run_for(60)
+    assert host.node.queries.warnings() == []
 
 
 def test_seed_without_an_address_is_a_warning_until_there_is_any_peer() -> None:

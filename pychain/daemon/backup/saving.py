@@ -49,6 +49,7 @@ class Saved(NamedTuple):
     file: it ends in `DAMAGED_SUFFIX`, or is a pipe, if the description lists damage.
     kept: the archive that had this name before, if it was renamed instead of replaced.
     faults: a message for each damaged key, table or block, with its remedy.
+    damaged_hashes: the hashes of the first damaged blocks.
     """
 
     file: Path
@@ -56,6 +57,7 @@ class Saved(NamedTuple):
     description: Description
     kept: Kept | None
     faults: list[str]
+    damaged_hashes: list[bytes]
     is_on_same_disk: bool
 
 
@@ -107,7 +109,7 @@ def save_backup(settings: Settings, config: Path | None, file: Path, progress: P
             size, kept = write_destination(file, lambda out: write_archive(out, description, counted))
     if record is not None and not faults:
         _write_record(datadir, record)
-    return Saved(file, size, description, kept, faults, is_on_same_disk(file, datadir))
+    return Saved(file, size, description, kept, faults, checked.damaged_hashes, is_on_same_disk(file, datadir))
 
 
 def _check(settings: Settings, progress: Progress) -> StoreReport:

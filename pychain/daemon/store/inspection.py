@@ -59,6 +59,7 @@ class StoreReport(Struct):
     end: the committed end of the block files.
     damage: a message for each damaged table, which names the file and the remedy.
     damaged_blocks: a message for each of the first damaged blocks.
+    damaged_hashes: the hashes of those blocks.
     """
 
     format: int | None = None
@@ -69,6 +70,7 @@ class StoreReport(Struct):
     pruned_below: int = 0
     damage: list[str] = field(default_factory=list)
     damaged_blocks: list[str] = field(default_factory=list)
+    damaged_hashes: list[bytes] = field(default_factory=list)
 
 
 class Salvage(Struct):
@@ -239,6 +241,7 @@ class _Check:
             except DamagedBlockError as damage:
                 if not self._was_pruned_meanwhile(record.height, location.file):
                     found.damaged_blocks.append(str(damage))
+                    found.damaged_hashes.append(record.hash)
 
     def _was_pruned_meanwhile(self, height: int, file: int) -> bool:
         """Returns True if a running node has deleted the file of a block since the snapshot began."""
