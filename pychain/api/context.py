@@ -26,7 +26,7 @@ from pychain.api.services.search import AbbreviationSearch
 from pychain.api.services.verify import ChainVerifier
 from pychain.api.services.waiting_transfers import WaitingTransfers
 from pychain.api.views.stratum import StratumInfo, stratum_info
-from pychain.base.warnings import NodeWarning, WarningBoard
+from pychain.base.warnings import NodeWarning, WarningBoard, WarningCode
 from pychain.native.second_opinion import CoreFaults
 
 if TYPE_CHECKING:
@@ -72,8 +72,9 @@ class Context:
         """The node's applications. The runtime sets them before it serves the API."""
         self.warning_board = warning_board or WarningBoard()
         """The sources of all warnings except the node's own."""
+        core_faults = CoreFaults()
         self.warning_board.add(
-            CoreFaults().warnings,
+            lambda: [NodeWarning(WarningCode.CORE_FAULT, text, is_logged=True) for text in core_faults.warnings()],
             lambda: instamine_warnings(self.queries, self.clock.now().wall_s),
             WaitingTransfers(backend).warnings,
             self.verifier.warnings,

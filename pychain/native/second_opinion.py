@@ -15,7 +15,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from pychain import native
-from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.native import reference
 from pychain.native._arguments import Bytes
 from pychain.native.shared import SharedError, SharedParts
@@ -49,10 +48,9 @@ class CoreFaults:
     def __init__(self) -> None:
         self._count_before = _Faults.count
 
-    def warnings(self) -> list[NodeWarning]:
-        """Returns a warning about the latest fault, if there was any."""
-        warning = NodeWarning(WarningCode.CORE_FAULT, _Faults.warning, is_logged=True)
-        return [warning] if _Faults.count > self._count_before else []
+    def warnings(self) -> list[str]:
+        """Returns one line about the latest fault, if there was any."""
+        return [_Faults.warning] if _Faults.count > self._count_before else []
 
 
 def read_shared(data: Bytes) -> SharedParts:

@@ -84,7 +84,7 @@ def test_node_with_a_faulty_core_agrees_with_the_specification(fault: str, monke
     faults = CoreFaults()
     play(story, DifferentialDriver)
     (warning,) = faults.warnings()
-    assert "PYCHAIN_KERNEL=ed25519:libsodium" in warning.text
+    assert "PYCHAIN_KERNEL=ed25519:libsodium" in warning
 
 
 @pytest.fixture(params=["the fastest kernel", "ed25519:libsodium"])

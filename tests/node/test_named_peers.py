@@ -114,7 +114,9 @@ def test_address_of_an_invitation_is_a_warning_until_any_member_connects() -> No
     world = World(Rulebook(SPEC), seed=1)
     config = ADMIN.configure(NodeConfig(Rulebook(SPEC)), 1)
     assert config.membership is not None
-    host = world.add("anna", config=replace(config, membership=structs.replace(config.membership, joined_at=NAMED)))
+    host = world.add(
+        "anna", discover=True, config=replace(config, membership=structs.replace(config.membership, joined_at=NAMED))
+    )
     other = world.add("ben", config=ADMIN.configure(NodeConfig(Rulebook(SPEC)), 2))
     world.start()
     world.run_for(30)
