@@ -39,6 +39,7 @@ RUN_HERE = {
     "CONTRIBUTING.md",
     "README.md",
     "docs/applications.md",
+    "docs/benchmark.md",
     "docs/client.md",
     "docs/explorer.md",
     "docs/extending.md",
@@ -94,6 +95,7 @@ BY_HAND = {
             ".venv/bin/python -m pytest bench/test_headers_bench.py",
         ],
     },
+    "docs/benchmark.md": {"an installation": ["python3 -m venv .venv && .venv/bin/pip install -e '.[bench,plot]'"]},
     "docs/mining.md": {
         "devices, whose part test_stratum_firmware.py plays": [
             "pychain wallet create --network test",
@@ -277,6 +279,7 @@ def test_index_lists_every_page() -> None:
 
 TYPED = {
     "README.md": ("sent 25",),
+    "docs/benchmark.md": ("3 passed", "is ready (sha256:python"),
     "docs/explorer.md": (),
     "docs/extending.md": ("\nidentical\n",),
     "docs/faults.md": (
@@ -286,7 +289,7 @@ TYPED = {
         "submitted  100 in",
     ),
     "docs/http.md": ('"network":"dev"', "pychain_block_height 6.0", "event: tip"),
-    "docs/mining.md": ("is ready (sha256:python", '"event":"end"', '"user": "'),
+    "docs/mining.md": ('"event":"end"', '"user": "'),
     "docs/operations/README.md": ("Saved 'dev' at height ", "Restored 'dev'", "the chain ends at height "),
     "docs/private-network.md": ("2 nodes stopped",),
     "docs/simulation.md": ("\nidentical\n",),

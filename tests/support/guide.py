@@ -35,6 +35,8 @@ from tests.support.waiting import wait_until
 TIMEOUT_S = 500.0
 """This is generous, because a page starts dozens of processes and the machine may be busy."""
 _BY_HAND = re.compile(r"^(?:```sh by-hand|<!-- \w+ command -->\n```sh)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+_BENCH = Path(__file__).parents[2] / "bench"
+_IGNORED_VARIABLES = ("PYCHAIN_", "PYTEST_", "XDG_")
 _FREE_PORTS = "--p2p-port 0 --api-port 0"
 _DOCUMENTED_PEER, _DOCUMENTED_API = "127.0.0.1:33700", "http://127.0.0.1:33701"
 
@@ -74,7 +76,7 @@ class Guide:
             folder for folder in os.environ["PATH"].split(":") if not Path(folder, "pychain").exists()
         ]
         self._environment = {
-            **{name: value for name, value in os.environ.items() if not name.startswith(("PYCHAIN_", "XDG_"))},
+            **{name: value for name, value in os.environ.items() if not name.startswith(_IGNORED_VARIABLES)},
             "HOME": str(directory / "home"),
             "PATH": ":".join(path_without_pychain),
         }
@@ -123,16 +125,19 @@ class Guide:
         return done.stdout
 
     def install(self) -> None:
-        """Create what `pip install` leaves in a clone: the command, and the script that activates the environment.
+        """Create what `pip install` leaves in a clone: the commands, and the script that activates the environment.
 
         No other thread may start a process meanwhile, because a file that is open for writing cannot be executed.
         """
         commands = self._clone / ".venv" / "bin"
         commands.mkdir(parents=True)
         (self._clone / "home").mkdir()
-        command = commands / "pychain"
-        command.write_text(f"#!/bin/sh\n{warm.command('-m', 'pychain')}\n")
-        command.chmod(0o755)
+        scripts = {"pychain": warm.command("-m", "pychain"), "pytest": f'exec "{sys.executable}" -m pytest "$@"'}
+        for name, script in scripts.items():
+            (commands / name).write_text(f"#!/bin/sh\n{script}\n")
+            (commands / name).chmod(0o755)
+        if any("bench/" in block.text for block in self._blocks):
+            (self._clone / "bench").symlink_to(_BENCH)
         (commands / "python3").symlink_to(sys.executable)
         (commands / "activate").write_text(f"export PATH={shlex.quote(str(commands))}:$PATH\n")
 
