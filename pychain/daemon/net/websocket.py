@@ -34,6 +34,10 @@ from pychain.p2p.netaddress import UNKNOWN_HOST, NetAddress
 
 MAX_MESSAGE_BYTES: Final = 512 * 1024
 """A frame is buffered whole, even before the peer has proved anything. Our own messages have at most 128 KiB."""
+LARGE_FRAME_BYTES: Final = 129 * 1024
+"""No frame of a pychain node is longer than this, with its head."""
+MAX_LARGE_FRAMES: Final = 16
+"""The most inbound connections that may be in the middle of a longer frame. Otherwise a crowd could hold 190 MB."""
 SMALL_FRAME_BYTES: Final = 16
 """A shorter frame cannot hold a Noise record, so it is charged to `OVERHEAD_RATE`, like a control frame."""
 SLICE_BYTES: Final = 32 * 1024
@@ -58,10 +62,12 @@ _CAUSES: Final[dict[int, str]] = {
 class WebSocket(asyncio.Protocol, asyncio.Transport):
     """The protocol of a socket, and the transport of `inner`, which is connected once the handshake has succeeded."""
 
-    def __init__(self, frames: Protocol, inner: Connection | asyncio.Protocol) -> None:
+    def __init__(self, frames: Protocol, inner: Connection | asyncio.Protocol, large: dict[WebSocket, None]) -> None:
         super().__init__()
         self._frames = frames
         self._inner = inner
+        self._large = large
+        self._unparsed = 0  # the bytes of the slices since the last one that completed a frame
         self._loop = asyncio.get_running_loop()
         self._socket = cast(asyncio.Transport, None)
         self._is_open = False  # `inner` has been connected
@@ -80,12 +86,15 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
         request = frames.connect()
         request.headers["User-Agent"] = AGENT
         frames.send_request(request)
-        return cls(frames, inner)
+        return cls(frames, inner, {})
 
     @classmethod
-    def accepted(cls, inner: Connection) -> WebSocket:
-        """Returns the server for a socket on which the result of `answer_handshake` is sent."""
-        return cls(Protocol(Side.SERVER, max_size=MAX_MESSAGE_BYTES, logger=_SILENT), inner)
+    def accepted(cls, inner: Connection, large: dict[WebSocket, None]) -> WebSocket:
+        """Returns the server for a socket on which the result of `answer_handshake` is sent.
+
+        large: the WebSockets that are in the middle of a large frame, oldest first. Those of one node share it.
+        """
+        return cls(Protocol(Side.SERVER, max_size=MAX_MESSAGE_BYTES, logger=_SILENT), inner, large)
 
     async def wait_until_open(self) -> None:
         """Wait for the answer to a client's handshake. Raises OSError with the likely cause if it is a refusal."""
@@ -110,7 +119,9 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
         pieces: list[bytes] = []
         for start in range(0, len(data), SLICE_BYTES):
             if self._error is None:
-                self._frames.receive_data(data[start : start + SLICE_BYTES])
+                part = data[start : start + SLICE_BYTES]
+                self._frames.receive_data(part)
+                self._limit_large_frames(len(part))
                 self._handle_events(pieces)
         if self._error is not None:
             return
@@ -143,13 +154,28 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
     def connection_lost(self, exc: Exception | None) -> None:
         """Report the end of the connection to `inner`, or to `wait_until_open`."""
         self._is_lost = True
+        self._large.pop(self, None)
         if self._ping_timer is not None:
             self._ping_timer.cancel()
         self._handshake_ended.set()
         if self._is_open:
+            # This frees an unfinished frame, which a reference cycle would keep until a full garbage collection.
+            self._frames.fail(CloseCode.ABNORMAL_CLOSURE)
             self._inner.connection_lost(self._error or exc)
 
     # --- receiving
+
+    def _limit_large_frames(self, received: int) -> None:
+        """Count the bytes of an unfinished frame. If too many large ones are unfinished, drop the oldest one's peer."""
+        self._unparsed = 0 if self._frames.events else self._unparsed + received
+        if self._unparsed <= LARGE_FRAME_BYTES:
+            self._large.pop(self, None)
+            return
+        self._large[self] = None
+        if len(self._large) > MAX_LARGE_FRAMES:
+            oldest = next(iter(self._large))
+            del self._large[oldest]
+            oldest._fail("too many large WebSocket frames are unfinished")
 
     def _handle_events(self, pieces: list[bytes]) -> None:
         """Append the payload of the frames just parsed to `pieces`. Ends the connection if the peer broke a rule."""

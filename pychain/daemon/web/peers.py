@@ -25,6 +25,7 @@ def peer_route(origins: Collection[str], new_connection: Callable[[], Connection
 
     origins: the origins whose pages may connect, or `*` for all. A program sends no origin, and may always connect.
     """
+    in_large_frame: dict[WebSocket, None] = {}
 
     def serve(request: Request) -> Outcome:
         origin = request.headers.get(b"origin")
@@ -32,6 +33,6 @@ def peer_route(origins: Collection[str], new_connection: Callable[[], Connection
             return _FOREIGN_PAGE
         has_body = b"transfer-encoding" in request.headers or request.headers.get(b"content-length", b"0") != b"0"
         head = None if has_body else answer_handshake(request.headers)
-        return _BAD_HANDSHAKE if head is None else Upgrade(head, WebSocket.accepted(new_connection()))
+        return _BAD_HANDSHAKE if head is None else Upgrade(head, WebSocket.accepted(new_connection(), in_large_frame))
 
     return Route(serve)
