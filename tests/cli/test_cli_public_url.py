@@ -160,6 +160,7 @@ def test_member_remembers_a_moved_url(capsys: Capture, tmp_path: Path) -> None:
             assert anna.stop() == 0
         with Daemon(tmp_path / "anna").wait_ready() as anna:
             anna.wait_until(lambda: anna.rpc("getconnectioncount") == 1)
+            anna.wait_until(lambda: "cannot connect" not in anna.rpc("getblockchaininfo")["warnings"])
 
 
 @pytest.mark.wide

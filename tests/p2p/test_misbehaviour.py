@@ -10,7 +10,7 @@ from pychain.base.errors import DecodeError
 from pychain.p2p import limits, saved
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.misbehaviour import POINTS, Misbehaviour, Offence, parse_network
-from pychain.p2p.netaddress import AddressError, NetAddress
+from pychain.p2p.netaddress import UNKNOWN_HOST, AddressError, NetAddress
 from tests.p2p.recording import START_S, RecordingWire, at, make_hello, make_peer
 from tests.p2p.strategies import damaged
 
@@ -44,6 +44,13 @@ def test_grave_offence_disconnects_and_discourages_the_host(
     assert misbehaviour.is_discouraged(NetAddress(HOST, 5), at(HOUR - 1))
     assert not misbehaviour.is_discouraged(NetAddress("198.51.100.8", 5), at(1))
     assert not misbehaviour.is_discouraged(NetAddress(HOST, 5), at(HOUR))
+
+
+def test_websocket_peer_is_disconnected_but_not_discouraged(wire: RecordingWire, misbehaviour: Misbehaviour) -> None:
+    peer = make_peer(1, UNKNOWN_HOST, inbound=True, hello=make_hello(), wire=wire)
+    misbehaviour.penalise(peer, Offence.PROTOCOL_ERROR, "what it was", at(0))
+    assert len(wire.hung_up) == 1
+    assert not misbehaviour.is_discouraged(peer.address, at(0))
 
 
 def test_small_offences_add_up_within_a_short_time(wire: RecordingWire, misbehaviour: Misbehaviour) -> None:

@@ -92,5 +92,8 @@ class MemberDialler(Manager):
         stored = {NetAddress.parse_given(text): name for text, name in saved.load(_MAGIC, data, _DECODER).items()}
         self._names = stored | self._names
         drop_oldest(self._names, keep=MAX_MEMBER_ADDRESSES)
+        # The address table has no URLs, so the first step is the one that dials the URL that was met last.
+        if urls := [index for index, address in enumerate(self._names) if address.scheme]:
+            self._step = (urls[-1] - 1) % STEPS
         if self._names:
             self._start(at_ns=0)

@@ -59,6 +59,14 @@ def test_peers_are_recorded_with_their_listen_address() -> None:
     assert known_addresses(manager) == [NetAddress("198.51.100.7", 30700), NetAddress("203.0.113.9", 30700)]
 
 
+def test_url_from_a_peer_is_ignored() -> None:
+    _, manager = make_manager()
+    peer = connect_peer(manager, 1, "198.51.100.7")
+    url, tcp = NetAddress.parse_given("ws://203.0.113.9:30700"), NetAddress("203.0.113.10", 30700)
+    manager.handlers()[Addrs](peer, addrs_message([url, tcp]), at(0))
+    assert known_addresses(manager) == [NetAddress("198.51.100.7", 30700), tcp]
+
+
 def test_last_seen_is_updated_when_a_peer_disconnects() -> None:
     _, manager = make_manager()
     peer = connect_peer(manager, 1)
