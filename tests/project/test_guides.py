@@ -56,6 +56,7 @@ RUN_HERE = {
     "docs/testing.md",
     "docs/tutorial.md",
     "docs/wallet.md",
+    "docs/websocket.md",
     "examples/ballot/README.md",
     "examples/certificates/README.md",
     "examples/custody/README.md",
@@ -210,11 +211,12 @@ BY_HAND = {
 TYPED_ELSEWHERE = {
     "docs/applications.md",
     "docs/browser.md",
+    "docs/websocket.md",
     "examples/ballot/README.md",
     "examples/certificates/README.md",
     "examples/custody/README.md",
 }
-"""The pages whose `by-hand` blocks test_application_pages.py or test_browser_page.py types."""
+"""The pages whose `by-hand` blocks test_application_pages.py, test_browser_page.py or test_websocket_page.py types."""
 
 
 PYTHON = {
