@@ -52,7 +52,7 @@ class FakeNode:
         self.clock = Clock()
         self.clock.mock(self.block_template.time)
         self.events = EventHub(LoopSignal)
-        queries: Any = SimpleNamespace(spec=SPEC, sync=lambda: SimpleNamespace(behind=self.behind))
+        queries: Any = SimpleNamespace(spec=SPEC, sync=lambda: SimpleNamespace(behind=self.behind), must_catch_up=False)
         self.server = StratumServer(queries, self.handle_request, self.events, self.clock, max_connections)
 
     def info(self) -> StratumInfo:
