@@ -639,7 +639,7 @@ def from_keywords(keywords: Mapping[str, object]) -> tuple[dict[str, Any], tuple
     Returns the values by option name, and the classes that were among the `plugins`.
     Raises ConfigError for a bad value.
     """
-    values = {name: _without_paths(value) for name, value in keywords.items() if value is not None}
+    values: dict[str, Any] = {name: _without_paths(value) for name, value in keywords.items() if value is not None}
     classes: tuple[type, ...] = ()
     if isinstance(plugins := values.get("plugins"), list):
         classes = tuple([each for each in plugins if isinstance(each, type)])

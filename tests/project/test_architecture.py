@@ -160,7 +160,7 @@ def nodes_for_type_checkers(path: Path) -> set[ast.AST]:
 
 def modules_imported(path: Path, known: Collection[str]) -> set[str]:
     """Returns the modules that a file imports, at any depth. Imports for type checkers from the file's own package are
-    left out, because classes in one package may refer to each other.
+    left out, because classes in one package may refer to each other, and `pychain` shows its lazy names that way.
     """
     own, shown = module_name(path), nodes_for_type_checkers(path)
     found = set()
@@ -170,7 +170,7 @@ def modules_imported(path: Path, known: Collection[str]) -> set[str]:
         else:
             names = [f"{node.module}.{alias.name}" for alias in node.names]
             names = [name if name in known else str(node.module) for name in names]
-        found |= {name for name in names if node not in shown or package_of(name) != package_of(own)}
+        found |= {name for name in names if node not in shown or not f"{name}.".startswith(f"{package_of(own)}.")}
     return found.intersection(known) - {own}
 
 
