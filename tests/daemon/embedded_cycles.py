@@ -158,8 +158,6 @@ def main(loop_name: str, cycles: int, seed: int) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (DESCRIPTORS, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
     logging.basicConfig(level=logging.ERROR)
     warnings.simplefilter("error")
-    # If a loop ends just after an accept, asyncio cancels its own task for the socket, and closes it with a warning.
-    warnings.filterwarnings("ignore", "unclosed <socket", ResourceWarning, "asyncio.runners")
     gc.disable()
     run(asyncio.sleep(0))  # uvloop keeps a pipe from its first loop on
     before = process_state() | resources()
@@ -169,7 +167,12 @@ def main(loop_name: str, cycles: int, seed: int) -> None:
         print(f"cycle {number}", flush=True)
         cycle = Cycle(Random(f"{seed} {number}"), EXTRAS[number % len(EXTRAS)])
         if number % 3 == 2:  # the end of the loop cancels every task, also the node's own
-            run(cycle.run_until_interruption())
+            # Just after an accept, asyncio cancels its own task too, and leaves the socket to the collector. No node
+            # has seen that socket. One that a node has forgotten would also warn of an unclosed transport.
+            with warnings.catch_warnings():
+                warnings.filterwarnings("ignore", "unclosed <socket.*raddr", ResourceWarning)
+                run(cycle.run_until_interruption())
+                gc.collect(0)
         else:
             run(cycle.cancel_caller())
         assert_same(before, process_state() | resources())
