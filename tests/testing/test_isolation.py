@@ -59,6 +59,53 @@ def test_reused_node_has_no_log_lines_of_an_earlier_test(session: Session) -> No
     with session.network(1) as net:
         assert net[0].log
         assert "reorganised" not in net[0].log
+        with pytest.raises(WaitError):
+            net[0].wait_log("reorganised", 0)
+
+
+@pytest.mark.wide
+def test_reused_node_logs_its_peers_however_many_tests_came_before(session: Session) -> None:
+    for _ in range(80):  # more lines than the log's rate limit allows
+        with session.network(2) as net:
+            net[0].wait_log("connected from")
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("topology", ["line", "apart"])
+def test_reused_node_does_not_warn_of_a_peer_that_failed_in_an_earlier_test(session: Session, topology: str) -> None:
+    with session.network(2) as used:
+        used.partition([0], reset=True)
+        used.wait(lambda: used[1].call("getblockchaininfo")["coded_warnings"])
+    with session.network(2, topology=topology) as net:
+        assert [node.call("getblockchaininfo")["coded_warnings"] for node in net] == [[], []]
+        with pytest.raises(WaitError):
+            net[1].wait_log(" warning ", 0.1)
+
+        net.connect(0, 1)
+        net.partition([0], reset=True)
+        net[1].wait_log(" warning ")  # like a new node, it logs the first failure
+
+
+@pytest.mark.wide
+def test_reused_nodes_forget_the_links_and_the_chain_of_an_added_node(session: Session) -> None:
+    for _ in range(2):
+        with session.network(2) as net:
+            late = net.add_node()
+            assert (late.tip.height, count_manual_peers(net)) == (0, [0, 1, 0])
+            net.connect(0, late)
+            net.disconnect(0, 1)
+            late.mine()
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("is_added", [True, False])
+def test_node_with_settings_is_not_reused(session: Session, is_added: bool) -> None:
+    session.network(3).close()  # leaves a spare node, which has started without the settings
+    with session.network(2) as used:
+        (used.add_node if is_added else used[1].restart)(min_relay_fee=7)
+        assert used[-1].call("getnetworkinfo")["relayfee"]
+    with session.network(3) as net:
+        assert not any(node.call("getnetworkinfo")["relayfee"] for node in net)
 
 
 @pytest.mark.wide
