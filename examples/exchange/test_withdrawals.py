@@ -151,7 +151,7 @@ def test_withdrawal_is_paid_once_after_a_kill_at_any_step(harness: Harness) -> N
 
 
 def test_transfer_that_the_node_lost_is_sent_again(harness: Harness) -> None:
-    harness.net.partition([0], [1])
+    harness.net.partition([0], [1], reset=True)
     harness.requests.append("forgotten")
     harness.run_one_round()
     [txid] = harness.node.call("getrawmempool")

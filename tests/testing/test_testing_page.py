@@ -1,8 +1,9 @@
-"""docs/testing.md as a newcomer follows it: the test fails, the shop is repaired, the test passes."""
+"""docs/testing.md as a newcomer follows it: each test gives the output that the page shows."""
 
 from __future__ import annotations
 
 import re
+import shutil
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -17,30 +18,33 @@ from tests.support.output import read_blocks
 from tests.testing.runtimes import run_pytest
 
 PAGE = Path(__file__).parents[2] / "docs" / "testing.md"
-BLOCK = re.compile(r'^```python file=(\S+)(?: replaces="([^"]*)")?\n(.*?)^```$', re.MULTILINE | re.DOTALL)
+BLOCK = re.compile(r"^```python file=(\S+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 SNIPPET = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
 @pytest.mark.parametrize("world", [pytest.param("real", marks=pytest.mark.wide), "virtual"])
-def test_shop_test_fails_and_then_passes_after_the_fix(world: str, tmp_path: Path) -> None:
-    shop, test, repaired, _ = BLOCK.findall(PAGE.read_text("utf-8"))
-    for name, _, text in (shop, test):
+def test_first_part_of_the_page_prints_what_it_shows(world: str, tmp_path: Path) -> None:
+    page = PAGE.read_text("utf-8")
+    for name, text in BLOCK.findall(page)[:3]:
         (tmp_path / name).write_text(text)
-    failed = run_pytest(tmp_path, "test_shop.py", f"--pychain-world={world}")
-    assert failed.returncode == 1, failed.stdout
-    (shown,) = [block.shown for block in read_blocks(PAGE.read_text("utf-8")) if block.shown]
-    assert shown.find_difference(failed.stdout) is None
-    name, start, text = repaired
-    before = (tmp_path / name).read_text()
-    (tmp_path / name).write_text(before[: before.index(start)] + text)
-    passed = run_pytest(tmp_path, "test_shop.py", f"--pychain-world={world}")
-    assert passed.returncode == 0, passed.stdout
+    shutil.copy(PAGE.parents[1] / "examples" / "chat.py", tmp_path)
+    payment, fork, everything = [block.shown for block in read_blocks(page) if block.shown]
+
+    def run(*files: str) -> str:
+        return run_pytest(tmp_path, "-q", f"--pychain-world={world}", *files).stdout
+
+    assert payment.find_difference(run("test_payment.py")) is None
+    assert fork.find_difference(run("test_fork.py")) is None
+
+    file = tmp_path / "test_fork.py"
+    file.write_text(file.read_text().replace("net[1].mine(2)", "net[1].mine(3)"))
+    assert everything.find_difference(run()) is None
 
 
 @pytest.mark.wide
 def test_application_example_of_the_page_passes(monkeypatch: pytest.MonkeyPatch) -> None:
     namespace: dict[str, Any] = {}
-    exec(BLOCK.findall(PAGE.read_text("utf-8"))[-1][2], namespace)
+    exec(BLOCK.findall(PAGE.read_text("utf-8"))[-1][1], namespace)
     monkeypatch.chdir(FILES)
     with closing(Session()) as session:
         namespace["test_reorganisation_undoes_a_vote"](partial(session.network, world="virtual"))
