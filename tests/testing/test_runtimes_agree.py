@@ -155,7 +155,7 @@ def session() -> Iterator[Session]:
 @pytest.mark.parametrize(
     ("seed", "names", "count"),
     [
-        pytest.param(0, QUICK, 12, id="quick"),
+        pytest.param(24, QUICK, 12, id="quick"),
         *[pytest.param(seed, ALL, 30, id=str(seed), marks=pytest.mark.wide) for seed in (1, 2)],
         *[pytest.param(seed, ALL, 60, id=str(seed), marks=pytest.mark.long) for seed in range(3, 21)],
     ],
