@@ -352,7 +352,7 @@ def test_promtool_accepts_the_documented_configuration(tmp_path: Path) -> None:
         ["promtool", "check", "config", "prometheus.yml"], cwd=tmp_path, capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "3 rules found" in done.stdout
+    assert "4 rules found" in done.stdout
 
 
 def test_documented_operator_settings_load(tmp_path: Path) -> None:
