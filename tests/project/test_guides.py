@@ -97,6 +97,9 @@ BY_HAND = {
         ],
     },
     "docs/benchmark.md": {"an installation": ["python3 -m venv .venv && .venv/bin/pip install -e '.[bench,plot]'"]},
+    "docs/tutorial.md": {
+        "a second machine": ["pychain node --network dev --connect 192.0.2.7:7001"],
+    },
     "docs/mining.md": {
         "devices, whose part test_stratum_firmware.py plays": [
             "pychain wallet create --network test",
@@ -280,7 +283,7 @@ def test_index_lists_every_page() -> None:
 
 
 TYPED = {
-    "README.md": ("sent 25",),
+    "README.md": ("mined 1 block",),
     "docs/benchmark.md": ("3 passed", "is ready (sha256:python"),
     "docs/explorer.md": (),
     "docs/extending.md": ("\nidentical\n",),

@@ -15,18 +15,17 @@ README = (ROOT / "README.md").read_text("utf-8")
 
 
 def test_readme_test_passes_and_prints_the_shown_output(tmp_path: Path) -> None:
-    example, _ = [block for block in read_blocks(README) if block.kind == "python"]
+    _, example = [block for block in read_blocks(README) if block.kind == "python"]
     (tmp_path / "test_shop.py").write_text(example.text)
     done = run_pytest(tmp_path, "test_shop.py", "-q", "--pychain-world=virtual")
     assert done.returncode == 0, done.stdout
     assert example.shown.find_difference(done.stdout) is None
 
 
-def test_readme_application_is_an_excerpt_of_the_template(tmp_path: Path) -> None:
-    _, excerpt = [block for block in read_blocks(README) if block.kind == "python"]
-    subprocess.run([sys.executable, "-m", "pychain", "app", "new", "registry"], cwd=tmp_path, check=True)
-    written = (tmp_path / "registry" / "registry.py").read_text("utf-8").splitlines()
-    assert [line for line in excerpt.text.splitlines() if line not in written] == []
+def test_readme_program_prints_the_shown_output() -> None:
+    program, _ = [block for block in read_blocks(README) if block.kind == "python"]
+    done = subprocess.run([sys.executable, "-c", program.text], capture_output=True, text=True, check=True)
+    assert program.shown.find_difference(done.stdout + done.stderr) is None
 
 
 def test_readme_measurements_match_their_source_pages() -> None:

@@ -8,9 +8,11 @@ is ready. Blocks fenced as `sh by-hand` cannot run in a test, and other tests ru
 command -->`. test_guides.py lists all commands of these two kinds.
 
 A `text` block after a typed block must match that block's standard output and standard error, by the rules in
-output.py.
+output.py. A block under the comment `<!-- eventually -->` is typed again until it matches, because a test is quicker
+than a reader, and can overtake the gossip.
 
 Nodes listen on free ports. Where a page names the ports of the network `dev`, the first node's ports are substituted.
+Likewise, the address with a node's `--p2p-port` stands for that node.
 """
 
 from __future__ import annotations
@@ -23,17 +25,19 @@ import shlex
 import signal
 import subprocess
 import sys
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import IO
 
 from pychain.wallet.keystore.unlocked import lock
 from tests.support import warm
-from tests.support.output import read_blocks
+from tests.support.output import Block, read_blocks
 from tests.support.waiting import wait_until
 
 TIMEOUT_S = 500.0
 """This is generous, because a page starts dozens of processes and the machine may be busy."""
+_EVENTUALLY_S = 60.0
 _BY_HAND = re.compile(r"^(?:```sh by-hand|<!-- \w+ command -->\n```sh)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _BENCH = Path(__file__).parents[2] / "bench"
 _IGNORED_VARIABLES = ("PYCHAIN_", "PYTEST_", "XDG_")
@@ -100,12 +104,12 @@ class Guide:
                         assert block.shown is None, f"the output of a running node cannot be compared: {block.text}"
                         nodes.append(self._start(block.text))
                         continue
-                    printed = terminal.type(self._substitute_ports(block.text))
-                    if block.shown and (difference := block.shown.find_difference(printed)):
+                    if difference := self._type_block(terminal, block):
                         differences.append(f"{block.text}{difference}")
             finally:
                 for node in nodes:
-                    os.killpg(node.pid, signal.SIGKILL)
+                    with suppress(ProcessLookupError):  # the page may have killed it
+                        os.killpg(node.pid, signal.SIGKILL)
                     node.wait()
                 for record in self._clone.rglob("devnet.json"):  # a page that failed before its `devnet down`
                     command = [sys.executable, "-m", "pychain", "devnet", "down", "--dir", str(record.parent)]
@@ -114,6 +118,15 @@ class Guide:
                     lock(socket.parent, socket.stem)
         assert not differences, "\n".join(differences)
         return (self._clone / "shown").read_text("utf-8")
+
+    def _type_block(self, terminal: Terminal, block: Block) -> str | None:
+        """Type a block, and return how its output differs from the page, or None."""
+        deadline = time.monotonic() + (_EVENTUALLY_S if block.comment == "eventually" else 0)
+        while True:
+            printed = terminal.type(self._substitute_ports(block.text))
+            difference = block.shown.find_difference(printed) if block.shown else None
+            if difference is None or time.monotonic() >= deadline:
+                return difference
 
     def python(self, code: str, *arguments: str) -> str:
         """Run a Python block of the page where the commands were typed, and compare the output shown after it."""
@@ -143,7 +156,7 @@ class Guide:
 
     def _start(self, text: str) -> subprocess.Popen[bytes]:
         """Run a background block, and return its process when the node is ready."""
-        earlier = set(self._clone.rglob("ready.json"))
+        earlier = self._read_ready_files()
         node = subprocess.Popen(
             ["bash", "-c", f"{self._substitute_ports(text).rstrip()} {_FREE_PORTS}"],
             cwd=self._clone,
@@ -153,18 +166,28 @@ class Guide:
             start_new_session=True,
         )
 
-        def find_new_ready_files() -> set[Path]:
+        def find_new_ready_files() -> set[str]:
             assert node.poll() is None, f"{text} exited with {node.returncode}"
-            return set(self._clone.rglob("ready.json")) - earlier
+            return self._read_ready_files() - earlier
 
         new = wait_until(find_new_ready_files, f"{text} did not become ready", TIMEOUT_S)
+        addresses = json.loads(new.pop())
         if not self._ports:
-            addresses = json.loads(new.pop().read_text("utf-8"))
             self._ports = {_DOCUMENTED_PEER: addresses["p2p"], _DOCUMENTED_API: addresses["api"]}
+        if port := re.search(r"--p2p-port ([1-9]\d*)", text):
+            self._ports[f"127.0.0.1:{port[1]}"] = addresses["p2p"]
         return node
 
+    def _read_ready_files(self) -> set[str]:
+        """Returns the contents, because a killed node leaves its file behind for its next start to replace."""
+        contents = set()
+        for file in self._clone.rglob("ready.json"):
+            with suppress(FileNotFoundError):
+                contents.add(file.read_text("utf-8"))
+        return contents
+
     def _substitute_ports(self, text: str) -> str:
-        """Returns `text` with the ports of the page replaced by those of the first node."""
+        """Returns `text` with the ports of the page replaced by those of the running nodes."""
         for shown, actual in self._ports.items():
             text = text.replace(shown, actual)
         return text

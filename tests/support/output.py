@@ -4,7 +4,7 @@ A `text` block shows the output of the fenced block before it, unless a heading 
 line by line, and ignores empty lines and the width of white space. Every word and number must match, except that:
 
 - a line `...` stands for any lines, and `...` within a line for any text;
-- hashes, addresses, ports, absolute paths, heights, times and rates may have other values of the same kind;
+- hashes, addresses, ports, peers, absolute paths, heights, times and rates may have other values of the same kind;
 - all numbers may differ if the line before the block is `<!-- numbers vary -->`.
 """
 
@@ -17,7 +17,7 @@ _NUMBER = r"[-+]?\d+(?:[.,]\d+)*(?:e[-+]?\d+)?"
 _DOTS = r"(?:\.\.\.|…)"
 _DURATION = rf"{_NUMBER} ?(?:[nµum]?s|min|h|(?:second|minute|hour|day|year)s?)\b"
 _RATE = rf"{_NUMBER} ?(?:[kMGTP]?H|(?:[kMG] )?hashes|[kKMG]?i?B)?/s\b"
-_DATE = r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d)?)?|\d\d:\d\d:\d\d(?:\.\d+)?"
+_DATE = r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d+)?)?)?|\d\d:\d\d:\d\d(?:\.\d+)?"
 _ENDPOINT = r"\d+\.\d+\.\d+\.\d+(?::\d+)?"
 _VARYING = (
     (r"(?<![^\s'\"(=])~?/[\w.-]+/[\w./-]*[\w/]", r"~?/\S+"),  # an absolute path
@@ -27,7 +27,7 @@ _VARYING = (
     (rf"\b(?=[A-Za-z]*\d)(?:[^\W_]{{24,}}{_DOTS}?|[^\W_]{{6,}}{_DOTS})[^\W_]*", r"[\w.…]{8,}"),  # an address or a key
     (_RATE, _RATE),
     (_DURATION, _DURATION),
-    (r"(?:(?<=height )|(?<=block )|(?<=port )|(?<=pid ))\d+", r"\d+"),
+    (r"(?:(?<=height )|(?<=block )|(?<=port )|(?<=pid )|(?<=peer ))\d+", r"\d+"),
     (r"\.\.\.", r".*"),
 )
 """Pairs of patterns: a value in the page, and what the real output may have in its place."""
