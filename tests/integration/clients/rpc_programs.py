@@ -36,8 +36,8 @@ RESULT_CHECKS: dict[str, Callable[[ApiNode, Any], bool]] = {
 }
 """Methods whose result depends on the moment of the call, and what must be true of it."""
 NO_RESULT = ("submitblock", "addnode", "setban", "clearbanned", "ping", "preciousblock")
-VOLATILE_FIELDS = {"addednodes", "coinbasetxn", "curtime", "maxtime", "longpollid", "timemillis"}
-"""Fields that differ from call to call."""
+VOLATILE_FIELDS = {"addednodes", "coinbasetxn", "curtime", "maxtime", "longpollid", "timemillis", "warnings"}
+"""Fields that differ from call to call. The programs add a peer that is down, which warns until they remove it."""
 
 
 def python(name: str) -> Run:
