@@ -77,6 +77,16 @@ def test_error_at_the_time_limit_reports_the_mined_blocks(node: Node) -> None:
     assert f"({node.tip.height - 11} of 500 blocks were mined, the last is {node.tip.hash})" in str(refused.value)
 
 
+def test_error_at_a_stop_reports_the_mined_blocks(node: Node) -> None:
+    with ThreadPoolExecutor(1) as pool:
+        mining = pool.submit(node.mine, 1_000_000)
+        node.call("waitforblockheight", 30)
+        node.call("stop")
+
+    with pytest.raises(RefusedError, match=r"\d+ of 1000000 blocks were mined, the last is"):
+        mining.result()
+
+
 def test_blocks_of_one_commit_are_each_notified_and_logged_as_mined(tmp_path: Path) -> None:
     notified = tmp_path / "notified"
     notified.touch()

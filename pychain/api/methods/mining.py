@@ -7,8 +7,9 @@ from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from pychain.api.backend import NodeEndedError
 from pychain.api.context import Context
-from pychain.api.errors import Code, RpcError, raise_if_refused
+from pychain.api.errors import Code, RpcError, raise_if_refused, to_rpc_error
 from pychain.api.lookups import from_hex, payable_key, require_transfer
 from pychain.api.method import Group
 from pychain.api.render import encode_in_thread
@@ -289,10 +290,11 @@ async def generatetoaddress(
             # A block that lost a race to another block is not counted. The loop mines again on the new tip.
             if block is not None and await _submit_mined(context, block):
                 hashes.append(hash_hex(block.hash))
-    except RpcError as error:
+    except (RpcError, NodeEndedError) as cause:
         # The blocks that were already mined stay in the chain, so the error has to report them.
         if not hashes:
             raise
+        error = to_rpc_error("generatetoaddress", cause)
         mined = f"{len(hashes)} of {nblocks} blocks were mined, the last is {hashes[-1]}"
         raise RpcError(error.code, f"{error.message} ({mined})") from None
     return hashes
