@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from pychain.chain.address import encode_address
+from pychain.chain.hashes import hash_hex
 from pychain.daemon.closed.restored import mark_restored
 from pychain.daemon.closed_start import load_membership
 from pychain.daemon.settings import load_settings
@@ -17,6 +18,7 @@ from pychain.wallet.keys import dev_key
 from tests.cli.run import EXIT_FAILURE, Shell
 from tests.daemon.process import Daemon
 from tests.support.applications import write_office_spec
+from tests.support.stratum import Miner
 
 ADMIN = ("--datadir", "admin")
 INVITE = ("network", "invite", "anna", "--host", "127.0.0.1:1", *ADMIN)
@@ -99,14 +101,22 @@ def test_restored_node_mines_on_the_members_chain_also_after_a_restart(shell: Sh
         assert WAITS_FOR_MEMBER in node.log
         assert node.height == 0
         node.stop()
-    with Daemon(tmp_path / "anna").wait_ready() as anna, Daemon(tmp_path / "new", mine=payee).wait_ready() as node:
+    with (
+        Daemon(tmp_path / "anna").wait_ready() as anna,
+        Daemon(tmp_path / "new", mine=payee, stratum_port=0).wait_ready() as node,
+    ):
         last = anna.rpc("generatetoaddress", 3, payee)[-1]
         assert WAITS_FOR_MEMBER in node.rpc("getblockchaininfo")["warnings"]
         assert node.height == 0
         # External miners get no work, and clients know that a payment may use an outdated sequence.
         assert "was restored" in shell.fails(EXIT_FAILURE, "rpc", "getblocktemplate", "--datadir", "new")
         assert node.rpc("getblockchaininfo")["peer_outage"] is not None
-        shell.ok("peers", "add", anna.p2p, "--datadir", "new")
+        assert node.ready is not None
+        with Miner(node.ready["stratum"], payee) as miner:
+            miner.log_in()
+            shell.ok("peers", "add", anna.p2p, "--datadir", "new")
+            first_job = miner.wait_work()
+        assert node.rpc("getblockheader", hash_hex(first_job.prev_hash))["height"] >= 3
         node.wait_until(lambda: node.height > 3)
         assert node.rpc("getblockhash", 3) == last
         assert node.rpc("getblocktemplate")["height"] > 3
