@@ -78,3 +78,9 @@ def test_paths_named_in_documents_and_ci_scripts_exist() -> None:
     files += [file for file in (*(ROOT / ".ci").iterdir(), *(ROOT / ".github").rglob("*")) if file.is_file()]
     files.append(ROOT / ".gitattributes")
     assert [f"{file.relative_to(ROOT)}: {path}" for file in files for path in missing_paths(file)] == []
+
+
+def test_benchmark_index_names_every_program() -> None:
+    index = (ROOT / "bench" / "README.md").read_text("utf-8")
+    programs = [file.name for file in ROOT.glob("bench/*.py") if not file.name.startswith(("test_", "conftest"))]
+    assert sorted(re.findall(r"^\| `(\w+\.py)", index, re.MULTILINE)) == sorted(programs)
