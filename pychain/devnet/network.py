@@ -41,6 +41,7 @@ from pychain.devnet.processes import DETACHED, NodeProcess
 from pychain.devnet.programs import Program
 from pychain.devnet.record import NodeRecord, Record, change_record, exclusive, require_record, write_record
 from pychain.devnet.topology import Links, named_links
+from pychain.p2p.endpoint import LINK_PREFIX
 from pychain.system.files import make_directory
 from pychain.system.processes import ParentPipe, open_parent_pipe
 
@@ -475,7 +476,7 @@ class Devnet:
     async def _dial(self, links: Iterable[Link]) -> None:
         """Add each link's relay address as a manual peer of its dialling node, which then keeps the connection up."""
         for link in links:
-            await _ignore_error(ALREADY_ADDED, self.nodes[link.other].client.call("addnode", link.dialled, "add"))
+            await _ignore_error(ALREADY_ADDED, _add_link(self.nodes[link.other], link))
 
     async def _redial(self, links: Iterable[Link]) -> None:
         """Make the dialling nodes retry these links now. By themselves they back off for up to half a minute."""
@@ -505,6 +506,15 @@ class Devnet:
 
 def _node_directory(index: int) -> str:
     return f"node{index}"
+
+
+async def _add_link(node: DevnetNode, link: Link) -> None:
+    """Give a node a manual peer of whose failures it does not warn, because the user has not named it."""
+    try:
+        await node.client.call("addnode", LINK_PREFIX + link.dialled, "add")
+    except RefusedError:
+        # A node before 0.7 has neither the prefix nor the warning. Any other refusal is repeated here.
+        await node.client.call("addnode", link.dialled, "add")
 
 
 async def _ignore_error(code: int, call: Awaitable[object]) -> None:

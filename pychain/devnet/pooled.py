@@ -136,7 +136,7 @@ class PooledDevnet(Devnet):
         """Add a link to the current test's topology and dial it, or remove it and reset its connection."""
         if is_wanted != (pair in self.pairs):
             self.pairs ^= {pair}
-            if not is_wanted:  # before the cut, because the node would otherwise redial and warn of the failure
+            if not is_wanted:  # before the cut, because the node would otherwise redial
                 await self._update_manual_peer(pair)
             async with self._locked():
                 await self._revive_relay()
@@ -183,15 +183,10 @@ class PooledDevnet(Devnet):
             os.truncate(log, self._log_sizes[node.index])
         else:
             self._log_sizes[node.index] = log.stat().st_size
-        wanted = [link.dialled for link in await self.links() if link.other == node.index]
         # The node is asked, because an earlier test may have called `addnode` itself.
-        present = await _manual_peers(node)
-        for address in present:
-            if address not in wanted:
-                await node.client.call("addnode", address, "remove")
-        for address in wanted:
-            if address not in present:
-                await node.client.call("addnode", address, "add")
+        for address in await _manual_peers(node):
+            await node.client.call("addnode", address, "remove")
+        await self._dial(link for link in await self.links() if link.other == node.index)
         await node.client.call("setnetworkactive", True)
 
     async def _until_connected(self, degrees: Counter[int]) -> None:

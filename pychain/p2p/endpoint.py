@@ -14,6 +14,8 @@ from msgspec import Struct
 from pychain.libp2p.keys import PeerId
 from pychain.p2p.netaddress import NO_WEBSOCKET, AddressError, NetAddress, split_peer
 
+LINK_PREFIX: Final = "/devnet-link/"
+"""Marks a `LinkEndpoint` in a devnet's call of `addnode`. It is not part of the public API."""
 _P2P: Final = "/p2p/"
 _CIRCUIT: Final = "/p2p-circuit"
 
@@ -43,6 +45,10 @@ class Endpoint(Struct, frozen=True):
 
     def __str__(self) -> str:
         return str(self.address) if self.peer_id is None else f"{self.address}{_P2P}{self.peer_id}"
+
+
+class LinkEndpoint(Endpoint, frozen=True):
+    """A manual peer that a devnet or the test kit has added. They cut links on purpose, so a failure is no warning."""
 
 
 class RelayedEndpoint(Struct, frozen=True):

@@ -33,7 +33,7 @@ from pychain.p2p.connections.peers import Peers
 from pychain.p2p.connections.states import Role
 from pychain.p2p.connections.streams import Resolve
 from pychain.p2p.discovery.addresses import AddressManager
-from pychain.p2p.endpoint import Endpoint
+from pychain.p2p.endpoint import Endpoint, LinkEndpoint
 from pychain.p2p.limits import (
     EVICTION_PROTECTED,
     EVICTION_PROTECTED_GROUPS,
@@ -133,6 +133,10 @@ class SlotManager(Manager):
     def is_manual(self, address: NetAddress) -> bool:
         """Whether there is a manual peer at this address."""
         return address in self._manual
+
+    def is_named(self, address: NetAddress) -> bool:
+        """Whether there is a manual peer at this address, other than a link of a devnet or the test kit."""
+        return address in self._manual and not isinstance(self._manual[address].endpoint, LinkEndpoint)
 
     def manual_identity(self, address: NetAddress) -> PeerId | None:
         """Returns the peer id of the manual peer at this address, if it was configured or has been proved."""

@@ -30,7 +30,7 @@ from pychain.node.config import NodeConfig
 from pychain.node.events import Event as NodeEvent
 from pychain.node.requests import AddPeer, RemovePeer, SetNetworking
 from pychain.p2p.connections.states import PeerState
-from pychain.p2p.endpoint import Endpoint
+from pychain.p2p.endpoint import LinkEndpoint
 from pychain.sim.api import HostDownError
 from pychain.sim.api import UnansweredError as SimulatedSilence
 from pychain.sim.driven import DrivenHost
@@ -168,12 +168,12 @@ class VirtualNetwork(Runtime):
         config = NodeConfig(plugins.rulebook, runs_apps=bool(self._apps), mine_interval_s=0 if is_driven else None)
         host = self.simulation.add(
             _name(index),
-            connect=map(_name, dialled),
             hash_rate=HASH_RATE if self.spec.dev and not is_driven else 0,
             config=config if self._admin is None else self._admin.configure(config, index),
             mine_to=node_key(DEV_KEY_COUNT + index).public_key if is_driven else None,
             participant=participant,
         )
+        self._configure_links(host, dialled)
         self._hosts.append(host)
         self._logs[host.name] = VirtualLog(self.simulation.heap)
         self.count += 1
@@ -181,6 +181,10 @@ class VirtualNetwork(Runtime):
         if self._apps:
             _install_apps(host, self._apps)
         return host
+
+    def _configure_links(self, host: Host, dialled: Iterable[int]) -> None:
+        """Set the nodes that a host dials from its next start."""
+        reconfigure(host, connect=tuple([LinkEndpoint(self.simulation.address_of(_name(each))) for each in dialled]))
 
     def _apply_settings(self, host: Host, plugins: NodeConfig, settings: Values) -> None:
         usual = network_limits(self.spec, runs_apps=bool(self._apps))
@@ -209,12 +213,11 @@ class VirtualNetwork(Runtime):
 
     def _set_link(self, pair: tuple[int, int], is_wanted: bool) -> None:
         listener, dialler = (self._hosts[index] for index in pair)
-        endpoint = Endpoint(listener.address)
+        endpoint = LinkEndpoint(listener.address)
         if is_wanted != (pair in self.links):
             self.links ^= {pair}
             self.simulation.network.set_link(listener.name, dialler.name, self.simulation.network.link)
-            dialled = [self._hosts[one] for one, other in sorted(self.links) if other == pair[1]]
-            reconfigure(dialler, connect=tuple([Endpoint(host.address) for host in dialled]))
+            self._configure_links(dialler, [one for one, other in sorted(self.links) if other == pair[1]])
         if is_wanted:
             dialler.ask(AddPeer(endpoint))
             self._dial_now()

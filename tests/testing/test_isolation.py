@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from pychain.testing import Network, WaitError, network
+from pychain.testing import Network, Node, WaitError, network
 from pychain.testing.puppet import puppet
 from pychain.testing.run_directory import RunDirectory
 from pychain.testing.runtime import World
@@ -28,6 +28,13 @@ def session() -> Iterator[Session]:
 
 def count_manual_peers(net: Network) -> list[int]:
     return [len(node.call("getaddednodeinfo")) for node in net]
+
+
+def name_the_link(node: Node) -> None:
+    """Replace a node's only link with a peer that the test has named, so that its failure is a warning."""
+    (link,) = node.call("getaddednodeinfo")
+    for command in ("remove", "add"):
+        node.call("addnode", link["addednode"], command)
 
 
 def test_restart_does_not_dial_the_links_of_an_earlier_test(session: Session) -> None:
@@ -75,6 +82,7 @@ def test_reused_node_logs_its_peers_however_many_tests_came_before(session: Sess
 def test_reused_node_does_not_warn_of_a_peer_that_failed_in_an_earlier_test(session: Session, topology: str) -> None:
     with session.network(2) as used:
         used.partition([0], reset=True)
+        name_the_link(used[1])
         used.wait(lambda: used[1].call("getblockchaininfo")["coded_warnings"])
     with session.network(2, topology=topology) as net:
         assert [node.call("getblockchaininfo")["coded_warnings"] for node in net] == [[], []]
@@ -83,6 +91,7 @@ def test_reused_node_does_not_warn_of_a_peer_that_failed_in_an_earlier_test(sess
 
         net.connect(0, 1)
         net.partition([0], reset=True)
+        name_the_link(net[1])
         net[1].wait_log(" warning ")  # like a new node, it logs the first failure
 
 

@@ -12,6 +12,8 @@ from pychain.testing import Network, WaitError, network
 from tests.testing.runtimes import in_both_runtimes, in_virtual_and_wide_real
 
 Make = Callable[..., Network]
+NOBODY = {"address": "192.0.2.1", "port": 30700}
+"""An address without a host in a simulation."""
 
 
 def peers(net: Network) -> list[int]:
@@ -196,3 +198,19 @@ def test_added_node_is_a_member_until_it_is_revoked(pychain_network: Make) -> No
     net.revoke(2)
     with pytest.raises(ValueError, match="revoked"):
         net.connect(0, 2)
+
+
+@in_virtual_and_wide_real
+@pytest.mark.usefixtures("_world")
+def test_only_a_peer_that_the_test_has_named_causes_a_warning(pychain_network: Make) -> None:
+    net = pychain_network(3, "line")
+    net.connect(0, 2)
+    (own,) = net[0].call("getnetworkinfo")["localaddresses"] if net.world == "real" else [NOBODY]
+    named = f"{own['address']}:{own['port']}"
+    net[0].kill()
+
+    for node in net.awake:
+        node.call("setnetworkactive", True)  # redials the link at once
+        node.call("addnode", named, "add")
+        node.wait_log(f"cannot connect to {named}")
+        assert [named in each["text"] for each in node.call("getblockchaininfo")["coded_warnings"]] == [True]

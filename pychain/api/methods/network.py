@@ -32,7 +32,7 @@ from pychain.node.requests import (
 )
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.discovery.address_table import AddressInfo
-from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
+from pychain.p2p.endpoint import LINK_PREFIX, Endpoint, LinkEndpoint, RelayedEndpoint, is_relayed
 from pychain.p2p.limits import DEFAULT_BAN_S, PROTOCOL_VERSION
 from pychain.p2p.messages import Manifest
 from pychain.p2p.netaddress import AddressError
@@ -298,9 +298,13 @@ async def addnode(context: Context, node: PeerText, command: _Command, v2transpo
 
     To reach a peer through a relay, use an address like `/ip4/.../p2p/RELAY/p2p-circuit/p2p/NODE`.
     """
-    request = (
-        _relayed_request(node, command) if is_relayed(node) else _peer_request(_parse_endpoint(context, node), command)
-    )
+    if is_relayed(node):
+        request = _relayed_request(node, command)
+    else:
+        endpoint = _parse_endpoint(context, node.removeprefix(LINK_PREFIX))
+        if node.startswith(LINK_PREFIX):
+            endpoint = LinkEndpoint(endpoint.address, endpoint.peer_id)
+        request = _peer_request(endpoint, command)
     codes = {
         "already-added": Code.NODE_ALREADY_ADDED,
         "not-found": Code.NODE_NOT_ADDED,

@@ -140,9 +140,7 @@ class NamedPeers(Manager):
 
     def _is_wanted(self, address: NetAddress) -> bool:
         slots = self._slots
-        return slots.is_active and (
-            slots.is_manual(address) or address in self._entry_points or self._is_guest(address)
-        )
+        return slots.is_active and (slots.is_named(address) or address in self._entry_points or self._is_guest(address))
 
     def _is_missing(self, address: NetAddress) -> bool:
         return self._is_wanted(address) and not any(self._leads_to(peer, address) for peer in self._peers.all())
