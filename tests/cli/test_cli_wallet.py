@@ -295,6 +295,15 @@ def test_create_on_dev_skips_the_phrase_confirmation(tmp_path: Path) -> None:
     assert "mnemonic" in terminal.output
 
 
+def test_create_with_redirected_output_skips_the_phrase_confirmation(tmp_path: Path) -> None:
+    args = ["wallet", "create", *FAST_KDF, "--network", "test", "--datadir", str(tmp_path / "node")]
+    (tmp_path / "password").write_text("secret")
+    redirected = ["sh", "-c", 'exec "$@" > "$0"', str(tmp_path / "output"), sys.executable, "-m", "pychain"]
+    with Terminal(*args, "--password-file", str(tmp_path / "password"), program=redirected) as terminal:
+        assert terminal.read_until_exit() == 0
+    assert "mnemonic" in (tmp_path / "output").read_text()
+
+
 def test_phrase_confirmation_retries_and_ctrl_c_creates_no_wallet(tmp_path: Path) -> None:
     args = ["wallet", "create", *FAST_KDF, "--network", "test", "--datadir", str(tmp_path / "node")]
     (tmp_path / "password").write_text("secret")

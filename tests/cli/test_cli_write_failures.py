@@ -102,6 +102,7 @@ def test_command_reports_success_exactly_if_the_file_changed(
     if "terminal" in name:  # a terminal shows the phrase first, except on dev networks
         monkeypatch.setattr(offline, "_options", ("--network", "test", *offline._options[2:]))
         monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: True))
+        monkeypatch.setattr("sys.stdout.isatty", lambda: True)
         monkeypatch.setattr(create, "_confirm_phrase_backup", lambda _mnemonic: None)
 
     def run_on(disk: Disk) -> Result:

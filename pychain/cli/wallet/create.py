@@ -79,7 +79,8 @@ def create(
     mnemonic = new_mnemonic(SystemEntropy(), int(words))
     wallet = wallet_of(mnemonic, read_passphrase_file(passphrase_file), [label])
     password = get_password(password_file)
-    if sys.stdin.isatty() and not context.json and not context.spec.dev:  # dev coins need no backup
+    is_interactive = sys.stdin.isatty() and sys.stdout.isatty() and not context.json
+    if is_interactive and not context.spec.dev:  # dev coins need no backup
         with _void_phrase_on_failure():
             _confirm_phrase_backup(mnemonic)
             made = context.keystore.create(name, password, wallet, COSTS[cost])
