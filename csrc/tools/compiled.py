@@ -56,7 +56,8 @@ def extensions() -> list[Extension]:
         raise SystemExit("PYCHAIN_COMPILED needs mypy where the build runs") from None
     root = Path("pychain")
     files = [str(root / package / f"{name}.py") for package, names in MODULES.items() for name in names.split()]
-    modules = list(mypycify(files, opt_level="2", debug_level="0", multi_file=True))
+    # The other modules only provide types. Some of them import optional packages, which the build does not have.
+    modules = list(mypycify(["--follow-imports=silent", *files], opt_level="2", debug_level="0", multi_file=True))
     if sys.platform == "linux":  # this code is mostly calls, so avoid the dynamic linker's indirection
         for module in modules:
             module.extra_compile_args = [*module.extra_compile_args, "-fno-plt", "-fvisibility=hidden"]
