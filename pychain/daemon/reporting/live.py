@@ -14,7 +14,7 @@ from types import TracebackType
 from rich.text import Text
 
 from pychain.api.context import Context
-from pychain.base.text import format_span, printable
+from pychain.base.text import counted, format_span, printable
 from pychain.base.time import NS
 from pychain.chain.hashes import hash_hex
 from pychain.chain.target import work_from_target
@@ -184,7 +184,7 @@ class LiveView:
         """Describe the reorganisations since the node started."""
         if not self._reorganisations:
             return "none since the start"
-        return f"{self._reorganisations}, the deepest of {self._deepest} blocks"
+        return f"{self._reorganisations}, the deepest of {counted(self._deepest, 'block')}"
 
     def _mining_status(self) -> str:
         """Describe what the miner is doing, in one line."""

@@ -206,7 +206,7 @@ def _describe_tip(tip: NewTip, disconnected: int, connected: int) -> tuple[str, 
     fields: Fields = {
         "hash": hash_hex(tip.header.hash),
         "height": tip.height,
-        "time": tip.header.time,
+        "block_time": tip.header.time,
         "disconnected": disconnected,
         "connected": connected,
     }

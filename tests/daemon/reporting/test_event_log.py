@@ -47,4 +47,5 @@ def test_logs_of_two_nodes_name_each_other_as_sources(tmp_path: Path) -> None:
         {"event": "MessageReceived", "type": "hello", "level": "debug"},
     ):
         assert any(expected.items() <= entry.items() for entry in entries), expected
+    assert all(isinstance(entry["time"], str) for entry in entries)  # a block's time must not replace it
     assert password not in b.log
