@@ -129,7 +129,9 @@ def _check_class(protocol: Any) -> None:
         if is_async(function):
             advice = "use `def`, and continue in a later hook or with `self.call_later`"
             raise ConfigError(f"{title}.{method} is `async def`, but a subprotocol cannot wait: {advice}")
-        if method not in _HOOKS:
+        if method in _HOOKS:
+            _check_hook(protocol, method)
+        else:
             _check_rpc(f"{title}.{method}", inspect.getattr_static(protocol, method))
 
 
@@ -152,6 +154,18 @@ def _check_messages(title: str, messages: Any) -> None:
             msgspec.msgpack.Decoder(message)
         except Exception as error:
             raise ConfigError(f"{title}.messages: the fields of {name} cannot be decoded: {error}") from None
+
+
+def _check_hook(protocol: type[Subprotocol], name: str) -> None:
+    """Raises ConfigError if a hook is a plain method that does not accept the node's arguments."""
+    function = inspect.getattr_static(protocol, name)
+    if not inspect.isfunction(function):
+        return
+    expected = inspect.signature(getattr(Subprotocol, name)).parameters
+    try:
+        inspect.signature(function, follow_wrapped=False).bind(*expected)
+    except TypeError:
+        raise ConfigError(f"{protocol.__qualname__}.{name} must take ({', '.join(expected)})") from None
 
 
 def _check_rpc(title: str, function: Any) -> None:

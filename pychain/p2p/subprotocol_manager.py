@@ -192,6 +192,8 @@ class Session:
     def send(self, peer_id: int, message: Fields) -> bool:
         kind = type(message).__name__
         if type(message) not in self._protocol.messages:
+            if any(each.__name__ == kind for each in self._protocol.messages):  # a notebook's cell has run twice
+                raise ValueError(f"{kind} has been defined again; restart the node with the new classes")
             raise ValueError(f"{kind} cannot be sent, because it is not in {self._protocol.__qualname__}.messages")
         body = _check_size(f"this {kind}", msgpack.encode(message))
         queues = self._manager.queues

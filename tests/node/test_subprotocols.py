@@ -221,6 +221,7 @@ def test_peers_that_do_not_read_neither_fill_the_memory_nor_crowd_out_others(mon
     [
         (lambda p: p.send(1, Note("x" * (LARGEST + 1))), "ValueError: this Note has 65,537 bytes"),
         (lambda p: p.send(1, Fields()), "ValueError: Fields cannot be sent"),
+        (lambda p: p.send(1, type(Note)("Note", (Fields,), {})()), "ValueError: Note has been defined again"),
         (lambda p: p.publish("x" * 65_535), "ValueError: this event has 65,537 bytes"),
         (lambda p: p.publish(Raw(b"1\n\nevent: tip")), "DecodeError"),
         (lambda p: p.publish(object()), "TypeError"),
@@ -335,6 +336,8 @@ def unknown_type(self: object, value: Path) -> None:
         ({"messages": [Note, type(Note)("Note", (Fields,), {})]}, "each needs its own name"),
         ({"messages": [type(Note)("Odd", (Fields,), {"__annotations__": {"x": "Missing"}})]}, "fields of Odd"),
         ({"on_message": waiting}, "Mine.on_message is `async def`"),
+        ({"on_message": lambda self, note: None}, r"Mine.on_message must take \(self, peer, message\)"),
+        ({"on_connect": lambda self, peer, now: None}, r"Mine.on_connect must take \(self, peer\)"),
         ({"rpc_x": waiting}, "Mine.rpc_x is `async def`"),
         ({"rpc_x": lambda self, *values: None}, "Mine.rpc_x must be a plain method"),
         ({"rpc_x": staticmethod(lambda value: None)}, "Mine.rpc_x must be a plain method"),
