@@ -9,7 +9,7 @@ from pychain.base.errors import PychainError
 from pychain.base.text import printable
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.tail import Tail, show_lines
-from pychain.system.layout import LOG_FILE
+from pychain.system.layout import LOG_FILE, STORE_INDEX
 
 
 @click.command("logs")
@@ -30,6 +30,9 @@ def command(context: Context, follow: bool, count: int) -> None:
     """
     path = context.datadir / LOG_FILE
     if not path.exists():
+        if (context.datadir / STORE_INDEX).exists():
+            writers = "`pychain node` writes one, but a node of `open_node` logs through its program"
+            raise PychainError(f"there is no log in {context.datadir}; {writers}")
         advice = context.network_advice() or "`pychain node` starts one"
         raise PychainError(f"there is no log in {context.datadir}, so no node has run there; {advice}")
 

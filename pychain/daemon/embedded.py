@@ -17,18 +17,19 @@ from pathlib import Path
 from typing import Any, NamedTuple, Self
 from weakref import WeakSet
 
-from pychain.base.errors import PychainError
+from pychain.base.errors import ConfigError, PychainError
 from pychain.client.client import Client
 from pychain.client.connection import Connection, Response
 from pychain.client.endpoint import Endpoint, endpoint_of
 from pychain.client.errors import UnreachableError
+from pychain.daemon.closed import is_closed
 from pychain.daemon.daemon import Controls, describe_failure, require_core, running_daemon
-from pychain.daemon.datadir import DataDirectory
+from pychain.daemon.datadir import DataDirectory, DirectoryInUseError
 from pychain.daemon.settings import Settings, check_keyword_names, from_keywords, load_settings
 from pychain.daemon.stopping import CleanupStack, finish_despite_cancel
 from pychain.daemon.web.server import check_web_files
 from pychain.system.layout import CONFIG_FILE, SPEC_FILE
-from pychain.system.networks import data_directory, read_config
+from pychain.system.networks import data_directory, is_spec_path, read_config
 
 _log = logging.getLogger(__name__)
 
@@ -171,12 +172,18 @@ class RunningNode:
     async def _serve(self, stack: CleanupStack) -> None:
         """Run the node until it must stop. `stack` gets the cleanups that follow the daemon's own."""
         keywords = dict(self._keywords)
-        if keywords.get("datadir") is None:
+        is_temporary = keywords.get("datadir") is None
+        if is_temporary:
             keywords["datadir"] = stack.enter_context(tempfile.TemporaryDirectory(prefix="pychain-node-"))
         settings = _load_settings(keywords)
+        if is_temporary:
+            _refuse_closed_network(settings)
         require_core(settings)
         check_web_files(settings.web)
-        directory = DataDirectory(settings.datadir)
+        try:
+            directory = DataDirectory(settings.datadir)
+        except DirectoryInUseError as error:
+            raise NodeError(f"{error}, or with `await node.close()` if this program has opened it") from None
         stack.callback(directory.close)
         async with running_daemon(settings, directory, self._controls) as daemon:
             client = _OwnClient(endpoint_of(directory.path), daemon.ended)
@@ -196,6 +203,13 @@ def _load_settings(keywords: Mapping[str, object]) -> Settings:
         written.add("network")
     defaults = {name: value for name, value in _DEFAULTS.items() if name not in written}
     return replace(load_settings(defaults | given, environ={}), plugin_classes=classes)
+
+
+def _refuse_closed_network(settings: Settings) -> None:
+    """Raises ConfigError if the settings name a closed network, whose keys a temporary directory lacks."""
+    file, name = settings.spec_file, settings.options.network
+    if file is not None and not is_spec_path(name) and is_closed(file.parent):
+        raise ConfigError(f"'{name}' is a closed network, so it needs a member's keys; add datadir='{file.parent}'")
 
 
 def _one_line(text: str) -> str:

@@ -713,7 +713,8 @@ def _convert(name: str, value: object, label: str, *, strict: bool) -> Any:
     try:
         return msgspec.convert(value, _TYPES[name], strict=strict)
     except msgspec.ValidationError as error:
-        raise ConfigError(f"{label}: {explain_value_error(error, _TYPES[name])}") from None
+        advice = "; put the value in square brackets" if str(error).startswith("Expected `array") else ""
+        raise ConfigError(f"{label}: {explain_value_error(error, _TYPES[name])}{advice}") from None
 
 
 def _variable_name(name: str) -> str:

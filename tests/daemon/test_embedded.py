@@ -18,6 +18,7 @@ import psutil
 import pytest
 
 from pychain import NodeError, RunningNode, open_node
+from pychain.cli.main import run as run_command
 from pychain.daemon import notify
 from pychain.daemon.store.lmdb_store import LmdbStore
 from pychain.node import Subprotocol
@@ -99,7 +100,7 @@ class Broken(Subprotocol):
     ("settings", "text"),
     [
         ({"p2p_port": "many"}, "^p2p_port: "),
-        ({"connect": "127.0.0.1:1"}, "^connect: "),
+        ({"connect": "127.0.0.1:1"}, "^connect: .*square brackets"),
         ({"network": "nowhere"}, "nowhere"),
         ({"datadir": __file__}, "test_embedded.py"),
         ({"plugins": ["missing.py"]}, "missing.py"),
@@ -121,11 +122,27 @@ def test_taken_port_or_directory_fails_only_the_second_node(run: Run[None]) -> N
         async with open_node() as node:
             with pytest.raises(NodeError, match=node.p2p):
                 await open_node(api_port=int(node.p2p.partition(":")[2]))
-            with pytest.raises(NodeError, match=node.datadir.name):
+            with pytest.raises(NodeError, match=f"{node.datadir.name}.*node.close"):
                 await open_node(datadir=node.datadir)
             await mine(node)
 
     run(scenario())
+
+
+def test_closed_network_needs_its_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    assert run_command(["network", "create", "office"]) == 0
+
+    with pytest.raises(NodeError, match=r"datadir='.*/pychain/office'"):
+        asyncio.run(network_of(network="office"))
+    assert asyncio.run(network_of(datadir=tmp_path / "pychain" / "office")) == "office"
+
+
+def test_logs_command_explains_the_missing_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    asyncio.run(network_of(datadir=tmp_path))
+
+    assert run_command(["logs", "--datadir", str(tmp_path)]) == 1
+    assert "open_node" in capsys.readouterr().err
 
 
 def test_node_is_opened_and_closed_in_different_tasks(run: Run[Any]) -> None:
