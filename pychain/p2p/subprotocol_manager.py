@@ -4,7 +4,8 @@ Invariants:
 
 - A peer takes part only after its hello is accepted, which on a closed network proves its membership. It takes part
   only in the protocols that both hellos name.
-- No exception of a user's code leaves this module after the start, because any peer could cause one.
+- No exception of a user's code leaves this module after the start, because any peer could cause one. That includes
+  SystemExit and the CancelledError of a future. Only Ctrl-C passes through.
 - Messages wait here, and enter a connection only while it has little unsent. So they never overflow its send queue,
   and a block waits behind few of them.
 - The queues and the timers are bounded by `limits`, and the warnings by the number of lines in the user's code.
@@ -36,8 +37,6 @@ from pychain.p2p.messages import Custom, Fields, printable
 from pychain.p2p.subprotocol import Subprotocol, check_subprotocols, is_async, rpc_functions
 
 HELLO_NAME: Final = "subprotocols"
-_CONTAINED: Final = (Exception, SystemExit)
-"""What a user's code may raise without harm. Only Ctrl-C and its like pass through."""
 _MAX_ERROR_TEXT: Final = 500
 
 
@@ -126,7 +125,9 @@ class Session:
             self._instance = object.__new__(protocol)
             self._instance._subprotocol_session = self
             protocol.__init__(self._instance)
-        except _CONTAINED as error:
+        except KeyboardInterrupt:
+            raise
+        except BaseException as error:
             raise ConfigError(self._describe(error)[1]) from error
 
     # --- calls of the user's code
@@ -150,7 +151,9 @@ class Session:
             # would reserve the claimed length for each of many nested lists if the user's type has no bound.
             msgpack.decode(custom.body, type=Raw)
             message = decoder.decode(custom.body)
-        except _CONTAINED as error:  # a message's `__post_init__` may raise anything
+        except KeyboardInterrupt:
+            raise
+        except BaseException as error:  # a message's `__post_init__` may raise anything
             problem = f"a malformed {custom.kind} from {name_peer(peer.peer_id, peer.member)} was dropped"
             advice = "Check that all nodes define the same fields"
             self._warn(custom.kind, f"subprotocol {self._name}: {problem} ({_text_of(error)}). {advice}")
@@ -160,7 +163,9 @@ class Session:
     def call(self, method: str, arguments: Sequence[object]) -> bytes | Refused:
         try:
             return _to_json(self._rpc_functions[method](self._instance, *arguments))
-        except _CONTAINED as error:
+        except KeyboardInterrupt:
+            raise
+        except BaseException as error:
             return Refused("subprotocol", self._describe(error)[1])
 
     def run_timers(self, now: Now) -> None:
@@ -182,7 +187,9 @@ class Session:
     def _run_hook(self, hook: Callable[..., object], *arguments: object) -> None:
         try:
             hook(*arguments)
-        except _CONTAINED as error:
+        except KeyboardInterrupt:
+            raise
+        except BaseException as error:
             self._warn(*self._describe(error))
             # If the user keeps an exception and raises it again, its traceback would grow each time.
             error.__traceback__ = None
@@ -250,7 +257,9 @@ def _text_of(error: BaseException) -> str:
     """Returns the text of an exception as one short line, because it may quote a peer."""
     try:
         return printable(str(error), _MAX_ERROR_TEXT)
-    except _CONTAINED:  # for example, a KeyError whose key is nested too deeply to print
+    except KeyboardInterrupt:
+        raise
+    except BaseException:  # for example, a KeyError whose key is nested too deeply to print
         return ""
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from asyncio import CancelledError
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -274,7 +275,9 @@ class UnprintableError(Exception):
         raise RecursionError
 
 
-@pytest.mark.parametrize("error", [KeyError("a\nb"), OSError("a\nb"), SystemExit(1), UnprintableError()], ids=type)
+@pytest.mark.parametrize(
+    "error", [KeyError("a\nb"), OSError("a\nb"), SystemExit(1), CancelledError(), UnprintableError()], ids=type
+)
 def test_exception_in_a_hook_warns_once_for_each_place(error: BaseException) -> None:
     class Broken(Probe):
         def on_connect(self, peer: int) -> None:
