@@ -15,7 +15,7 @@ from pychain.node.inputs import BodyDamaged
 from pychain.node.log import node_log
 from pychain.node.log.lines import Line, Output
 from pychain.node.log.throttle import SUMMARY_PERIOD_S
-from pychain.node.requests import ForgetBlocks, InvalidateBlock, LoadBlocks, SubmitBlock
+from pychain.node.requests import ForgetBlocks, InvalidateBlock, LoadBlocks, ReconsiderBlock, SubmitBlock
 from tests.support.puppet import TRANSACTION, frame
 from tests.support.vocabulary import ALICE, BOB, NEWCOMER, Blocks, NodeWithChain, txid, with_bad_signature
 
@@ -83,6 +83,18 @@ def test_run_of_own_blocks_is_mined_here_and_its_invalidation_is_logged() -> Non
 
     assert len(node.texts("mined here")) == 3
     assert node.texts("reorganised") == [f"reorganised to height 1 (2 blocks disconnected): {hash_hex(chain[0].hash)}"]
+
+
+def test_summarised_block_that_returns_was_stored_earlier() -> None:
+    node, chain = LoggingNode(), Blocks("genesis - a1..a300").up_to("a300")
+    node.connect_chain_peer(chain, inbound=False).leave()
+
+    node.request(InvalidateBlock(chain[-1].hash))
+    node.end_period()
+    node.end_period()
+    node.request(ReconsiderBlock(chain[-1].hash))
+
+    assert node.texts("height")[-1] == f"new tip at height 300, stored earlier: {hash_hex(chain[-1].hash)}"
 
 
 def test_sync_has_one_summary() -> None:

@@ -21,7 +21,7 @@ _LOCAL_WORDS = MappingProxyType(
     {
         "mined": "mined here",
         "submitted": "submitted here",
-        "disk": "from the disk",
+        "disk": "stored earlier",
         "returned": "back after a reorganisation or a wait",
     }
 )
