@@ -36,6 +36,25 @@ def test_commands_show_a_refused_dial_until_the_peer_runs(tmp_path: Path, capsys
 
 
 @pytest.mark.wide
+def test_named_peer_fails_the_doctor_only_if_no_other_is_connected(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    address = f"127.0.0.1:{reserve_port()}"
+    with Daemon(tmp_path / "a", network="dev", connect=[address]).wait_ready() as node:
+        shell = Shell(capsys, "--datadir", str(node.datadir))
+        line = failure_of(node, address)
+        assert [each["ok"] for each in shell("doctor", "--json").json if each["check"] == "peers"] == [False]
+
+        with Daemon(tmp_path / "b", network="dev", connect=[node.p2p]).wait_ready():
+            node.wait_until(lambda: node.rpc("getpeerinfo"))
+            findings = [each for each in shell("doctor", "--json").json if each["check"] in ("peers", "named peer")]
+    assert findings == [
+        {"check": "named peer", "ok": True, "message": line, "advice": ""},
+        {"check": "peers", "ok": True, "message": "1", "advice": ""},
+    ]
+
+
+@pytest.mark.wide
 def test_failed_handshakes_have_their_remedies(tmp_path: Path) -> None:
     with (
         Daemon(tmp_path / "a", network="dev").wait_ready() as node,

@@ -35,10 +35,12 @@ def check_node(context: Context) -> Iterator[Finding]:
         yield failed_finding("version", outdated, "run `pychain stop`, then `pychain node`")
     yield ok_finding("node", f"it runs at height {chain.blocks:,}; sync: {describe_sync(chain, has_peers=bool(peers))}")
     for line in chain.warning_lines:
-        if line in chain.peer_failures:
-            yield failed_finding("peers", "a named peer is not connected", line)
-        else:
+        if line not in chain.peer_failures:
             yield failed_finding("node", "it has a warning", line)
+        elif peers:  # Another machine's downtime must not fail the health check of a node that works.
+            yield ok_finding("named peer", line)
+        else:
+            yield failed_finding("peers", "a named peer is not connected", line)
     if peers:
         yield ok_finding("peers", f"{len(peers)}")
         yield from _check_clock_offsets(chain, peers, clock_tolerance_s(context.spec.max_future_s))
