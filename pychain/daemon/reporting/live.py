@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import sys
+import textwrap
 import time
 from collections.abc import Iterable
 from contextlib import suppress
@@ -19,6 +21,7 @@ from pychain.base.time import NS
 from pychain.chain.hashes import hash_hex
 from pychain.chain.target import work_from_target
 from pychain.daemon.datadir import Ready
+from pychain.daemon.reporting.event_log import RECENT_LINES
 from pychain.daemon.reporting.greeting import describe_listening, funded_accounts
 from pychain.mining.formatting import rate_text, wait_text
 from pychain.node.events import NewTip
@@ -37,6 +40,10 @@ TIPS_PERIOD_S = 2.0
 """Seconds between refreshes of the fork list. An old network has many forks, so this is not done on every redraw."""
 TALL_ROWS = 40
 """The terminal height from which all funded accounts are shown."""
+_MAX_EVENT_ROWS = 3
+_MIN_EVENT_COLUMNS = 20
+_FINAL_IDENTIFIER = re.compile(r" ([0-9a-f]{64}|/\S+, \S+)$")
+"""A hash, or a multiaddress with a user agent, at the end of a log line."""
 ACTIVE, COMPETING = Block("■", "green"), Block("□", "yellow")
 
 Fact = tuple[str, str | Text]
@@ -107,7 +114,6 @@ class LiveView:
         spec = self._context.spec
         up = format_span(self._context.uptime_ns() // NS)
         funded = self._funded if rows >= TALL_ROWS else self._funded[:1]
-        recent = [f"{time.strftime('%H:%M:%S', time.localtime(at))} {printable(text)}" for at, text in self._recent]
         return [
             title(f"pychain · {spec.name} · up {up}", "Ctrl-C stops the node", columns),
             Section(0, facts(self._chain_rows())),
@@ -116,8 +122,15 @@ class LiveView:
             Section(1, facts(self._activity_rows())),
             Section(3, facts(self._address_rows())),
             Section(5, facts([(f"dev key {index}", address) for index, address, _ in funded])),
-            Section(4, Text("\n".join(recent), "dim")),
+            Section(4, Text("\n".join(self._recent_rows(columns)), "dim")),
         ]
+
+    def _recent_rows(self, columns: int) -> list[str]:
+        """Returns the latest log lines that fit in `RECENT_LINES` rows, so that wrapping displaces no section."""
+        events = [_event_rows(at, text, columns) for at, text in self._recent]
+        while sum(map(len, events)) > RECENT_LINES:
+            del events[0]
+        return [row for event in events for row in event]
 
     def _address_rows(self) -> list[Fact]:
         """Returns the dashboard rows with the explorer, Stratum and P2P addresses and the log file."""
@@ -198,6 +211,17 @@ class LiveView:
         rate = miner.hash_rate()
         wait = wait_text(work_from_target(miner.template.target), rate)
         return f"{rate_text(rate, miner.threads)}; block {miner.template.height:,}{wait and f', {wait}'}"
+
+
+def _event_rows(at: float, text: str, columns: int) -> list[str]:
+    """Wrap a log line under its time. A final identifier gets no row of its own, because its start is enough."""
+    stamp = time.strftime("%H:%M:%S ", time.localtime(at))
+    words, *identifier = _FINAL_IDENTIFIER.split(printable(text))
+    width = max(columns - 1, _MIN_EVENT_COLUMNS)  # one column is for the ellipsis of a row that is cut off
+    rows = textwrap.wrap(stamp + words, width, subsequent_indent=" " * len(stamp), max_lines=_MAX_EVENT_ROWS)
+    if identifier:
+        rows[-1] += f" {identifier[0]}"
+    return rows
 
 
 def _branch_row(top: int, length: int, block: Block, label: str) -> Row:

@@ -184,6 +184,26 @@ def test_reorganisations_are_counted_and_event_text_is_escaped() -> None:
     assert "mind the gap" in text
 
 
+@pytest.mark.parametrize(
+    ("words", "identifier", "shown"),
+    [
+        ("reorganised to height 4 (2 blocks disconnected), from peer 1 (192.0.2.1:33700), 0 transfers:", "a" * 64, 3),
+        ("peer 1 (192.0.2.1:33700) disconnected: peer said shutting_down: this node is stopping", "", 3),
+        ("new tip at height 4, from peer 1 (192.0.2.1:33700), 0 transfers:", "a" * 64, 6),
+        ("peer 1 (192.0.2.1:33700) connected to", f"/ip4/192.0.2.1/tcp/33700/p2p/{'a' * 52}, /pychain:0.7.0/", 6),
+    ],
+)
+def test_events_keep_their_source_and_reason_at_80_columns(words: str, identifier: str, shown: int) -> None:
+    text = render(make_view(fake_context(), recent=(f"{words} {identifier}",) * 6), columns=80, rows=24)
+    assert " ".join(text.split()).count(words) == shown
+
+
+@pytest.mark.parametrize("columns", [1, 10, 80])
+def test_long_event_leaves_room_for_the_others(columns: int) -> None:
+    view = make_view(fake_context(), recent=("earlier", "word " * 500))
+    assert len(str(view.sections(columns, 24)[-1].content).splitlines()) == 4
+
+
 def test_hash_rates_are_formatted_with_units() -> None:
     assert [format_hash_rate(rate) for rate in (0, 999, 1_500, 2_000_000, 3.21e9)] == [
         "0 H/s",
