@@ -13,6 +13,7 @@ import os
 import time
 from collections import deque
 from contextlib import suppress
+from functools import partial
 from types import TracebackType
 from typing import Final, Protocol
 
@@ -281,10 +282,13 @@ class Host:
         Raises OSError if the dial fails, or if the peer's id differs from `expected`. None accepts any peer.
         """
         host, port = _host_and_port(address)
+        loop = asyncio.get_running_loop()
+        new_link = partial(self._new_link, dialled=True)
         async with asyncio.timeout(TIMEOUT_S):
-            _, link = await asyncio.get_running_loop().create_connection(
-                lambda: self._new_link(dialled=True), host, port, happy_eyeballs_delay=STAGGER_S
-            )
+            if isinstance(loop, asyncio.BaseEventLoop):
+                _, link = await loop.create_connection(new_link, host, port, happy_eyeballs_delay=STAGGER_S)
+            else:  # uvloop can try the IP addresses of a name only in turn
+                _, link = await loop.create_connection(new_link, host, port)
             try:
                 name = await link.ready
             except BaseException:

@@ -16,6 +16,7 @@ from pychain.libp2p.gossipsub import Arrived, Verdict
 from pychain.libp2p.limits import INITIAL_WINDOW
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p_host import Dht, Gossip, Host, host, link
+from tests.conftest import Run
 from tests.libp2p.blackhole import BlackholeProxy
 from tests.libp2p.pair import identity
 from tests.support.waiting import async_wait_until
@@ -240,17 +241,19 @@ async def test_failed_dial_starts_the_next_one_at_once_and_is_reported(monkeypat
         assert one.peers == (other.peer_id,)
 
 
-@async_test
-async def test_parallel_dials_leave_one_connection(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(host, "STAGGER_S", 0)
-    async with Host() as one, Host() as other:
-        other.handle(ECHO, echo)
-        addresses = [tcp_address(port_of(await other.listen())) for _ in range(4)]
-        winner = await one.reach(other.peer_id, *addresses)
-        assert await echo_request(one, other.peer_id, b"hello") == b"hello"
+def test_parallel_dials_leave_one_connection(run: Run[None], monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario() -> None:
+        async with Host() as one, Host() as other:
+            other.handle(ECHO, echo)
+            addresses = [tcp_address(port_of(await other.listen())) for _ in range(4)]
+            winner = await one.reach(other.peer_id, *addresses)
+            assert await echo_request(one, other.peer_id, b"hello") == b"hello"
 
-        winner.close_gracefully()
-        assert one.peers == ()
+            winner.close_gracefully()
+            assert one.peers == ()
+
+    monkeypatch.setattr(host, "STAGGER_S", 0)
+    run(scenario())
 
 
 @async_test
