@@ -17,7 +17,7 @@ from pychain.p2p.netaddress import NO_PROXY, NetAddress
 from pychain.system.proxy import Proxy, ProxyClient
 
 WEBSOCKET_TIMEOUT_S = 15.0
-"""The time for the handshakes of TLS and of the WebSocket, whose answer may have to pass a tunnel."""
+"""The time to connect, including TLS. The WebSocket's handshake gets as much again, since it may pass a tunnel."""
 _FAMILIES: Final = {None: socket.AF_UNSPEC, 4: socket.AF_INET, 6: socket.AF_INET6}
 """The socket address family for each IP version. None allows both."""
 

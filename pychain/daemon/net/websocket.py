@@ -189,6 +189,7 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
             elif event.opcode is Opcode.BINARY or event.opcode is Opcode.CONT:
                 pieces.append(cast(bytes, event.data))
                 overhead += len(event.data) < SMALL_FRAME_BYTES
+                event.data = b""  # The parser keeps its last frame until the next one is complete.
             elif event.opcode is Opcode.TEXT:
                 self._fail("a text message on the WebSocket")
                 return

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import struct
+import tracemalloc
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -127,6 +128,28 @@ def test_bad_frames_end_only_their_connection(run: Run[None], name: str) -> None
             await inbox.until(lambda: inbox.received(good_id) == b"still here")
             good.close()
             bad.close()
+
+    run(scenario())
+
+
+def test_delivered_frame_is_not_kept(run: Run[None]) -> None:
+    size = websocket.MAX_MESSAGE_BYTES
+    message = frame(Opcode.BINARY, bytes(size))
+
+    async def scenario() -> None:
+        async with listening(scheme="ws") as (_, inbox, address):
+            client = await connect(address)
+            (peer,) = await inbox.opened()
+            tracemalloc.start()
+            try:
+                await client.send_raw(message)
+                await inbox.until(lambda: len(inbox.received(peer)) == size)
+                inbox.inputs.clear()
+                kept = tracemalloc.take_snapshot().filter_traces([tracemalloc.Filter(True, "*/websockets/*")])
+            finally:
+                tracemalloc.stop()
+            client.close()
+            assert sum(trace.size for trace in kept.traces) < size
 
     run(scenario())
 
