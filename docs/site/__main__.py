@@ -36,7 +36,7 @@ def navigation() -> list[object]:
     """Returns the menu, which has a section for each row of the table in docs/README.md."""
     index = ROOT / "docs" / "README.md"
     menu: list[object] = [{"Overview": "README.md"}, {"The manual": "docs/README.md"}]
-    for purpose, links in re.findall(r"^\| (.*?) \| (\[.*) \|$", index.read_text("utf-8"), re.MULTILINE):
+    for purpose, links in re.findall(r"^\| (.*?) \| (.*\]\(.*) \|$", index.read_text("utf-8"), re.MULTILINE):
         menu.append({capitalised(purpose): menu_entries(links, index.parent)})
     return menu
 
@@ -56,7 +56,7 @@ def menu_entries(links: str, folder: Path) -> list[object]:
 
 def capitalised(label: str) -> str:
     """Returns a label with a capital first letter, unless it begins with a name such as libp2p."""
-    return label[0].upper() + label[1:] if label.split()[0].isalpha() else label
+    return label if label.startswith(("libp2p", "pychain")) else label[0].upper() + label[1:]
 
 
 def main() -> None:
@@ -67,8 +67,11 @@ def main() -> None:
     shutil.rmtree(BUILD, ignore_errors=True)
     pages = copy_sources(BUILD / "source")
     shutil.copy(HERE / "site.css", BUILD / "source")
+    menu = json.dumps(navigation())
+    if missing := sorted(page.name for page in ROOT.glob("docs/*.md") if f'"docs/{page.name}"' not in menu):
+        sys.exit(f"The menu lacks {', '.join(missing)}. Link each page in the table of docs/README.md.")
     settings = (HERE / "zensical.yml").read_text("utf-8")
-    (BUILD / "mkdocs.yml").write_text(f"{settings}nav: {json.dumps(navigation())}\n", "utf-8")
+    (BUILD / "mkdocs.yml").write_text(f"{settings}nav: {menu}\n", "utf-8")
     if subprocess.run([sys.executable, "-m", "zensical", "build", "--strict"], cwd=BUILD, check=False).returncode:
         sys.exit("Zensical could not build the site without a warning.")
 
