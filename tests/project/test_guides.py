@@ -41,7 +41,6 @@ RUN_HERE = {
     "docs/applications.md",
     "docs/benchmark.md",
     "docs/client.md",
-    "docs/explorer.md",
     "docs/extending.md",
     "docs/faults.md",
     "docs/http.md",
@@ -285,7 +284,6 @@ def test_index_lists_every_page() -> None:
 TYPED = {
     "README.md": ("mined 1 block",),
     "docs/benchmark.md": ("3 passed", "is ready (sha256:python"),
-    "docs/explorer.md": (),
     "docs/extending.md": ("\nidentical\n",),
     "docs/faults.md": (
         "apart: node0 node1 | node2 node3",
