@@ -52,7 +52,7 @@ _HANDSHAKE_HEADERS: Final = b"connection", b"upgrade", b"sec-websocket-key", b"s
 _NO_UPGRADE: Final = "the node needs --public-url, and its proxy must pass on the Upgrade header"
 _CAUSES: Final[dict[int, str]] = {
     HTTPStatus.UNAUTHORIZED: f"the proxy wants a login, or {_NO_UPGRADE}",
-    HTTPStatus.FORBIDDEN: "the proxy forbids it, or the node's --public-url has another host",
+    HTTPStatus.FORBIDDEN: "the proxy forbids it, or the node's --public-url is missing or has another host",
     HTTPStatus.NOT_FOUND: f"the URL is wrong or has ended, or {_NO_UPGRADE}",
     HTTPStatus.TOO_MANY_REQUESTS: "the node or its proxy limits the rate of requests",
 }

@@ -190,6 +190,7 @@ def test_silent_connection_gets_pings(run: Run[None], monkeypatch: pytest.Monkey
 ANSWERS = {
     b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi": "HTTP 200 instead of a WebSocket: the node needs --public-url",
     b"HTTP/1.1 301 Moved\r\nLocation: /a/\r\nContent-Length: 0\r\n\r\n": "HTTP 301 instead of a WebSocket: a redirect",
+    b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n": "--public-url is missing",
     b"HTTP/1.1 502 Bad Gateway\r\n\r\nends with the connection": "HTTP 502 instead of a WebSocket: the node behind",
     b"HTTP/1.1 101 OK\r\nUpgrade: websocket\r\nConnection: upgrade\r\n\r\n": "handshake is invalid",
     b"SSH-2.0-OpenSSH\r\n": "not HTTP",
