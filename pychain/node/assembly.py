@@ -138,8 +138,8 @@ class Parts:
             max_blocks_only=config.max_blocks_only,
             feelers=config.defences.feelers,
         )
-        invitation = () if joined_at is None or joined_at in config.connect else (joined_at.address,)
-        self.named_peers = NamedPeers(peers, self.slots, self._named_guests, (*invitation, *self._used_seeds()))
+        self._invitation = () if joined_at is None or joined_at in config.connect else (joined_at.address,)
+        self.named_peers = NamedPeers(peers, self.slots, self._named_guests, self._entry_points)
         self.upgrade_signalling = UpgradeSignalling(self.ledger, peers, self.roster)
         self.ping = PingManager(peers, self._entropy, random, seconds(config.ping_interval_s))
         self.clocks = PeerClocks(peers, spec.max_future_s, self.ping.ping_all)
@@ -148,6 +148,12 @@ class Parts:
     def _used_seeds(self) -> tuple[NetAddress, ...]:
         """Returns the seeds, unless the operator has configured peers to connect to."""
         return () if self._config.connect or self._config.connect_only else self._config.seeds
+
+    def _entry_points(self) -> tuple[NetAddress, ...]:
+        """Returns the invitation's address, the URL that may have replaced it, and the seeds."""
+        url = None if self.dialler is None else self.dialler.latest_url
+        moved = () if url is None or self.slots.is_manual(url) else (url,)
+        return (*self._invitation, *moved, *self._used_seeds())
 
     def _named_guests(self) -> tuple[Endpoint, ...]:
         return () if self.relays is None else self.relays.needed_guests

@@ -162,6 +162,19 @@ def test_member_remembers_a_moved_url(capsys: Capture, tmp_path: Path) -> None:
             anna.wait_until(lambda: anna.rpc("getconnectioncount") == 1)
             anna.wait_until(lambda: "cannot connect" not in anna.rpc("getblockchaininfo")["warnings"])
 
+    with Daemon(tmp_path / "anna").wait_ready() as anna:
+        failure = f"cannot connect to ws://127.0.0.1:{new['api_port']}/: "
+        anna.wait_until(lambda: failure in anna.rpc("getblockchaininfo")["warnings"])
+
+
+@pytest.mark.wide
+def test_doctor_names_the_url_if_no_peer_arrives(capsys: Capture, tmp_path: Path) -> None:
+    shell = shell_in(tmp_path / "hub", capsys)
+    shell.ok("network", "create", "club")
+    with start_hub(tmp_path / "hub", public_url=URL):
+        shell.ok("network", "invite", "anna")
+        assert f"{URL} leads to" in shell("doctor").out
+
 
 @pytest.mark.wide
 def test_link_names_what_phones_still_need(capsys: Capture, tmp_path: Path) -> None:

@@ -12,6 +12,7 @@ from pychain.cli.network.administration import may_have_members
 from pychain.cli.node_warnings import ChainHealth, read_health
 from pychain.cli.status import describe_sync
 from pychain.client import Client
+from pychain.client.endpoint import public_url_of
 from pychain.client.results import ChainInfo, Peer
 from pychain.daemon.closed import holds_network_key
 from pychain.p2p.health.clocks import clock_tolerance_s
@@ -47,7 +48,13 @@ def check_node(context: Context) -> Iterator[Finding]:
     elif _is_only_node(context):
         yield ok_finding("peers", "none, because this is the network's only node")
     elif not (context.spec.dev or chain.peer_failures):
-        yield failed_finding("peers", "none", "`pychain peers add HOST:PORT` connects one")
+        yield failed_finding("peers", "none", _remedy_for_no_peer(context))
+
+
+def _remedy_for_no_peer(context: Context) -> str:
+    if (url := public_url_of(context.datadir)) is not None:
+        return f"check that other nodes are running, and that {url} leads to this node's API port"
+    return "`pychain peers add HOST:PORT` connects one"
 
 
 def _is_only_node(context: Context) -> bool:

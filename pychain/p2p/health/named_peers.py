@@ -58,13 +58,13 @@ class NamedPeers(Manager):
         peers: Peers,
         slots: SlotManager,
         guests: Callable[[], Iterable[Endpoint]],
-        entry_points: tuple[NetAddress, ...],
+        entry_points: Callable[[], tuple[NetAddress, ...]],
     ) -> None:
         """Create the manager.
 
         guests: returns the bootstrap peers and relays that the node needs.
-        entry_points: the seeds and the invitation's address. They cause a warning only while the node has no peer,
-            because they only serve to find the first one.
+        entry_points: returns the addresses that only serve to find a first peer, such as the seeds. They cause a
+            warning only while the node has no peer.
         """
         self._peers = peers
         self._slots = slots
@@ -78,7 +78,7 @@ class NamedPeers(Manager):
         return [
             NodeWarning(WarningCode.PEER_UNREACHABLE, failure.text, PUBLIC_TEXT, is_logged=True)
             for address, failure in self._failures.items()
-            if self._is_missing(address) and not (address in self._entry_points and self._has_peer())
+            if self._is_missing(address) and not (address in self._entry_points() and self._has_peer())
         ]
 
     def failure_at(self, address: NetAddress) -> str | None:
@@ -101,7 +101,7 @@ class NamedPeers(Manager):
         self._record(address, printable(reason), _dial_remedy(address))
 
     def on_seed_resolved(self, name: str, *, has_addresses: bool) -> None:
-        for seed in [each for each in self._entry_points if each.host == name]:
+        for seed in [each for each in self._entry_points() if each.host == name]:
             if not has_addresses:
                 self._record(seed, "this seed's name has no address", "Check the name, and this machine's DNS")
             elif seed.ip is None:
@@ -140,7 +140,9 @@ class NamedPeers(Manager):
 
     def _is_wanted(self, address: NetAddress) -> bool:
         slots = self._slots
-        return slots.is_active and (slots.is_named(address) or address in self._entry_points or self._is_guest(address))
+        return slots.is_active and (
+            slots.is_named(address) or address in self._entry_points() or self._is_guest(address)
+        )
 
     def _is_missing(self, address: NetAddress) -> bool:
         return self._is_wanted(address) and not any(self._leads_to(peer, address) for peer in self._peers.all())

@@ -61,6 +61,12 @@ class MemberDialler(Manager):
         """Whether the address of any member that is not revoked is known."""
         return any(name not in self._roster.manifest.revoked for name in self._names.values())
 
+    @property
+    def latest_url(self) -> NetAddress | None:
+        """The last URL at which this node has met a member that is not revoked."""
+        revoked = self._roster.manifest.revoked
+        return next((each for each, name in reversed(self._names.items()) if each.scheme and name not in revoked), None)
+
     def _start(self, at_ns: int) -> None:
         if self._step_ns is None:
             self._step_ns = at_ns
