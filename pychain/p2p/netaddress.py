@@ -230,7 +230,7 @@ def split_peer(text: str) -> tuple[str, PeerId | None]:
     Raises `AddressError` if the text is too long, the peer id is invalid, or the URL has a login.
     """
     is_url = "://" in text and _URL.match(text) is not None
-    if is_url and "@" in text:  # This is checked first, because other errors quote the text.
+    if "://" in text and "@" in text:  # This is checked first, because other errors quote the text.
         raise AddressError("the URL of a node cannot have a user or a password")
     if len(text) > _MAX_TEXT:
         raise AddressError(f"'{text[:40]}...' is too long for an address")

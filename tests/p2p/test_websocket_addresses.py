@@ -73,3 +73,10 @@ def test_only_a_url_needs_an_invitation_of_version_2() -> None:
     for damaged in (new.replace("wss:", ""), new.replace("%43", "%0a"), new.replace("v2:", "")):
         with pytest.raises(InvitationError, match="its address"):
             find_invitation(damaged)
+
+
+@pytest.mark.parametrize("text", [" https://me:secret@h", "htps://me:secret@h"])
+def test_login_of_a_mistyped_url_is_not_quoted(text: str) -> None:
+    with pytest.raises(AddressError) as refusal:
+        NetAddress.parse_given(text)
+    assert "secret" not in str(refusal.value)
