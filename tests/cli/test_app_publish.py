@@ -318,8 +318,13 @@ def test_first_version_that_no_longer_loads_stalls_at_block_0(office: Office) ->
     data.unlink()
     node = office.start("admin", connect=[])
     assert "is stalled" in office.shell().fails(EXIT_FAILURE, "app", "table", "registry", "items")
-    node.wait_until(lambda: app_status(node)["height"] == 0)
-    assert "--height 1 --rewrite" in app_status(node)["error"]
+
+    # The height is also 0 before the stored tables are opened, so both facts must come from one answer.
+    def is_stalled_at_block_0() -> bool:
+        status = app_status(node)
+        return status["height"] == 0 and "--height 1 --rewrite" in (status["error"] or "")
+
+    node.wait_until(is_stalled_at_block_0)
 
 
 @pytest.mark.parametrize(("closed", "flags"), [(False, ()), (True, ("--prune-mb", "100"))])
