@@ -339,7 +339,8 @@ PUSHED_BYTES: Final = 1_400
 """The most transactions, and their most bytes, that are pushed instead of announced. They fit into one packet."""
 
 TRICKLE_DEV_NS: Final = seconds(0.01)
-"""The mean delay on development networks, where privacy does not matter and tests wait for each transaction."""
+PUSH_DEV_RATE: Final = Rate(tokens=1, period_ns=TRICKLE_DEV_NS, burst=10)
+"""Batches for all links on development networks, where privacy does not matter and tests wait for each transaction."""
 
 NO_TRANSACTIONS: Final = 2**64 - 1
 """The fee filter of a peer that wants no transactions at all."""

@@ -15,7 +15,8 @@ where it came from. The delay depends on the kind of link (`fast_links`):
     slow                    random, and always some seconds         one for all such links
 
 Inbound peers share their timer, so that a monitor with many connections learns no more than with one (as in Bitcoin
-Core), and no sooner by asking for a fast link.
+Core), and no sooner by asking for a fast link. A development network has no origin to hide, so all its links use the
+timer of the fast outbound links, with shorter batches.
 
 Released transactions are sent as fast as the peer's window allows (`inv_window`). On a fast link, a batch that fits
 into one packet is pushed whole, which saves the `want` and its answer.
@@ -87,13 +88,13 @@ class _Receiver:
         "window",
     )
 
-    def __init__(self, peer: Peer, window: InvWindow, delay_ns: int, bit: int, position: int) -> None:
+    def __init__(self, peer: Peer, window: InvWindow, timer: int, delay_ns: int, bit: int, position: int) -> None:
         self.peer_id = peer.peer_id
         self.window = window
         self.is_inbound = peer.inbound
         self.pushes_from_ns = NEVER
         """The time from which small batches are pushed to this peer. It is NEVER unless the link is fast."""
-        self.timer = _INBOUND if peer.inbound else peer.peer_id
+        self.timer = timer
         """The key of this peer's delay timer."""
         self.delay_ns = delay_ns
         """The mean of this peer's random delays."""
@@ -134,7 +135,7 @@ class TransferAnnouncer(Manager):
 
         pending: the mempool's own table.
         ping: pings a peer.
-        hides_origins: whether the delays are long enough to hide where a transaction came from.
+        hides_origins: whether transactions wait for random delays, which hide where they came from.
         trickle: a factor on those delays.
         """
         self._wire = wire
@@ -155,7 +156,7 @@ class TransferAnnouncer(Manager):
         """The nonces of the replays with an end mark that wait for the inbound timer, by peer id."""
         self._slow_end = 0
         """The end of the log when the slow timer was started. That timer releases nothing newer."""
-        self._push_bucket = TokenBucket(limits.PUSH_AT_ONCE_RATE, 0)
+        self._push_bucket = TokenBucket(limits.PUSH_AT_ONCE_RATE if hides_origins else limits.PUSH_DEV_RATE, 0)
         self._holders = Holders(limits.KNOWN_TXS)
         self._log = AnnouncementLog(pending)
         self._replay_bucket = TokenBucket(limits.REPLAY_RATE, 0)
@@ -171,11 +172,14 @@ class TransferAnnouncer(Manager):
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         """Start to announce to a new peer, if it relays transactions, and schedule a replay of the mempool for it."""
-        delay_ns = limits.TRICKLE_INBOUND_NS if peer.inbound else limits.TRICKLE_OUTBOUND_NS
-        delay_ns = round(delay_ns * self._trickle) if self._hides_origins else limits.TRICKLE_DEV_NS
         if peer.role.relays:
+            random_timer = _INBOUND if peer.inbound else peer.peer_id
+            timer = random_timer if self._hides_origins else _FAST_OUTBOUND
+            delay_ns = round(
+                self._trickle * (limits.TRICKLE_INBOUND_NS if peer.inbound else limits.TRICKLE_OUTBOUND_NS)
+            )
             window = InvWindow(peer, self._ping, now)
-            receiver = _Receiver(peer, window, delay_ns, self._holders.allocate_bit(), self._log.end)
+            receiver = _Receiver(peer, window, timer, delay_ns, self._holders.allocate_bit(), self._log.end)
             self._receivers[peer.peer_id] = receiver
             self._join_group(receiver)
             self.replay(peer.peer_id, now)
@@ -189,7 +193,7 @@ class TransferAnnouncer(Manager):
             self._send_ns.pop(peer.peer_id, None)
 
     def set_link(self, peer_id: int, link: Link, now: Now) -> None:
-        """Change the kind of a peer's link. On a development network all links keep their short delay."""
+        """Change the kind of a peer's link. On a development network all links keep their timer."""
         receiver = self._receivers[peer_id]
         if link is Link.FAST:
             receiver.pushes_from_ns = now.mono_ns

@@ -16,7 +16,7 @@ from pychain.p2p import limits
 from pychain.p2p.connections.buckets import Buckets
 from pychain.p2p.messages import FeeFilter, InvAck
 from pychain.p2p.transfers.announcement_log import AnnouncementLog
-from pychain.p2p.transfers.announcer import TransferAnnouncer
+from pychain.p2p.transfers.announcer import Link, TransferAnnouncer
 from pychain.p2p.transfers.recovery import hello_value
 from tests.p2p.recording import RecordingWire, digest, make_hello, make_peer, pending_with_rate
 
@@ -28,10 +28,10 @@ class AnnouncerHarness:
     sent_invs: the time, the peer id and the message of each `inv`.
     """
 
-    def __init__(self, peers=1, *, inbound=False, old=False, trickle=1):
+    def __init__(self, peers=1, *, inbound=False, old=False, **options):
         self.wire, self.pool, self.pinged, self.now = RecordingWire(), {}, [], Now(0, 0)
         self.announcer = TransferAnnouncer(
-            self.wire, Random(1), self.pool, lambda peer_id, now: self.pinged.append(peer_id), trickle=trickle
+            self.wire, Random(1), self.pool, lambda peer_id, now: self.pinged.append(peer_id), **options
         )
         self.acking, self.totals, self.sent_invs = set(), Counter(), []
         for peer_id in range(1, peers + 1):
@@ -127,6 +127,31 @@ def test_inbound_peers_share_one_delay_with_the_documented_mean():
         waits.append((at_ns - began_ns) / NS)
     assert len(harness.sent_invs) == 3000
     assert abs(sum(waits) / 1000 - 0.5) < 0.19 * 0.5
+
+
+@pytest.mark.parametrize("inbound", [False, True])
+@pytest.mark.parametrize("link", [None, Link.FAST, Link.SLOW])
+def test_occasional_transaction_leaves_at_once_on_a_development_network(inbound, link):
+    harness = AnnouncerHarness(inbound=inbound, hides_origins=False)
+    if link is not None:
+        harness.announcer.set_link(1, link, harness.now)
+    for number in range(30):
+        harness.add([number])
+        assert harness.announcer.deadline() == harness.now.mono_ns
+        harness.announcer.poll(harness.now)
+        assert len(harness.wire.pop_sent()) == 1
+        harness.wait(0.1)
+
+
+def test_steady_stream_is_gathered_on_a_development_network():
+    harness, txids = AnnouncerHarness(hides_origins=False), []
+    for number in range(200):
+        txids += harness.add([number])
+        harness.wait(0.001)
+    harness.wait(0.01)
+    assert harness.announced_to(1) == txids
+    burst, batches_in_200_ms = 10, 20
+    assert len(harness.sent_invs) == burst + batches_in_200_ms
 
 
 def test_many_inbound_peers_are_served_over_several_turns():
