@@ -11,7 +11,8 @@ import pytest
 from tests.integration.explorer.browser import Browser
 from tests.integration.explorer.client_page import script_errors
 from tests.integration.explorer.phone import LARGE_PHONE, send_form
-from tests.support.machines import STEP, Machine
+from tests.support.guide import commands_by_hand
+from tests.support.machines import Machine
 from tests.support.nat import internet
 
 PAGE = Path(__file__).parents[2] / "docs" / "browser.md"
@@ -36,10 +37,9 @@ def test_page_leads_from_a_class_list_to_answers_by_name(tmp_path: Path, monkeyp
     Path("lunch.py").write_text(re.findall(r"```python\n(.*?)```", text, re.DOTALL)[0])
     Path("class.csv").write_text('name\n"Müller, Jörg"\nAnna Lee\n', "utf-8")
     Path("dishes.csv").write_text("Dish\nrice\n", "utf-8")
-    lines = [line for _, commands, _ in STEP.findall(text) for line in commands.splitlines()]
     with internet() as lan, ExitStack() as stack:
         admin = Machine(lan.public(), tmp_path / "admin", stack)
-        for line in lines:
+        for line in commands_by_hand(PAGE):
             if line.startswith("pychain app table"):
                 lan.public().call(answer, re.findall(r'href="(.*?)"', Path("cards.html").read_text("utf-8"))[0])
             if line.endswith("ADDRESS"):

@@ -28,6 +28,7 @@ from pychain.p2p.limits import MAX_BLOCKS_ONLY, MAX_INBOUND, MAX_MANUAL, MAX_OUT
 from tests.support.concurrency import run_concurrently, selected_values
 from tests.support.examples import cases
 from tests.support.guide import Guide, blocks_by_hand, commands_by_hand, shell_blocks
+from tests.support.output import read_blocks
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -272,6 +273,26 @@ def test_no_block_of_commands_is_overlooked(name: str, tmp_path: Path) -> None:
     """No test would run a shell block of an unknown kind."""
     page = ROOT / name
     assert Guide(page, tmp_path).blocks + blocks_by_hand(page) == shell_blocks(page)
+
+
+def find_comments(commands: str) -> list[str]:
+    """Returns the comments of a shell block. A `#` in quotes, in a word or in a here-document starts none."""
+    typed = re.sub(r"""(?ms)<<-? *['"]?(\w+)['"]?([^\n]*\n).*?^\1$""", r"\2", commands)
+    return list(filter(None, re.findall(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|((?<![^\s;])#.*)""", typed)))
+
+
+def test_shell_blocks_have_no_comments() -> None:
+    """zsh is the shell of a Mac, and at its prompt `#` starts no comment. Put the remark into the text."""
+    assert find_comments("a '# b' c#d  # it's\ncat <<END\n# e\nEND\n# f\n") == ["# it's", "# f"]
+
+    found = [
+        f"{name}: {comment}"
+        for name, page in pages().items()
+        for block in read_blocks(page.read_text("utf-8"))
+        if block.kind.partition(" ")[0] == "sh"
+        for comment in find_comments(block.text)
+    ]
+    assert found == []
 
 
 def test_index_lists_every_page() -> None:

@@ -47,12 +47,7 @@ _DOCUMENTED_PEER, _DOCUMENTED_API = "127.0.0.1:33700", "http://127.0.0.1:33701"
 
 def commands_by_hand(page: Path) -> list[str]:
     """Returns the commands of a page that `Guide` does not run."""
-    return [
-        line
-        for block in _BY_HAND.findall(page.read_text("utf-8"))
-        for line in block.splitlines()
-        if not line.startswith("#")
-    ]
+    return [line for block in _BY_HAND.findall(page.read_text("utf-8")) for line in block.splitlines()]
 
 
 def blocks_by_hand(page: Path) -> int:

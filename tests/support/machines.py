@@ -1,4 +1,4 @@
-"""Users' machines in network namespaces, for the pages whose examples begin with a line such as `# Anna`."""
+"""Users' machines in network namespaces, for the pages whose examples follow a line such as `**Anna**`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pathlib import Path
 from tests.daemon.process import DaemonProcess
 from tests.support.nat import NatHost
 
-STEP = re.compile(r"```sh by-hand\n# (\w+)\n(.*?)```\n(?:\n```text\n(.*?)```)?", re.DOTALL)
+STEP = re.compile(r"\*\*(\w+)\*\*\n```sh by-hand\n(.*?)```\n(?:\n```text\n(.*?)```)?", re.DOTALL)
 """Matches a block's user, its commands, and the output that the page shows."""
 TIMEOUT_S = 120
 
