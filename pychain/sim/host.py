@@ -529,7 +529,8 @@ class Host:
     def _commit(self, effect: Commit) -> None:
         """Begin writing a batch, and schedule its completion. A crash in between loses or tears the batch."""
         self.store.start(effect.batch)
-        self.later(self.disk.takes_ns(self.disk.commit_ns), lambda: self._finish_commit(effect.job))
+        duration_ns = self.disk.takes_ns(self.disk.commit_ns) + self._world._stall_ns("disk", self.name)
+        self.later(duration_ns, lambda: self._finish_commit(effect.job))
 
     def _finish_commit(self, job: int) -> None:
         """Make the pending batch durable, and feed the node `CommitDone` or `CommitFailed`."""
@@ -560,6 +561,7 @@ class Host:
     def _verify(self, cost_ns: int, done: Callable[[], None]) -> None:
         """Call `done` when a job of `cost_ns` CPU time has finished, including its wait for a free core."""
         now_ns = self._world.heap.now_ns
+        cost_ns += self._world._stall_ns("verify", self.name)
         self.later(cost_ns if self.processor is None else self.processor.queue_job(now_ns, cost_ns), done)
 
     def _read_blocks(self, effect: ReadBlocks) -> None:

@@ -188,6 +188,8 @@ class World:
         """A hook that `add` calls with each new host, for example to set its clock offset."""
         self.on_node_created: Callable[[Host], None] = lambda host: None
         """A hook that is called at each start of a host, before its new node gets the first input."""
+        self._stall_ns: Callable[[str, str], int] = lambda job, name: 0
+        """The test kit's hook for the extra time that a job, "disk" or "verify", takes on the host with this name."""
         self.keeps_alive = True
         """Whether hosts added from now on ping idle peers. Without pings they do not detect a dead connection."""
         self.bulk: BlockPadding | None = None
