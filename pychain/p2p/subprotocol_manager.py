@@ -27,6 +27,7 @@ from pychain.base.errors import ConfigError
 from pychain.base.rate import TokenBucket
 from pychain.base.time import NS, Now
 from pychain.base.warnings import HIDDEN, NodeWarning, WarningCode
+from pychain.ledger.events import Notice
 from pychain.ledger.jobs import Refused
 from pychain.p2p import limits
 from pychain.p2p.connections.peer import Peer, name_peer
@@ -38,6 +39,8 @@ from pychain.p2p.subprotocol import Subprotocol, check_subprotocols, is_async, r
 
 HELLO_NAME: Final = "subprotocols"
 _MAX_ERROR_TEXT: Final = 500
+_MAX_FRAMES: Final = 20
+"""The log shows this many of the innermost calls that led to an exception."""
 
 
 class SubprotocolManager(Manager):
@@ -190,7 +193,10 @@ class Session:
         except KeyboardInterrupt:
             raise
         except BaseException as error:
-            self._warn(*self._describe(error))
+            place, line = self._describe(error)
+            if place not in self.warnings:
+                self._log_calls(error)
+            self._warn(place, line)
             # If the user keeps an exception and raises it again, its traceback would grow each time.
             error.__traceback__ = None
 
@@ -234,6 +240,13 @@ class Session:
         if cause not in self.warnings:
             self.warnings[cause] = NodeWarning(WarningCode.SUBPROTOCOL, line, f"subprotocol {self._name}: {HIDDEN}")
             self._manager.outbox.check_warnings()
+
+    def _log_calls(self, error: BaseException) -> None:
+        """Log the calls that led to an exception, on one line. `testing/failures.py` makes a traceback of it."""
+        frames = [(frame.f_code, line) for frame, line in walk_tb(error.__traceback__)][1:][-_MAX_FRAMES:]
+        calls = "".join([f", in {code.co_name} at {code.co_filename}:{line}" for code, line in frames])
+        text = f"exception in subprotocol {self._name}{calls}: {type(error).__name__}: {_text_of(error)}"
+        self._manager.outbox.publish(Notice("error", text.removesuffix(": ")))
 
     def _describe(self, error: BaseException) -> tuple[str, str]:
         """Returns the place of an exception as `FILE:LINE: `, and one line that describes it.
