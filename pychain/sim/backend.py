@@ -25,6 +25,8 @@ T = TypeVar("T")
 
 THREAD_WORK_NS = 1_000_000
 """The simulated duration of any work that a daemon would run in a thread."""
+PAUSE_POLL_S = 0.01
+"""The virtual time between two checks of whether a paused host has resumed."""
 MS = 1_000_000
 """Nanoseconds in a millisecond."""
 
@@ -194,6 +196,15 @@ class HostBackend:
 
         self._timers.later(span_ns, end)
         return done
+
+    @property
+    def is_paused(self) -> bool:
+        return self._host.is_paused and not self._ended
+
+    async def until_resumed(self) -> None:
+        """Wait until the host is not paused."""
+        while self.is_paused:
+            await self._timers.sleep(PAUSE_POLL_S)
 
     def signal(self) -> Signal:
         return Signal(self._timers)

@@ -46,20 +46,22 @@ class Server:
     def serve(self, request: Request, shape: Callable[[Response], T]) -> tuple[Future[T], Callable[[], None]]:
         """Serve a request. Returns a future of `shape(response)`, and a function that cancels the request.
 
-        The future is already done if the handler did not have to wait.
+        The future is already done if the handler did not have to wait. A paused host answers when it resumes.
 
         shape: converts the HTTP response into the result that the caller wants.
         """
         outcome = self._begin(request)
-        if isinstance(outcome, Awaitable):
-            task = self.backend.run(self._finish(outcome, request, shape))
+        if isinstance(outcome, Awaitable) or self.backend.is_paused:
+            task = self.backend.run(self._finish(outcome, shape))
             return task.ended, task.cancel
         answer: Future[T] = Future()
         answer.resolve(shape(self._count_response(outcome)))
         return answer, lambda: None
 
-    async def _finish(self, outcome: Awaitable[Outcome], request: Request, shape: Callable[[Response], T]) -> T:
-        return shape(self._count_response(await outcome))
+    async def _finish(self, outcome: Outcome | Awaitable[Outcome], shape: Callable[[Response], T]) -> T:
+        response = await outcome if isinstance(outcome, Awaitable) else outcome
+        await self.backend.until_resumed()
+        return shape(self._count_response(response))
 
     def listen(self, request: Request, sink: Sink) -> Response | None:
         """Open an event stream and connect it to `sink`.

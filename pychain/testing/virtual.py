@@ -237,6 +237,7 @@ class VirtualNetwork(Runtime):
 
         Errors are converted to those that real nodes raise.
         """
+        self.check_awake(node)
         api = self._hosts[node].api
 
         def ask() -> Any:
@@ -258,6 +259,7 @@ class VirtualNetwork(Runtime):
         host = self._hosts[node]
         if not isinstance(host, DrivenHost):
             return [*self.call(node, "generatetoaddress", [1, address], CALL_TIMEOUT_S)]
+        self.check_awake(node)
         found = self._lock.run(host.find_block)
         return [] if found is None else [hash_hex(found.hash)]
 

@@ -21,6 +21,7 @@ from pychain.api.http.router import Router
 from pychain.api.http.server import HttpServer
 from pychain.api.jsonrpc import OPERATOR
 from pychain.sim.api import HostDownError, Pending
+from pychain.sim.backend import PAUSE_POLL_S
 from pychain.sim.host import Host
 from pychain.sim.server import Server
 from pychain.testing.sim_server.world_lock import WorldLock
@@ -69,6 +70,11 @@ class HostSite:
         if self._server is not None:
             await self._server.close()
 
+    async def _until_resumed(self) -> None:
+        """Hold a request back while the node is paused, as the socket of a stopped process does."""
+        while self._host.is_running and self._host.is_paused:  # noqa: ASYNC110 - another thread resumes it
+            await asyncio.sleep(PAUSE_POLL_S)
+
     async def _serve(self, request: Request) -> Outcome:
         """Forward an HTTP request to the simulated node and return its response, or status 503 if the node is down."""
         loop = asyncio.get_running_loop()
@@ -79,6 +85,7 @@ class HostSite:
 
         waits = _rpc_method(request) in LONG_POLLS
         request.caller.set_waiting(waits)
+        await self._until_resumed()
         try:
             # Use a worker thread, because waiting for the lock and running the simulation would block the event loop.
             pending = await asyncio.to_thread(self._lock.serve, self._host, request, answered, waits=waits)
@@ -95,6 +102,7 @@ class HostSite:
     async def _listen(self, request: Request) -> Outcome:
         """Open the node's event stream for a real connection. Returns status 503 if the node is down."""
         request.headers[OPERATOR] = b"1"  # injected API faults do not apply to streams here
+        await self._until_resumed()
         try:
             server, outcome = await asyncio.to_thread(self._lock.run, lambda: self._host.api.stream(request))
         except HostDownError as error:

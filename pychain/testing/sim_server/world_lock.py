@@ -51,7 +51,7 @@ class WorldLock:
         def begin() -> Pending[Response]:
             pending = host.api.forward(request)
             self._callbacks[pending] = answered
-            if not waits:
+            if not waits and not host.is_paused:
                 host.api.run_for(lambda: pending.done, ANSWER_S)
             return pending
 
