@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import ast
 import builtins
-import codecs
 import hashlib
 import io
 import os
@@ -59,9 +58,6 @@ def load_application(file: AppFile, hrp: str, *, log: Callable[[str], None] | No
     hrp: the address prefix of the network.
     log: receives each line that the code prints. Without it, the code prints to standard output.
     """
-    # Windows PowerShell writes UTF-16 by default, and Python's own message for it only mentions null bytes.
-    if file.content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        raise ConfigError(f"{file.path}:1: the file is encoded as UTF-16; save it as UTF-8")
     settings = FileSettings()
     with settings.applied(keeps_changes=True):
         tree = parse_source(file.path, file.content)

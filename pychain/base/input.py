@@ -30,10 +30,14 @@ _SNIFF_BYTES = 1024
 """How many leading bytes are examined to distinguish text from binary data."""
 
 
+def is_utf16(data: bytes) -> bool:
+    """Returns True if a text file is in UTF-16. Without a byte order mark, each ASCII character has a zero byte."""
+    return data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) or data[:4].count(0) == 2
+
+
 def decode_utf8(data: bytes) -> str:
     """Decode a file's bytes as UTF-8, without a byte order mark. Raises DecodeError with advice for anything else."""
-    # UTF-16 without a byte order mark shows itself by one zero byte for each ASCII character.
-    if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) or data[:4].count(0) == 2:
+    if is_utf16(data):
         raise DecodeError("this is UTF-16 text: save it as UTF-8")
     try:
         return data.removeprefix(BOM_UTF8).decode("utf-8")

@@ -3,8 +3,8 @@
     plugins = load_plugins(["./rules.py"], RETARGET_RULES, FORK_CHOICE_RULES)
     rulebook = Rulebook(spec, plugins)
 
-A file is executed once per process, as a module, and may import installed packages. Any mistake in it raises
-`ConfigError` with a message of one line that begins with the file and line number.
+A file is executed once per process, as a module, and may import installed packages and the modules beside it. Any
+mistake in it raises `ConfigError` with a message of one line that begins with the file and line number.
 """
 
 from pychain.system.plugins.files import Source

@@ -15,12 +15,13 @@ from types import ModuleType
 from typing import Any, NamedTuple
 
 from pychain.base.errors import ConfigError, ImpureError
+from pychain.base.input import is_utf16
+from pychain.system.plugins.neighbours import Neighbours, module_name
 from pychain.system.plugins.purity import builtins_of_plugins
 from pychain.system.reading import expand_home, read_bytes
 
 MAX_SOURCE_BYTES = 1_000_000
 """A larger file is refused before it is parsed."""
-_MODULE_PREFIX = "pychain_plugin_"
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +58,7 @@ def read_source(path: str, limit: int) -> Source:
 
 
 def read_file(path: str, given: Source | None = None) -> UserFile:
-    """Execute a plug-in file as a module, unless this process has already executed the same path and contents.
+    """Execute a plug-in file as a module, unless this process or `Copy` has executed the same path and contents.
 
     given: the source to use in place of reading the file.
 
@@ -67,13 +68,17 @@ def read_file(path: str, given: Source | None = None) -> UserFile:
     digest = hashlib.sha256(source).hexdigest()
     tree = parse_source(path, source)
     # The module's name depends on the path and the contents, so an edited file is executed again as a new module.
-    name = _MODULE_PREFIX + hashlib.sha256(os.fsencode(absolute_path) + source).hexdigest()[:16]
-    module = sys.modules.get(name) or execute_module(name, path, tree, builtins_of_plugins())
+    name = module_name(os.fsencode(absolute_path) + source)
+    names = builtins_of_plugins(importer=Neighbours(absolute_path).import_module)
+    module = sys.modules.get(name) or execute_module(name, path, tree, names)
     return UserFile(path, digest, module, dict(_defined_names(tree.body)), source.count(b"\n") + 1)
 
 
 def parse_source(path: str, source: bytes) -> ast.Module:
     """Returns the syntax tree of a file's contents. Raises ConfigError, with the file and line, for a syntax error."""
+    # Windows PowerShell writes UTF-16 by default, and Python's own message for it only mentions null bytes.
+    if is_utf16(source):
+        raise ConfigError(f"{path}:1: the file is encoded as UTF-16; save it as UTF-8")
     with _report_syntax_errors(path):
         return ast.parse(source, path)
 

@@ -86,7 +86,11 @@ def _load_reference(reference: str, registries: Iterable[Registry[Any]], given: 
     values = {id(value): each for each, value in reversed(named.items())}  # an object with two names keeps the first
     plugins = []
     for each in reversed(values.values()):
-        plugins += [_make_plugin(file, each, registry) for registry in registries if registry.holds(named[each])]
+        try:
+            plugins += [_make_plugin(file, each, registry) for registry in registries if registry.holds(named[each])]
+        except ConfigError:
+            if not _is_unnamed_base(named[each], named.values()):
+                raise
     if not plugins and name:
         raise ConfigError(f"{path}:{file.lines.get(name, file.end)}: '{name}' is not a {kinds}")
     if not plugins:
@@ -96,6 +100,13 @@ def _load_reference(reference: str, registries: Iterable[Registry[Any]], given: 
 
 def _is_python_file(path: str) -> bool:
     return path.lower().endswith(_ENDING)
+
+
+def _is_unnamed_base(value: object, definitions: Iterable[object]) -> bool:
+    """Returns True for a class without a `name` that has a subclass or an instance among a file's definitions."""
+    if not isinstance(value, type) or getattr(value, "name", None):
+        return False
+    return any(isinstance(each, value) or value in getattr(each, "__bases__", ()) for each in definitions)
 
 
 def _make_plugin(file: UserFile, attribute: str, registry: Registry[Any]) -> Plugin:

@@ -63,19 +63,21 @@ _TIME_ARGUMENT = {"asctime": 0, "ctime": 0, "gmtime": 0, "localtime": 0, "strfti
 """These functions of `time` read the clock unless they get an argument at this position."""
 
 
-def builtins_of_plugins(guards: Guards = _PLUGIN_GUARDS) -> dict[str, Any]:
-    """Returns the builtins for a plug-in module, with an `__import__` that blocks non-deterministic functions."""
-    return {**vars(builtins), "__import__": partial(_import, guards)}
+def builtins_of_plugins(
+    guards: Guards = _PLUGIN_GUARDS, importer: Callable[..., ModuleType] = builtins.__import__
+) -> dict[str, Any]:
+    """Returns the builtins for a plug-in module, whose `__import__` blocks non-deterministic functions.
 
+    importer: finds the modules, with the arguments of `__import__`.
+    """
 
-def _import(
-    guards: Guards, name: str, globals: Any = None, locals: Any = None, fromlist: Any = (), level: int = 0
-) -> ModuleType:
-    """Import like `__import__`, but return a restricted copy of a module that has non-deterministic functions."""
-    module: ModuleType = builtins.__import__(name, globals, locals, fromlist, level)
-    # `import a.b` returns the package `a`, but `from a.b import c` needs the module `a.b`.
-    found = sys.modules.get(name) if fromlist else module
-    return module if found is None or found.__name__ not in _PURE else _PURE[found.__name__](guards)
+    def import_pure(name: str, globals: Any = None, locals: Any = None, fromlist: Any = (), level: int = 0) -> Any:
+        module = importer(name, globals, locals, fromlist, level)
+        # `import a.b` returns the package `a`, but `from a.b import c` needs the module `a.b`.
+        found = sys.modules.get(name) if fromlist else module
+        return module if found is None or found.__name__ not in _PURE else _PURE[found.__name__](guards)
+
+    return {**vars(builtins), "__import__": import_pure}
 
 
 def _blocked_function(what: str, why: str) -> Callable[..., NoReturn]:
