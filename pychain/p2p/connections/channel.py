@@ -8,13 +8,16 @@ and `Channel.handshake_limit`.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol, cast
+from typing import TYPE_CHECKING, Protocol, cast
 
 from pychain.base.entropy import Entropy
 from pychain.base.errors import DecodeError
 from pychain.libp2p.keys import PeerId
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.limits import MAX_CHANNEL_HANDSHAKE
+
+if TYPE_CHECKING:
+    from pychain.p2p.connections.libp2p_channel import Libp2pChannel
 
 
 class ChannelError(DecodeError):
@@ -64,8 +67,12 @@ class Channel(Protocol):
         """The number of sealed bytes that flow control holds back until the remote side can accept them."""
         ...
 
+    def mark_as_callback(self) -> None:
+        """Record, before `on_opened`, that this node has dialled because the remote side could not dial it."""
+        ...
+
     def on_opened(self, remote: Endpoint) -> None:
-        """Notify the channel that the connection to `remote` is open. This is called before any other method."""
+        """Notify the channel that the connection to `remote` is open. This is called before it gets any bytes."""
         ...
 
     def receive(self, data: bytes) -> bytes:
@@ -102,6 +109,10 @@ class Channel(Protocol):
         """Returns and resets the count of control messages that the remote side has sent, for rate limiting."""
         ...
 
+    def as_multiplexed(self) -> Libp2pChannel | None:
+        """Returns this channel if it carries other protocols besides frames, or else None."""
+        ...
+
 
 class ChannelBase:
     """Defaults for a channel that carries only frames."""
@@ -122,6 +133,9 @@ class ChannelBase:
     def held(self) -> int:
         return 0
 
+    def mark_as_callback(self) -> None:
+        return
+
     def on_opened(self, remote: Endpoint) -> None:
         return
 
@@ -134,6 +148,9 @@ class ChannelBase:
 
     def pop_overhead(self) -> int:
         return 0
+
+    def as_multiplexed(self) -> Libp2pChannel | None:
+        return None
 
 
 ChannelFactory = Callable[[bool, Entropy], Channel]
