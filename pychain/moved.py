@@ -92,6 +92,7 @@ MOVED = MappingProxyType(
         "daemon.http": "api.http",
         "daemon.hub": "api.hub",
         "daemon.keystore": "wallet.keystore",
+        "daemon.libp2p": "daemon.optional.libp2p",
         "daemon.listeners": "daemon.net.listeners",
         "daemon.live": "daemon.reporting.live",
         "daemon.log": "daemon.reporting.log",

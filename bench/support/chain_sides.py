@@ -19,9 +19,9 @@ SPARE_TRANSFERS = 8
 """The number of transfers of each account that are prepared for `sendrawtransaction`. No side needs them all."""
 
 _DIAL_WITH_LIBP2P = """
+from pychain.p2p.connections import secure_channel
+secure_channel.channels = lambda identity, *, libp2p=None, **others: libp2p
 from pychain.cli.main import main
-from pychain.daemon import daemon
-daemon.channels = lambda identity, *, libp2p, **others: libp2p
 main()
 """
 

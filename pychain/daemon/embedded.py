@@ -23,8 +23,9 @@ from pychain.client.connection import Connection, Response
 from pychain.client.endpoint import Endpoint, endpoint_of
 from pychain.client.errors import UnreachableError
 from pychain.daemon.closed import is_closed
-from pychain.daemon.daemon import Controls, describe_failure, require_core, running_daemon
+from pychain.daemon.daemon import Controls, running_daemon
 from pychain.daemon.datadir import DataDirectory, DirectoryInUseError
+from pychain.daemon.failures import describe_failure, require_core
 from pychain.daemon.settings import Settings, check_keyword_names, from_keywords, load_settings
 from pychain.daemon.stopping import CleanupStack, finish_despite_cancel
 from pychain.daemon.web.server import check_web_files

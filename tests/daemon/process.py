@@ -33,7 +33,7 @@ A block may be two hours ahead of the clock, which leaves room for 40,000 blocks
 _PROGRAM = """
 import json, sys
 {prelude}
-from pychain.daemon.daemon import run
+from pychain.daemon.process import run
 from pychain.daemon.settings import load_settings
 fault = run(load_settings(json.loads(sys.argv[1])))
 sys.exit(fault and "pychain: " + fault)

@@ -9,8 +9,9 @@ from pathlib import Path
 import ifaddr
 import pytest
 
-from pychain.daemon.discovery import mdns, service
+from pychain.daemon.discovery import mdns
 from pychain.daemon.discovery.mdns import SERVICE, LocalPeers, local_ipv4_hosts
+from pychain.daemon.optional import mdns as service
 from pychain.libp2p.keys import PeerId
 from pychain.p2p.netaddress import NetAddress
 from tests.conftest import Run
@@ -83,7 +84,7 @@ def test_mdns_follows_the_machines_addresses(
 
     async def scenario() -> None:
         async with AsyncExitStack() as stack:
-            await service.find_local_peers([NetAddress("0.0.0.0", 30700)], PeerId(bytes(32)), print, stack)
+            service.find_local_peers([NetAddress("0.0.0.0", 30700)], PeerId(bytes(32)), print, stack)
             await asyncio.sleep(0)
             machine[:] = ["192.0.2.7"]
             expected = ["close ", "close 192.0.2.7", "close 192.0.2.7", "start 192.0.2.7"]

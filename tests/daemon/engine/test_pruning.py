@@ -100,10 +100,10 @@ def test_file_left_by_a_crash_is_removed_by_the_next_pruning(store: LmdbStore, t
 
 
 SMALL_DISK_LIMITS = """
-from pychain.daemon import daemon
+from pychain.daemon import runtime
 from pychain.daemon.engine import engine
 engine.MIN_ROLL_BYTES = 4_000
-daemon.disk_limits = lambda options: engine.DiskLimits(64 << 20, 20_000)
+runtime.disk_limits = lambda options: engine.DiskLimits(64 << 20, 20_000)
 """
 """A prelude with disk limits that a few hundred empty blocks exceed."""
 

@@ -1,0 +1,32 @@
+"""The errors that keep a daemon from starting or that end it, and their messages."""
+
+from __future__ import annotations
+
+from pychain import native
+from pychain.base.errors import MISSING_CORE_REMEDY, ConfigError, PychainError, format_os_error
+from pychain.daemon.settings import Settings
+
+_NO_THREAD = "can't start new thread"
+"""The message of Python's RuntimeError when the system's thread limit is reached."""
+
+
+class SetupError(ConfigError):
+    """A service cannot run. Like an invalid setting, this is raised rather than logged."""
+
+
+def require_core(settings: Settings) -> None:
+    """Raises ConfigError if the C core is missing, unless this is a development network or `allow_slow` is set."""
+    if native.fallback_reason is None or settings.spec.dev or settings.options.allow_slow:
+        return
+    raise ConfigError(f"{native.fallback_reason}: {MISSING_CORE_REMEDY}; or run anyway with --allow-slow")
+
+
+def describe_failure(error: Exception) -> str | None:
+    """Returns the message for an error that has ended a daemon, or None if it is a bug, which keeps its traceback."""
+    if isinstance(error, PychainError):
+        return str(error)
+    if isinstance(error, OSError):
+        return format_os_error(error)
+    if isinstance(error, MemoryError) or (isinstance(error, RuntimeError) and str(error) == _NO_THREAD):
+        return "out of memory or threads: raise the limits of this process (see `ulimit -a`)"
+    return None

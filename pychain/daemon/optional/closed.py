@@ -1,0 +1,42 @@
+"""Makes the node a member of a closed network, and stores each new manifest."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from pychain.base.warnings import NodeWarning
+from pychain.daemon.closed.files import manifest_file, read_invited, write_files
+from pychain.daemon.closed_start import load_membership, record_catch_up, start_warnings
+from pychain.daemon.service import Service
+from pychain.libp2p.identity import Identity
+from pychain.node.config import NodeConfig
+from pychain.node.effects import Effect, SaveManifest
+from pychain.p2p.connections.secure_channel import channels
+from pychain.p2p.netaddress import NetAddress
+
+if TYPE_CHECKING:
+    from pychain.daemon.daemon import Daemon
+
+
+class ClosedNetworkService(Service):
+    """Reads the node's membership from its data directory, and writes the changes back."""
+
+    def start_warnings(self) -> list[NodeWarning]:
+        return start_warnings(self.settings)
+
+    def configure(self, config: NodeConfig, identity: Identity, bound: tuple[NetAddress, ...]) -> NodeConfig:
+        membership = load_membership(self.settings, identity.public_key.data)
+        return replace(config, membership=membership, channel=channels(identity))  # never in plaintext
+
+    async def load(self, daemon: Daemon) -> None:
+        datadir = self.settings.datadir
+        record_catch_up(datadir, daemon.runtime.events)
+        daemon.runtime.backend.process.invited = lambda: read_invited(datadir)  # `invite` may add names at any time
+
+    def execute(self, effect: Effect) -> bool:
+        """Store a new manifest. If that fails the node stops, or a restart would undo a revocation."""
+        if not isinstance(effect, SaveManifest):
+            return False
+        write_files(self.settings.datadir, manifest_file(effect.manifest))
+        return True
