@@ -13,7 +13,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from pychain.client.connection import Response
-from pychain.client.errors import INTERNAL_ERROR, ClientError, RefusedError, UnknownFormError
+from pychain.client.errors import INTERNAL_ERROR, ClientError, RefusedError, UnknownFormError, WrongTypeError
 
 MAX_ERROR_CHARACTERS = 300
 """How much of a response that is not JSON-RPC is quoted in the error message."""
@@ -84,7 +84,22 @@ _ANSWERS = msgspec.json.Decoder(_Answer | list[_Answer])
 def encode_calls(calls: Sequence[Call]) -> bytes:
     """Returns the body of a request. A call's id is its position, and a single call is not sent as a batch."""
     requests = [_Request(number, call.method, call.params) for number, call in enumerate(calls)]
-    return msgspec.json.encode(requests[0] if len(requests) == 1 else requests)
+    try:
+        return msgspec.json.encode(requests[0] if len(requests) == 1 else requests)
+    except TypeError:
+        for call in calls:
+            _check_parameters(call)
+        raise
+
+
+def _check_parameters(call: Call) -> None:
+    """Raises WrongTypeError for the first parameter of a call that has no JSON form."""
+    for name, value in call.params.items() if isinstance(call.params, dict) else enumerate(call.params, 1):
+        try:
+            msgspec.json.encode(value)
+        except TypeError as error:
+            problem = f"parameter {name!r} of {call.method} cannot be sent as JSON ({error})"
+            raise WrongTypeError(f"{problem}; pass text, numbers, lists, dicts, keys or wallets") from None
 
 
 def decode_answers(response: Response, count: int) -> list[msgspec.Raw | RefusedError]:

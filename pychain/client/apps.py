@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import operator
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Literal, SupportsIndex
 
 import msgspec
@@ -21,6 +21,7 @@ from pychain.apps.values import MAX_RESULT_DEPTH, MismatchError, Schema, dump_un
 from pychain.chain.address import encode_address
 from pychain.chain.signing import Signer
 from pychain.client.answers import Call
+from pychain.client.arguments import check_type
 from pychain.client.confirmations import locate, wait_for_confirmations
 from pychain.client.errors import (
     INVALID_PARAMETER,
@@ -32,6 +33,7 @@ from pychain.client.errors import (
     InvalidPaymentError,
     NoReceiptError,
     RefusedError,
+    WrongTypeError,
 )
 from pychain.client.orders import Order, Sender, check_key, is_automatic_key, new_automatic_key
 from pychain.client.payments import DryRun, Habits, Payer
@@ -103,20 +105,21 @@ class AsyncAppClient:
 
     async def send(self, signer: Signer, action: str, /, **arguments: object) -> str:
         """Send a call after a dry run, and return its txid."""
-        deadline = self._payer.start(WAIT_S)
+        sender, deadline = Sender.of(signer), self._payer.start(WAIT_S)
         key = await self._pop_key(deadline, action, arguments)
         memo = b""
         try:
+            arguments = await self._payer.with_addresses(_to_builtins(arguments), deadline)
             memo = self._encode(action, arguments)
             address = encode_address((await self._payer.identity(deadline)).hrp, signer.public_key)
-            test = Call("testappcall", [self.name, address, action, dump_untyped(_to_builtins(arguments))])
+            test = Call("testappcall", [self.name, address, action, dump_untyped(arguments)])
             dry_run = DryRun(test, _check_dry_run) if self._dry_run else None
-            [txid] = await self._payer.send(Sender.of(signer), [Order(address, 0, memo, key=key)], deadline, dry_run)
+            [txid] = await self._payer.send(sender, [Order(address, 0, memo, key=key)], deadline, dry_run)
         except ClientError as error:
             error.idempotency_key = error.idempotency_key or key or new_automatic_key()
             # A repeated call has room for one argument of this name, so the error's key includes the action's value.
             if memo and _KEY_ARGUMENT in arguments:
-                value = dump_untyped(_to_builtins(arguments[_KEY_ARGUMENT]))
+                value = dump_untyped(arguments[_KEY_ARGUMENT])
                 error.idempotency_key += f":{msgspec.json.encode(value).decode()}"
             self._actions = {}  # a new version of the application may have other parameters
             raise
@@ -153,13 +156,20 @@ class AsyncAppClient:
         self, signer: Signer, calls: Sequence[tuple[str, Mapping[str, object]]], *, timeout_s: float = WAIT_S
     ) -> list[str]:
         """Send calls in order, in batches and without dry runs, and return their txids."""
-        deadline = self._payer.start(timeout_s)
-        memos = [self._encode(action, arguments) for action, arguments in calls]
+        sender, deadline = Sender.of(signer), self._payer.start(timeout_s)
+        check_type("calls", calls, Iterable, "a list of pairs")
+        memos = []
+        for call in calls:
+            try:
+                action, arguments = call
+            except (TypeError, ValueError):
+                raise WrongTypeError(f"`calls[{len(memos)}]` must be a pair of an action and its arguments") from None
+            memos.append(self._encode(action, await self._payer.with_addresses(_to_builtins(arguments), deadline)))
         if self._dry_run and (actions := await self._find_actions(deadline)):
             self._check_types(memos, actions)
         address = encode_address((await self._payer.identity(deadline)).hrp, signer.public_key)
         deadline.restart()
-        return await self._payer.send(Sender.of(signer), [Order(address, 0, memo) for memo in memos], deadline)
+        return await self._payer.send(sender, [Order(address, 0, memo) for memo in memos], deadline)
 
     async def _find_actions(self, node: Caller) -> dict[str, Schema]:
         """Returns the parameters of each action, or nothing if this node does not run the application.
@@ -228,7 +238,7 @@ class AsyncAppClient:
     async def view(self, name: str, /, **arguments: object) -> Any:
         """Returns the result of a view, as decoded JSON."""
         try:
-            data = dump_untyped(_to_builtins(arguments))
+            data = dump_untyped(await self._payer.with_addresses(_to_builtins(arguments)))
         except MismatchError as error:
             raise RefusedError(INVALID_PARAMETER, error.explain("an argument")) from None
         return (await self._node.call("viewapp", self.name, name, data, result=_Viewed)).result
@@ -255,7 +265,7 @@ class AsyncAppClient:
     def _encode(self, action: str, arguments: Mapping[str, object]) -> bytes:
         """Returns the memo of a call. Raises CallError if no memo can hold the call."""
         try:
-            return encode_call(self.name, action, _to_builtins(arguments))
+            return encode_call(self.name, action, arguments)
         except BadCallError as error:
             raise CallError("refused", str(error)) from None
 

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator, Iterator
 from functools import wraps
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, overload
 
 from pychain.client.client import CALL_TIMEOUT_S, Client, LooplessClient
 from pychain.client.endpoint import Endpoint
-from pychain.client.events import RECONNECT_S, Event
+from pychain.client.events import RECONNECT_S, Event, EventStream
 from pychain.client.transport import run_without_loop
 
 if TYPE_CHECKING:
@@ -89,9 +89,9 @@ class BlockingClient:
         """Yields each block that leaves or joins the active chain after `cursor`. See `Client.follow`."""
         return _iterate(self._client.follow(cursor, timeout_s=timeout_s))
 
-    def events(self, *kinds: str, reconnect_s: float = RECONNECT_S) -> Iterator[Event]:
-        """Yields the node's future events of the given kinds, or all events. See `Client.events`."""
-        return _iterate(self._client.events(*kinds, reconnect_s=reconnect_s))
+    def events(self, *kinds: str, reconnect_s: float = RECONNECT_S) -> BlockingEventStream:
+        """Yields the node's future events of the given kinds. `with` subscribes at once. See `Client.events`."""
+        return BlockingEventStream(self._client.events(*kinds, reconnect_s=reconnect_s))
 
     def app(self, name: str, *, dry_run: bool = True) -> AppClient:
         """Returns the client of an application that the node runs. With `dry_run`, `send` tests each call first."""
@@ -126,7 +126,30 @@ class BlockingClient:
     wait = _blocking(Client.wait)
 
 
-def _iterate(items: AsyncIterator[T]) -> Iterator[T]:
+class BlockingEventStream(Generator[Event, None, None]):
+    """The result of `BlockingClient.events`: a generator that `with` subscribes at once, and closes."""
+
+    def __init__(self, stream: EventStream) -> None:
+        self._stream, self._events = stream, _iterate(stream)
+
+    def __enter__(self) -> Self:
+        run_without_loop(self._stream.__aenter__())
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def send(self, value: None) -> Event:
+        return self._events.send(value)
+
+    def throw(self, *error: Any) -> Event:
+        return self._events.throw(*error)
+
+    def close(self) -> None:
+        run_without_loop(self._stream.aclose())
+
+
+def _iterate(items: AsyncIterator[T]) -> Generator[T, None, None]:
     """Yields the items of an async generator that never suspends, and closes it when the caller stops early."""
 
     async def step() -> T | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence, Sized
 from functools import cached_property
 from http import HTTPStatus
 from types import TracebackType
@@ -14,10 +14,19 @@ import msgspec
 from pychain.base.errors import ConfigError
 from pychain.client.answers import Call as Call
 from pychain.client.answers import decode_answers, decode_result, encode_calls, rest_error
+from pychain.client.arguments import (
+    HasPublicKey,
+    address_of,
+    check_seconds,
+    check_type,
+    contains_key,
+    describe_wrong_type,
+    replace_keys,
+)
 from pychain.client.connection import Connection, Response
 from pychain.client.endpoint import RPC_PATH, Endpoint, endpoint_finder
-from pychain.client.errors import ClientError, NotConnectedError, RefusedError, UnauthorizedError
-from pychain.client.events import RECONNECT_S, SILENCE_S, Subscription, follow_events
+from pychain.client.errors import ClientError, NotConnectedError, RefusedError, UnauthorizedError, WrongTypeError
+from pychain.client.events import RECONNECT_S, SILENCE_S, EventStream, Subscriber, Subscription, follow_events
 from pychain.client.events import Event as Event
 from pychain.client.legacy_events import complete_resets
 from pychain.client.results import (
@@ -129,6 +138,7 @@ class Client:
     async def call(self, method: str, *params: Any, result: Any = Any, timeout_s: float | None = CALL_TIMEOUT_S) -> Any:
         """Call a JSON-RPC method with positional parameters and return its result.
 
+        params: JSON values. A key or a wallet among them is sent as its address.
         result: the type to convert the result to. By default it is returned as plain JSON values.
         timeout_s: the time limit for the call, or None for no limit.
 
@@ -152,6 +162,10 @@ class Client:
         If the node returns an error for a call, its RefusedError is put in the list instead of being raised. It is
         raised if the node refuses the batch as a whole, as it does with more than 4,000 calls.
         """
+        check_type("calls", calls or (), Sized, "a list of `Call`")
+        for index, call in enumerate(calls or ()):
+            if not hasattr(call, "method"):
+                raise WrongTypeError(describe_wrong_type(f"calls[{index}]", call, "a `Call`"))
         answers = await self._exchange(calls, timeout_s) if calls else []
         return [each if isinstance(each, RefusedError) else decode_result(each, Any) for each in answers]
 
@@ -210,13 +224,13 @@ class Client:
         """
         return await self._get(f"/api/v1/mempool?offset={offset}&limit={limit}", MempoolPage, CALL_TIMEOUT_S)
 
-    async def account(self, address: str) -> Account:
+    async def account(self, address: str | HasPublicKey) -> Account:
         """Returns an account's balance and the sequence (nonce) for its next transfer (`getaccount`)."""
-        return await self.call("getaccount", address, result=Account)
+        return await self.call("getaccount", await self._address_of("address", address), result=Account)
 
     async def account_history(
         self,
-        address: str,
+        address: str | HasPublicKey,
         count: int = 100,
         before: str | None = None,
         *,
@@ -231,11 +245,14 @@ class Client:
         """
         # Older nodes reject these parameters, so only those that are needed are sent.
         flags = [include_pending, True] if include_allocation else [True] if include_pending else []
+        address = await self._address_of("address", address)
         return await self.call("getaccounthistory", address, count, before, *flags, result=list[HistoryEntry])
 
-    async def account_pending(self, address: str) -> list[PendingPayment]:
+    async def account_pending(self, address: str | HasPublicKey) -> list[PendingPayment]:
         """Returns the pending transfers that an account has sent, in sequence order."""
-        return await self.call("getaccountpending", address, result=list[PendingPayment])
+        return await self.call(
+            "getaccountpending", await self._address_of("address", address), result=list[PendingPayment]
+        )
 
     async def fee_estimate(self, blocks: int) -> FeeEstimate:
         """Returns the estimated fee rate for a transfer to be mined within `blocks` blocks."""
@@ -250,6 +267,8 @@ class Client:
 
         any_fee: allow a fee rate above 0.1 coins per kilobyte, which the node otherwise rejects as a likely mistake.
         """
+        if not hasattr(raw_transfer, "hex"):
+            raise WrongTypeError(describe_wrong_type("raw_transfer", raw_transfer, "the bytes of a signed transfer"))
         max_fee_rate = [0] if any_fee else []  # 0 means no limit. Without the parameter, the node's default applies.
         return await self.call("sendrawtransaction", raw_transfer.hex(), *max_fee_rate, result=str)
 
@@ -269,12 +288,15 @@ class Client:
 
     async def address(self, signer: Signer) -> str:
         """Returns the address of a signer on the node's network."""
-        return await self._payer.address(signer)
+        return await self._address_of("signer", signer)
+
+    async def _address_of(self, name: str, value: object) -> str:
+        return value if isinstance(value, str) else address_of(name, value, (await self._payer.identity()).hrp)
 
     async def pay(
         self,
         signer: Signer,
-        to: str,
+        to: str | HasPublicKey,
         amount: int,
         *,
         memo: str | bytes = b"",
@@ -287,6 +309,7 @@ class Client:
 
         Each call makes one payment of its own, also if calls are concurrent and identical, or if answers are lost.
 
+        to: an address, a key or a wallet.
         amount, fee: in base units. The default fee is the node's estimate, or 0 on a network with free transfers.
         memo: up to 512 bytes, which are public. Text is encoded as UTF-8.
         timeout_s: how long to wait for room in the mempool, or for a node that has gone away or is still syncing.
@@ -322,6 +345,7 @@ class Client:
         """
         from pychain.client.blocks import fetch_block
 
+        check_type("height_or_hash", height_or_hash, (int, str), "an int or text")
         if isinstance(height_or_hash, int):
             height_or_hash = await self.call("getblockhash", height_or_hash, result=str)
         return await fetch_block(self, (await self._payer.identity()).hrp, height_or_hash)
@@ -346,14 +370,18 @@ class Client:
         """Returns the client of an application that the node runs. With `dry_run`, `send` tests each call first."""
         from pychain.client.apps import AsyncAppClient
 
+        check_type("name", name, str, "text")
         if (name, dry_run) not in self._apps:
             self._apps[name, dry_run] = AsyncAppClient(self, self._scheduler, self._payer, self._tips, name, dry_run)
         return self._apps[name, dry_run]
 
     # --- events
 
-    def events(self, *kinds: str, reconnect_s: float = RECONNECT_S) -> AsyncIterator[Event]:
+    def events(self, *kinds: str, reconnect_s: float = RECONNECT_S) -> EventStream:
         """Yields the node's future events of the given kinds, or all events if no kind is given.
+
+        Plain iteration subscribes at the first read. `async with client.events(...) as events` subscribes at once, so
+        it misses no event that the block causes, and it disconnects at the end of the block.
 
         If the connection ends, the events continue on a new one. If some were missed, as after a restart of the node,
         an event of the kind `reset` comes first, whatever kinds were asked for. For a subscriber to tips it has the
@@ -364,13 +392,15 @@ class Client:
         Raises UnreachableError if the node stays away, or sends nothing for 35 s, not even its heartbeat. Raises
         ClientError if the node rejects the request, for example because a kind is unknown.
         """
-        deadline = Deadline(self, self._scheduler, reconnect_s)
-        events = follow_events(lambda last_id: self._subscribe(kinds, last_id), deadline)
+        for kind in kinds:
+            check_type("kinds", kind, str, "one text for each kind")
+        check_seconds("reconnect_s", reconnect_s)
+        subscriber = Subscriber(lambda last_id: self._subscribe(kinds, last_id))
+        events = follow_events(subscriber.subscribe, Deadline(self, self._scheduler, reconnect_s))
         # A caller may also join kinds by commas, as the route does.
         has_tips = "tip" in (",".join(kinds) or "tip").replace(" ", "").split(",")
-        return complete_resets(
-            events, self._get_header, Deadline(self, self._scheduler, reconnect_s), has_tips=has_tips
-        )
+        deadline = Deadline(self, self._scheduler, reconnect_s)
+        return EventStream(complete_resets(events, self._get_header, deadline, has_tips=has_tips), subscriber)
 
     async def _get_header(self, block: str, timeout_s: float) -> Header:
         """Read a header by REST, because a subscriber may lack the password that JSON-RPC needs."""
@@ -394,6 +424,12 @@ class Client:
 
     async def _exchange(self, calls: Sequence[Call], timeout_s: float | None) -> list[msgspec.Raw | RefusedError]:
         """Send calls in one HTTP request, and return their encoded results or their refusals in call order."""
+        check_seconds("timeout_s", timeout_s)
+        for call in calls:
+            check_type("method", call.method, str, "text")
+        if any(contains_key(call.params) for call in calls):
+            hrp = (await self._payer.identity(timeout_s=timeout_s)).hrp
+            calls = [Call(call.method, replace_keys(call.params, hrp)) for call in calls]
         body = encode_calls(calls)
         response = await self._request(lambda connection: connection.post(RPC_PATH, body), timeout_s)
         return decode_answers(response, len(calls))

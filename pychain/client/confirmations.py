@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from numbers import Number
 from typing import Protocol, TypeVar
 
 import msgspec
 
+from pychain.client.arguments import check_type
 from pychain.client.errors import NOT_FOUND, ClientError, DroppedError, RefusedError
 from pychain.client.legacy_nodes import WithFallbacks
 from pychain.client.results import Located
@@ -19,6 +21,14 @@ class _Confirmed(Protocol):
 
 
 Found = TypeVar("Found", bound=_Confirmed)
+
+
+class _Automine(msgspec.Struct):
+    mode: str
+
+
+class _Miner(msgspec.Struct):
+    mining: bool
 
 
 class TransferStatus(msgspec.Struct, frozen=True):
@@ -71,6 +81,8 @@ async def wait_for_confirmations(
     sequence has the confirmations. Raises DroppedError then, or if the transfer is dropped when the time is over.
     Raises ClientError if the time is over otherwise.
     """
+    check_type("txid", txid, str, "text")
+    check_type("confirmations", confirmations, Number, "a number")
     while True:
         tip = tips.tip
         if (found := await find()) is not None:
@@ -78,7 +90,8 @@ async def wait_for_confirmations(
                 return found
             state = f"has {found.confirmations} of {confirmations} confirmations"
             if not await tips.wait(tip, deadline):
-                raise _too_late(deadline, txid, state if found.confirmations else "is still not mined")
+                state = state if found.confirmations else "is still not mined"
+                raise _too_late(deadline, txid, state + await _explain_missing_blocks(deadline))
             continue
         status = await fetch_status(deadline, txid)
         if status.conflict_confirmations >= max(1, confirmations) or not await tips.wait(tip, deadline):
@@ -86,6 +99,19 @@ async def wait_for_confirmations(
                 text = f"the transfer {txid} {status.describe()}"
                 raise DroppedError(text, txid, status.reason or "", status.conflict_txid, status.sequence)
             raise _too_late(deadline, txid, status.describe())
+
+
+async def _explain_missing_blocks(node: Caller) -> str:
+    """Returns a further sentence for an error if the node is a development node that does not mine, or else nothing."""
+    try:
+        # Other networks refuse this method. Without parameters it changes nothing.
+        automine = await node.call("dev_automine", result=_Automine)
+        if automine.mode != "off" or (await node.call("getmininginfo", result=_Miner)).mining:
+            return ""
+    except ClientError:
+        return ""
+    remedy = "call `generatetoaddress`, or start the node with `--mine` (`mine=` in `open_node`)"
+    return f". On a development network nobody mines by default, and this node does not mine; {remedy}"
 
 
 def _too_late(deadline: Deadline, txid: str, state: str) -> ClientError:

@@ -84,6 +84,10 @@ class InvalidPaymentError(ClientError, ValueError):
     """A payment's recipient, amount, fee, memo, sequence or idempotency key is invalid. Nothing was sent."""
 
 
+class WrongTypeError(ClientError, TypeError):
+    """An argument has the wrong type. Nothing was sent."""
+
+
 class DroppedError(ClientError):
     """The node has dropped the transfer that `wait` was waiting for.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from http import HTTPStatus
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 from urllib.parse import quote
 
 from pychain.client.answers import decode_result, rest_error
@@ -85,6 +85,69 @@ class Subscription:
         except TimeoutError:
             text = f"the node has sent nothing for {self._silence_s:g} s, so the connection is broken"
             raise SilenceError(text) from None
+
+
+class Subscriber:
+    """Makes the subscriptions of one `EventStream`, of which the first may be made before it is read."""
+
+    def __init__(self, subscribe: Callable[[str | None], Awaitable[Subscription]]) -> None:
+        self._subscribe = subscribe
+        self._latest: Subscription | None = None
+        self.is_closed = False
+
+    async def subscribe(self, last_id: str | None) -> Subscription:
+        """Returns a subscription that continues after `last_id`, or for None the first subscription."""
+        if not self.is_closed and (last_id is not None or self._latest is None):
+            self._latest = await self._subscribe(last_id)
+        if self.is_closed or self._latest is None:
+            await self.close()
+            raise _ClosedError("these events were closed; call `events` again")
+        return self._latest
+
+    async def close(self) -> None:
+        self.is_closed = True
+        if self._latest is not None:
+            await self._latest.close()
+
+
+class _ClosedError(ClientError):
+    """The program has closed its events. This is not transient, so it ends the attempts to reconnect."""
+
+
+class EventStream(AsyncGenerator[Event, None]):
+    """The result of `Client.events`: an async generator that `async with` subscribes at once, and closes."""
+
+    def __init__(self, events: AsyncGenerator[Event, None], subscriber: Subscriber) -> None:
+        # `events` has no reference to this object, so a loop that ends with `break` disconnects without a collection.
+        self._events, self._subscriber = events, subscriber
+        self._readers = 0
+
+    async def __aenter__(self) -> Self:
+        await self._subscriber.subscribe(None)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    async def asend(self, value: None) -> Event:
+        self._readers += 1
+        try:
+            return await self._events.asend(value)
+        except ClientError:
+            if self._subscriber.is_closed:
+                raise StopAsyncIteration from None
+            raise
+        finally:
+            self._readers -= 1
+
+    async def athrow(self, *error: Any) -> Event:
+        return await self._events.athrow(*error)
+
+    async def aclose(self) -> None:
+        """Disconnect. Another task that waits for an event reaches the end of its iteration."""
+        await self._subscriber.close()
+        if not self._readers:  # a running generator cannot be closed
+            await self._events.aclose()
 
 
 async def follow_events(

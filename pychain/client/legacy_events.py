@@ -9,7 +9,7 @@ gets a `reset` in place of that error. So a `reset` is completed for it:
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, suppress
 from typing import Any, NoReturn
 
@@ -38,7 +38,7 @@ class _ResetData(dict[str, Any]):
 
 async def complete_resets(
     events: AsyncGenerator[Event, None], get_header: GetHeader, deadline: Deadline, *, has_tips: bool
-) -> AsyncIterator[Event]:
+) -> AsyncGenerator[Event, None]:
     """Yields the events, and completes each `reset`.
 
     deadline: limits the time for reading the node's tip.

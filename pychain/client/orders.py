@@ -14,6 +14,7 @@ from pychain.chain.address import decode_address
 from pychain.chain.signing import Signer, sign_body
 from pychain.chain.transaction import MAX_MEMO_BYTES, Transfer, transfer_body
 from pychain.client.answers import Call
+from pychain.client.arguments import HasPublicKey, describe_wrong_type, public_key_of
 from pychain.client.errors import InvalidPaymentError
 
 MAX_KEY_CHARACTERS = 255
@@ -28,7 +29,7 @@ class Order(NamedTuple):
     key: the caller's idempotency key, if there is one.
     """
 
-    to: str
+    to: str | HasPublicKey
     amount: int
     memo: bytes
     fee: int | None = None
@@ -65,7 +66,10 @@ class Sender(NamedTuple):
 
     @classmethod
     def of(cls, signer: Signer) -> Sender:
-        """Returns the sender of an account that has one key."""
+        """Returns the sender of an account that has one key. Raises InvalidPaymentError if `signer` cannot sign."""
+        if public_key_of(signer) is None or not callable(getattr(signer, "sign", None)):
+            wanted = "a key, a wallet or another object with `public_key` and `sign`"
+            raise InvalidPaymentError(describe_wrong_type("signer", signer, wanted))
 
         def sign(terms: Terms) -> Transfer:
             body = transfer_body(
@@ -116,12 +120,16 @@ def check_order(hrp: str, order: Order) -> bytes:
             raise InvalidPaymentError(f"the {name} must be a whole number of base units, 0 to 2^64 - 1, not {value!r}")
     if order.sequence is not None and not _is_u64(order.sequence):
         raise InvalidPaymentError(f"the sequence must be a whole number, 0 to 2^64 - 1, not {order.sequence!r}")
+    if not isinstance(order.memo, (bytes, bytearray, memoryview)):
+        raise InvalidPaymentError(describe_wrong_type("memo", order.memo, "text or bytes"))
     if len(order.memo) > MAX_MEMO_BYTES:
         raise InvalidPaymentError(f"the memo has {len(order.memo)} bytes, but at most {MAX_MEMO_BYTES} are allowed")
     if order.key is not None:
         check_key(order.key)
+    if (key := public_key_of(order.to)) is not None:
+        return key
     if not isinstance(order.to, str):
-        raise InvalidPaymentError(f"the recipient must be an address, not {order.to!r}")
+        raise InvalidPaymentError(describe_wrong_type("to", order.to, "the recipient's address, key or wallet"))
     try:
         return decode_address(hrp, order.to)
     except DecodeError as error:

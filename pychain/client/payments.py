@@ -20,6 +20,7 @@ from pychain.chain.hashes import parse_hash_hex
 from pychain.chain.signing import Signer, fee_for
 from pychain.chain.transaction import TRANSFER_BYTES, Transfer
 from pychain.client.answers import Answers, Call
+from pychain.client.arguments import address_of, contains_key, replace_keys
 from pychain.client.delivery import NO_ROOM, WAS_DROPPED, Delivery, Submission, is_sequence_taken
 from pychain.client.errors import ClientError, RefusedError
 from pychain.client.legacy_nodes import UNPROTECTED_KEY, explaining_missing_keys
@@ -94,16 +95,19 @@ class Payer:
         self.outages = outages or OutageWait(scheduler.now_s)
         self._identity = identity
 
-    async def identity(self, node: Caller | None = None) -> ChainIdentity:
-        """Returns the identity of the node's chain, which is fetched once, through `node` if that is given."""
+    async def identity(self, node: Caller | None = None, **limit: float | None) -> ChainIdentity:
+        """Returns the identity of the node's chain, which is fetched once, through `node` if that is given.
+
+        limit: the call's `timeout_s`, if it differs from the default of `node`.
+        """
         if self._identity is None:
-            spec = await (node or self.node).call("getchainspec", result=ChainSpec)
+            spec = await (node or self.node).call("getchainspec", result=ChainSpec, **limit)
             self._identity = ChainIdentity(msgspec.json.decode(spec.canonical)["hrp"], parse_hash_hex(spec.genesis))
         return self._identity
 
-    async def address(self, signer: Signer) -> str:
-        """Returns the address of a signer on the node's network."""
-        return encode_address((await self.identity()).hrp, signer.public_key)
+    async def with_addresses(self, value: Any, node: Caller | None = None) -> Any:
+        """Returns a parameter with addresses in place of its keys and wallets. `node` is as in `identity`."""
+        return replace_keys(value, (await self.identity(node)).hrp) if contains_key(value) else value
 
     async def pay(self, signer: Signer, orders: Sequence[Order], timeout_s: float) -> list[str]:
         """Send payments from an account that has one key. See `send`."""
@@ -235,7 +239,8 @@ class _Sending:
         # The key decides before the other answers. It is read last, so that it covers a concurrent call with the same
         # key, whose payment may have made the dry run fail.
         if (order := orders[0]).key is not None and not self._is_checked:
-            calls.append(lookup_call(order.key, self._address, order.to, order.amount, order.memo))
+            recipient = address_of("to", order.to, self._chain.hrp)
+            calls.append(lookup_call(order.key, self._address, recipient, order.amount, order.memo))
         return calls
 
     def _is_ready(self, state: ChainState) -> bool:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 import msgspec
 
 from pychain.client.answers import Answers, Call
+from pychain.client.arguments import check_seconds
 from pychain.client.errors import ClientError, NotConnectedError, RefusedError, is_transient
 
 if TYPE_CHECKING:
@@ -149,6 +150,7 @@ class Deadline:
 
         needs_running_node: do not repeat the first call if it cannot even connect.
         """
+        check_seconds("timeout_s", timeout_s)
         self._node, self._scheduler = node, scheduler
         self._waits_for_node = not needs_running_node
         self.timeout_s = math.inf if timeout_s is None else timeout_s

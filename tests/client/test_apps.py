@@ -80,6 +80,8 @@ def test_call_is_pending_until_it_is_mined(node: Node) -> None:
     assert (receipt.result, receipt.arguments, receipt.sender) == (1, {"text": "first"}, anna.address)
     assert (receipt.height, receipt.blockhash, receipt.confirmations) == (1, block, 1)
     assert app.receipt("00" * 32) is None
+    txids = [app.send(anna, "add", text=anna), *app.send_many(anna, [("add", {"text": anna})])]
+    assert [getattr(app.receipt(txid), "arguments", None) for txid in txids] == [{"text": anna.address}] * 2
     with pytest.raises(RefusedError, match="other"):
         node.app("other").receipt(txid)
 

@@ -58,6 +58,38 @@ def test_event_stream_resumes_after_the_last_complete_event() -> None:
     asyncio.run(run())
 
 
+def test_async_with_subscribes_at_once_and_plain_iteration_at_the_first_read() -> None:
+    async def run() -> None:
+        async with serve_streams(HEAD + b"id: a-1\nevent: tip\ndata: 1\n\n", stays_open=True) as (client, targets):
+            plain = client.events("tx")
+            async with client.events("tip") as events:
+                assert targets == [b"/chain/api/v1/events?types=tip"]
+                assert await anext(events) == Event("tip", 1)
+            assert await anext(events, None) is None
+            with pytest.raises(ClientError, match="closed"):
+                await events.__aenter__()
+
+            await anext(plain)
+            await plain.aclose()
+            assert len(targets) == 2
+
+    asyncio.run(run())
+
+
+def test_end_of_async_with_ends_the_iteration_of_another_task() -> None:
+    async def run() -> None:
+        async with serve_streams(HEAD + b"id: a-1\nevent: tip\ndata: 1\n\n", stays_open=True) as (client, targets):
+            async with client.events() as events:
+                await anext(events)
+                reader = asyncio.ensure_future(anext(events, None))
+                await asyncio.sleep(0)
+
+            assert await reader is None
+            assert len(targets) == 1
+
+    asyncio.run(run())
+
+
 def test_event_stream_raises_if_every_connection_is_closed_at_once() -> None:
     async def run() -> None:
         async with serve_streams(HEAD + b"id: a-1\n\n") as (client, _):

@@ -6,19 +6,23 @@ import asyncio
 import inspect
 import multiprocessing
 import pickle
+import re
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from pychain.base.errors import ConfigError
+from pychain.chain.address import encode_address
 from pychain.client import (
     BlockEvent,
     BlockingClient,
+    Call,
     Client,
     ClientError,
     CursorError,
@@ -28,6 +32,7 @@ from pychain.client import (
     UnauthorizedError,
     UnreachableError,
 )
+from pychain.client.arguments import replace_keys
 from pychain.client.payments import Order, Payer
 from pychain.client.transport import run_without_loop
 from pychain.client.waiting import BlockingScheduler, PlainCaller
@@ -97,6 +102,95 @@ def test_payment_is_sent_awaited_and_read(node: Node, client: BlockingClient) ->
     assert TransferInfo(incoming, node.wallet(1).address, node.wallet(0).address, 5, 9, 0, b"") in block.transfers
     assert "Miete für Mai".encode() in [each.memo for each in block.transfers]
     assert client.block(0).previous_hash is None
+
+
+@dataclass
+class Account:
+    """Data that only happens to have a public key."""
+
+    public_key: bytes
+
+
+@dataclass
+class KeyRecord(Account):
+    seed: bytes
+
+    def sign(self, message: bytes) -> bytes:
+        raise NotImplementedError
+
+
+def test_key_or_wallet_stands_for_its_address(node: Node, client: BlockingClient) -> None:
+    bob, key = node.wallet("bob"), dev_key(3)
+
+    txid = client.pay(KEY, bob, 700, idempotency_key="rent")
+    assert client.pay(KEY, bob.address, 700, idempotency_key="rent") == txid
+    assert [each.txid for each in client.account_pending(KEY)] == [txid]
+    client.call("generatetoaddress", 1, key)
+
+    assert client.block(1).miner == node.wallet(3).address
+    assert client.account(bob).balance == 700
+    assert [each.txid for each in client.account_history(bob)] == [txid]
+    expected = node.call("getaccount", node.wallet(3).address)
+    assert client.call_named("getaccount", {"address": key}) == expected
+    assert client.batch([Call("getblockcount"), Call("getaccount", [key])]) == [1, expected]
+
+
+def test_keys_are_replaced_in_lists_and_dicts_but_data_is_not() -> None:
+    address, data = encode_address("dpyc", KEY.public_key), Account(KEY.public_key)
+
+    replaced = replace_keys([{KEY: (1, KEY)}, KeyRecord(KEY.public_key, KEY.seed), data], "dpyc")
+
+    assert replaced == [{address: [1, address]}, address, data]
+
+
+def test_wrong_type_is_named_and_not_quoted(client: BlockingClient) -> None:
+    txid = "00" * 32
+    wrong: list[tuple[str, Any]] = [
+        ("`to`", lambda: client.pay(KEY, KEY.seed, 1)),
+        ("`signer`", lambda: client.pay("dpyc1", KEY, 1)),
+        ("`memo`", lambda: client.pay(KEY, KEY, 1, memo={"order": 17})),
+        ("`timeout_s`", lambda: client.pay(KEY, KEY, 1, timeout_s="5")),
+        ("`signer`", lambda: client.address(None)),
+        ("`address`", lambda: client.account(KEY.seed)),
+        ("`address`", lambda: client.account_history(0)),
+        ("`address`", lambda: client.account_pending(dev_key)),
+        ("parameter 2 of generatetoaddress", lambda: client.call("generatetoaddress", 1, dev_key)),
+        ("parameter 'address'", lambda: client.call_named("getaccount", {"address": object()})),
+        ("`method`", lambda: client.call(["getblockcount"])),
+        ("`timeout_s`", lambda: client.call("getblockcount", timeout_s="5")),
+        ("`calls[0]`", lambda: client.batch([("getblockcount", [])])),
+        ("`raw_transfer`", lambda: client.send("00")),
+        ("`txid`", lambda: client.wait([txid])),
+        ("`confirmations`", lambda: client.wait(txid, confirmations="2")),
+        ("`height_or_hash`", lambda: client.block(1.0)),
+        ("`kinds`", lambda: client.events(["tip"])),
+        ("`reconnect_s`", lambda: client.events(reconnect_s="5")),
+        ("`name`", lambda: client.app(Account)),
+        ("`signer`", lambda: client.app("poll").send("vote", "yes")),
+        ("`calls[0]`", lambda: client.app("poll").send_many(KEY, ["vote"])),
+    ]
+
+    for name, call in wrong:
+        with pytest.raises(ClientError, match=re.escape(name)) as raised:
+            call()
+        assert repr(KEY.seed) not in str(raised.value)
+
+
+def test_wait_says_that_nobody_mines_only_if_that_is_so(node: Node, client: BlockingClient) -> None:
+    txid = client.pay(KEY, KEY, 1)
+    with pytest.raises(ClientError, match="nobody mines"):
+        client.wait(txid, timeout_s=0)
+
+    node.call("dev_automine", 3600)
+    with pytest.raises(ClientError, match=r"is still not mined$"):
+        client.wait(txid, timeout_s=0)
+
+
+def test_with_subscribes_to_events_before_the_first_read(node: Node, client: BlockingClient) -> None:
+    with client.events("tip") as events:
+        (mined,) = node.mine()
+        assert next(events).data["hash"] == mined
+    assert list(events) == []
 
 
 @pytest.mark.parametrize(
