@@ -11,6 +11,11 @@ KEPT_LINES = 1000
 class Line(Fields, frozen=True):
     id: int
     text: str
+    time_ms: int = 0
+
+
+def rank(line):
+    return line.time_ms, line.id
 
 
 class Chat(Subprotocol):
@@ -18,25 +23,30 @@ class Chat(Subprotocol):
 
     def __init__(self):
         self.seen = {}
+        self.latest_ms = 0
 
     def rpc_say(self, text: str):
         """Sends a line to all nodes."""
-        self.on_message(None, Line(self.random.getrandbits(63), text))
+        time_ms = max(int(self.now() * 1000), self.latest_ms + 1)
+        self.on_message(None, Line(self.random.getrandbits(63), text, time_ms))
 
     def rpc_history(self) -> list[str]:
         """Returns the latest lines."""
-        return [line.text for line in self.seen.values()]
+        return [line.text for line in sorted(self.seen.values(), key=rank)]
 
     def on_connect(self, peer):
         for line in self.seen.values():
             self.send(peer, line)
 
     def on_message(self, peer, line):
-        if line.id not in self.seen:
+        if line.id in self.seen:
+            return
+        self.seen[line.id] = line
+        self.latest_ms = max(self.latest_ms, line.time_ms)
+        if len(self.seen) > KEPT_LINES:  # a peer could otherwise fill the memory
+            del self.seen[min(self.seen.values(), key=rank).id]
+        if line.id in self.seen:  # a forgotten line is the oldest again, so it never circles
             self.publish(line.text)
-            self.seen[line.id] = line
-            if len(self.seen) > KEPT_LINES:  # a peer could otherwise fill the memory
-                del self.seen[next(iter(self.seen))]
             for other in self.peers:
                 if other != peer:
                     self.send(other, line)

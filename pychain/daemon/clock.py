@@ -30,6 +30,11 @@ class Clock:
         mocked = self._mocked_s
         return wall_time(time.time_ns() // NS + self.offset_s if mocked is None else mocked)
 
+    def unix_s(self) -> float:
+        """Returns the time of `wall_s` with its fraction of a second."""
+        mocked = self._mocked_s
+        return time.time() + self.offset_s if mocked is None else float(mocked)
+
     def unix_ms(self) -> int:
         """Returns the system's Unix time in milliseconds, ignoring the mock time and the offset."""
         return time.time_ns() // MS

@@ -39,7 +39,8 @@ class Subprotocol:
     name: ClassVar[str]
     """The name by which peers recognise the protocol: a letter and up to 31 more of a-z, 0-9 and `_`."""
     messages: ClassVar[Sequence[type[Fields]]] = ()
-    """The classes of the protocol's messages. A message is sent with the name of its class."""
+    """The classes of the protocol's messages. A message is sent with the name of its class, and without the names
+    of its fields. So a later version may add fields only at the end, with defaults."""
 
     _subprotocol_session: Session
     """Set before `__init__` runs, so that a subclass need not call `super().__init__`."""
@@ -53,6 +54,10 @@ class Subprotocol:
     def random(self) -> Random:
         """A random generator, which is seeded in a simulation. It is not suitable for secrets."""
         return self._subprotocol_session.random
+
+    def now(self) -> float:
+        """Returns the node's time in Unix seconds, which is virtual in a simulation and follows `setmocktime`."""
+        return self._subprotocol_session.now()
 
     def on_connect(self, peer: int) -> None:
         """Called when a peer that runs this protocol has connected."""

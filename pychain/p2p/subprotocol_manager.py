@@ -8,6 +8,8 @@ Invariants:
   SystemExit and the CancelledError of a future. Only Ctrl-C passes through.
 - Messages wait here, and enter a connection only while it has little unsent. So they never overflow its send queue,
   and a block waits behind few of them.
+- The user's code may send, publish and set timers at any time, also outside a hook. These calls only append to
+  queues here and report news. The rest of the node is touched when the hook ends, or when the runtime interrupts.
 - The queues and the timers are bounded by `limits`, and the warnings by the number of lines in the user's code.
 """
 
@@ -16,6 +18,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from hashlib import blake2b
 from heapq import heappop, heappush
 from random import Random
 from traceback import walk_tb
@@ -33,11 +36,16 @@ from pychain.p2p import limits
 from pychain.p2p.connections.peer import Peer, name_peer
 from pychain.p2p.connections.peers import Peers
 from pychain.p2p.connections.streams import Published
-from pychain.p2p.manager import Handler, Manager
+from pychain.p2p.manager import Handler, Manager, Runtime
 from pychain.p2p.messages import Custom, Fields, printable
 from pychain.p2p.subprotocol import Subprotocol, check_subprotocols, is_async, rpc_functions
+from pychain.p2p.subprotocol_fields import find_conflicts, list_fields
 
 HELLO_NAME: Final = "subprotocols"
+HELLO_DIGEST: Final = "subprotocol_digest"
+"""The named value of hello that covers the fields of all messages. Peers exchange the fields only if it differs."""
+FIELDS_KIND: Final = ""
+"""The kind of the `custom` that lists a protocol's fields. No class has this name."""
 _MAX_ERROR_TEXT: Final = 500
 _MAX_FRAMES: Final = 20
 """The log shows this many of the innermost calls that led to an exception."""
@@ -49,43 +57,65 @@ class SubprotocolManager(Manager):
     talks = frozenset((Custom,))
     polls_to_talk = True
 
-    def __init__(self, peers: Peers, protocols: Sequence[type[Subprotocol]], seed: bytes) -> None:
+    def __init__(
+        self, peers: Peers, protocols: Sequence[type[Subprotocol]], seed: bytes, runtime: Runtime | None = None
+    ) -> None:
         """Create an instance of each protocol. Raises ConfigError if a class is invalid or its `__init__` fails."""
         self.protocols = check_subprotocols(protocols)
         self.outbox = peers.outbox
         self.queues = SendQueues(peers)
-        self.hello_value = {HELLO_NAME: Raw(msgpack.encode([each.name for each in self.protocols]))}
-        """The named value with which our hello announces the protocols."""
+        self.events: deque[Published] = deque()
+        """The events that have not reached the outbox yet."""
+        self._peers, self._runtime = peers, runtime
+        self._now: Now | None = None
+        """The time of the latest call by the node, or None before its start."""
+        self._is_in_hook = self._has_news = False
         self._sessions = {each.name: Session(each, self, seed) for each in self.protocols}
+        fields = msgpack.encode({name: each.fields for name, each in self._sessions.items()}, order="sorted")
+        self.hello_value = {
+            HELLO_NAME: Raw(msgpack.encode(list(self._sessions))),
+            HELLO_DIGEST: Raw(msgpack.encode(blake2b(fields, digest_size=8).digest())),
+        }
+        """The named values with which our hello announces the protocols."""
 
     def handlers(self) -> Mapping[type[Fields], Handler]:
         return {Custom: self._on_custom}
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
         names = _announced_names(peer)
-        shared = [session for name, session in self._sessions.items() if name in names]
+        shared = [(name, session) for name, session in self._sessions.items() if name in names]
         # An earlier manager may have ended the connection, for example because the peer follows other rules.
-        if shared and peer.is_open:
+        if shared and peer.is_open and peer.hello is not None:
+            self._now = now
             self.queues.open(peer, now)
-            for session in shared:
+            ours = self.hello_value[HELLO_DIGEST]
+            for name, session in shared:
+                if peer.hello.named.get(HELLO_DIGEST, ours) != ours:  # an older version has no digest
+                    self._peers.send(peer.peer_id, Custom(name, FIELDS_KIND, msgpack.encode(session.fields)))
                 session.on_connect(peer.peer_id)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
+        self._now = now
         self.queues.close(peer.peer_id)
         for session in self._sessions.values():
             session.on_disconnect(peer.peer_id)
 
     def poll(self, now: Now) -> None:
+        self._now = now
+        self._deliver_news()  # from before the start
         for session in self._sessions.values():
             session.run_timers(now)
         self.queues.flush(now)
 
     def deadline(self) -> int | None:
+        if self._now is None:
+            return 0
         times = [self.queues.retry_ns, *[session.deadline() for session in self._sessions.values()]]
         return min([each for each in times if each is not None], default=None)
 
-    def call(self, name: str, method: str, arguments: Sequence[object]) -> bytes | Refused:
+    def call(self, name: str, method: str, arguments: Sequence[object], now: Now) -> bytes | Refused:
         """Call `rpc_METHOD` of a protocol. Returns its result as JSON, or its exception as a refusal."""
+        self._now = now
         return self._sessions[name].call(method, arguments)
 
     def warnings(self) -> list[NodeWarning]:
@@ -95,7 +125,43 @@ class SubprotocolManager(Manager):
     def _on_custom(self, peer: Peer, custom: Custom, now: Now) -> None:
         session = self._sessions.get(custom.protocol)
         if session is not None:
+            self._now = now
             session.on_custom(peer, custom)
+
+    # --- between the user's code and the node
+
+    def unix_s(self) -> float:
+        if self._runtime is not None:
+            return self._runtime.unix_s()
+        if self._now is None:
+            raise RuntimeError("this node has no time before its first input; call `now` in a hook or a timer")
+        return float(self._now.wall_s)
+
+    def run(self, hook: Callable[..., Any], *arguments: object) -> Any:
+        """Call the user's code, and then pass on what it has sent, published or scheduled."""
+        self._is_in_hook = True
+        try:
+            return hook(*arguments)
+        finally:
+            # This order ensures that news from another thread is either seen here, or interrupts the node.
+            self._is_in_hook = False
+            self._deliver_news()
+
+    def report_news(self) -> None:
+        """Record that the user's code has queued something, and wake the node unless a hook is running."""
+        if not self._has_news:
+            self._has_news = True
+            if self._runtime is None:
+                self._deliver_news()
+            elif not self._is_in_hook and self._now is not None:
+                self._runtime.interrupt(self._deliver_news)
+
+    def _deliver_news(self) -> None:
+        if self._has_news:
+            self._has_news = False
+            while self.events:
+                self.outbox.publish(self.events.popleft())
+            self.wake(0)
 
 
 def _announced_names(peer: Peer) -> list[str]:
@@ -117,9 +183,10 @@ class Session:
         self.warnings: dict[str, NodeWarning] = {}
         """The first warning about each place in the code, or about each other cause."""
         self._protocol, self._name, self._manager = protocol, protocol.name, manager
+        self.fields = list_fields(protocol.messages)
         self._decoders = {message.__name__: msgpack.Decoder(message) for message in protocol.messages}
         self._rpc_functions = rpc_functions(protocol)
-        self._new_timers: list[tuple[int, Callable[[], object]]] = []
+        self._new_timers: deque[tuple[int, Callable[[], object]]] = deque()
         """The delays and callbacks that start at the next poll, because only a poll knows the time."""
         self._timers: list[tuple[int, int, Callable[[], object]]] = []
         """A heap of due times, serial numbers and callbacks."""
@@ -146,8 +213,12 @@ class Session:
 
     def on_custom(self, peer: Peer, custom: Custom) -> None:
         """Decode a message for `on_message`. An unknown class is ignored, so that a protocol can gain messages."""
+        if peer.peer_id not in self.peers:
+            return
+        if custom.kind == FIELDS_KIND:
+            self._compare_fields(peer, custom.body)
         decoder = self._decoders.get(custom.kind)
-        if decoder is None or peer.peer_id not in self.peers:
+        if decoder is None:
             return
         try:
             # The first pass allocates nothing. It proves that each list is as long as it claims, because the second
@@ -163,9 +234,18 @@ class Session:
         else:
             self._run_hook(self._instance.on_message, peer.peer_id, message)
 
+    def _compare_fields(self, peer: Peer, body: bytes) -> None:
+        for path, fields in find_conflicts(self.fields, body):
+            ours, theirs = ", ".join(self.fields[path]), printable(", ".join(fields), _MAX_ERROR_TEXT)
+            problem = f"{path} has the fields ({ours}) here, but ({theirs}) at {name_peer(peer.peer_id, peer.member)}"
+            advice = (
+                "Values may arrive in the wrong fields. Keep the names and their order, and add fields only at the end"
+            )
+            self._warn(f"fields of {path}", f"subprotocol {self._name}: {problem}. {advice}")
+
     def call(self, method: str, arguments: Sequence[object]) -> bytes | Refused:
         try:
-            return _to_json(self._rpc_functions[method](self._instance, *arguments))
+            return _to_json(self._manager.run(self._rpc_functions[method], self._instance, *arguments))
         except KeyboardInterrupt:
             raise
         except BaseException as error:
@@ -177,10 +257,10 @@ class Session:
             if not self._timers or self._timers[0][0] > now.mono_ns:
                 break
             self._run_hook(heappop(self._timers)[2])
-        for delay_ns, callback in self._new_timers:
+        while self._new_timers:
+            delay_ns, callback = self._new_timers.popleft()
             self._serial += 1
             heappush(self._timers, (now.mono_ns + delay_ns, self._serial, callback))
-        self._new_timers.clear()
 
     def deadline(self) -> int | None:
         if self._new_timers:
@@ -189,7 +269,7 @@ class Session:
 
     def _run_hook(self, hook: Callable[..., object], *arguments: object) -> None:
         try:
-            hook(*arguments)
+            self._manager.run(hook, *arguments)
         except KeyboardInterrupt:
             raise
         except BaseException as error:
@@ -218,11 +298,15 @@ class Session:
                 "full queue", f"subprotocol {self._name}: {problem}. Send less, or retry if `send` returns False"
             )
             return False
-        self._manager.wake(0)
+        self._manager.report_news()
         return True
 
     def publish(self, data: object) -> None:
-        self._manager.outbox.publish(Published(self._name, _check_size("this event", _to_json(data))))
+        self._manager.events.append(Published(self._name, _check_size("this event", _to_json(data))))
+        self._manager.report_news()
+
+    def now(self) -> float:
+        return self._manager.unix_s()
 
     def call_later(self, delay_s: float, callback: Callable[[], object]) -> None:
         if not callable(callback) or is_async(callback):
@@ -232,7 +316,7 @@ class Session:
         if len(self._timers) + len(self._new_timers) >= limits.MAX_SUBPROTOCOL_TIMERS:
             raise RuntimeError(f"{limits.MAX_SUBPROTOCOL_TIMERS:,} calls are waiting already, which is the limit")
         self._new_timers.append((max(limits.SUBPROTOCOL_LEAST_DELAY_NS, int(delay_s * NS)), callback))
-        self._manager.wake(0)
+        self._manager.report_news()
 
     # --- failures
 
@@ -243,7 +327,7 @@ class Session:
 
     def _log_calls(self, error: BaseException) -> None:
         """Log the calls that led to an exception, on one line. `testing/failures.py` makes a traceback of it."""
-        frames = [(frame.f_code, line) for frame, line in walk_tb(error.__traceback__)][1:][-_MAX_FRAMES:]
+        frames = [(frame.f_code, line) for frame, line in walk_tb(error.__traceback__)][2:][-_MAX_FRAMES:]
         calls = "".join([f", in {code.co_name} at {code.co_filename}:{line}" for code, line in frames])
         text = f"exception in subprotocol {self._name}{calls}: {type(error).__name__}: {_text_of(error)}"
         self._manager.outbox.publish(Notice("error", text.removesuffix(": ")))
@@ -319,11 +403,14 @@ class SendQueues:
 
     def is_open(self, peer_id: int) -> bool:
         """Whether the peer has a queue, and neither side has ended the connection."""
-        return peer_id in self._queues and self._queues[peer_id].peer.is_open
+        queue = self._queues.get(peer_id)
+        return queue is not None and queue.peer.is_open
 
     def push(self, peer_id: int, message: Custom) -> bool:
         """Append a message to a peer's queue. Returns False if the queue is full."""
-        queue, size = self._queues[peer_id], len(message.body)
+        queue, size = self._queues.get(peer_id), len(message.body)
+        if queue is None:  # the node's thread has closed it just now, so the message is lost with the connection
+            return True
         is_crowded = self._size + size > limits.CUSTOM_QUEUES_BYTES
         room = limits.CUSTOM_QUEUE_SHARE_BYTES if is_crowded else limits.CUSTOM_QUEUE_BYTES
         if len(queue.messages) >= limits.MAX_CUSTOM_QUEUED or queue.size + size > room:

@@ -75,6 +75,7 @@ from pychain.node.inputs import (
 )
 from pychain.node.node import Node
 from pychain.node.requests import Answer, GetTemplate, Request
+from pychain.p2p.manager import Runtime
 from pychain.p2p.netaddress import NetAddress
 from pychain.sim.disk import Disk
 from pychain.sim.entropy import SeededEntropy
@@ -364,6 +365,7 @@ class Host:
             read_transfers=shared.read_transfers,
             codec=shared.codec,
             refreshes_template=False,
+            _runtime=Runtime(self._unix_s, self._interrupt),
         )
         self._node = Node(config, self.store, entropy)
         self._world.on_node_created(self)
@@ -506,6 +508,17 @@ class Host:
         elif deadline is not None:
             self._tick_ns = deadline
             heap.call_at(deadline, Host._tick, self)
+
+    def _unix_s(self) -> float:
+        now = self.now
+        return float(now.wall_s) if now.is_mocked else now.wall_s + now.mono_ns % NS / NS
+
+    def _interrupt(self, action: Callable[[], None]) -> None:
+        def run() -> None:
+            action()
+            self.feed(_TICK)
+
+        self.later(0, run)
 
     def later(self, delay_ns: int, action: Callable[[], None]) -> None:
         """Run an action after `delay_ns` of virtual time.

@@ -105,4 +105,4 @@ def test_only_members_take_part_on_a_closed_network(tmp_path: Path) -> None:
             node.rpc("disconnectnode", "", min(peer["id"] for peer in node.rpc("getpeerinfo")))
             assert "custom" not in [each.name for each in joiner.messages()]
 
-        assert node.rpc("chat.history") == ["secret", "ben"]
+        assert node.rpc("chat.history") == ["ben", "secret"]  # a line without a time is the oldest

@@ -92,6 +92,7 @@ def custom_examples() -> Iterator[bytes]:
     typed = msgpack.encode(Typed(7, ["a", "\n"], {"b": b"c", "d": None}))
     yield b"\x00" + _NAMES
     yield b"\x01" + msgpack.encode(Custom("echo", "Typed", typed))
+    yield b"\x01" + msgpack.encode(Custom("echo", "", msgpack.encode({"Typed": ["number", "a\nb"], "Other": []})))
     yield b"\x02" + typed
     # As MessagePack, the bytes 0x31 and 0x0a are numbers. As JSON, they are a number and a line break.
     for raw in (b"\x31", b"\x0a"):

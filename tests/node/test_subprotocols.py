@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 import pytest
-from msgspec import Raw, Struct, json, msgpack
+from msgspec import Raw, Struct, defstruct, json, msgpack
 
 from pychain.api.errors import RpcError
 from pychain.base.errors import ConfigError
@@ -21,6 +21,7 @@ from pychain.node import Fields, NodeConfig, Subprotocol
 from pychain.node.events import Notice, Published
 from pychain.node.requests import CallSubprotocol, Refused
 from pychain.p2p import limits
+from pychain.p2p.subprotocol_fields import list_fields
 from pychain.sim import World
 from tests.support.puppet import BLOCK, Puppet, message
 from tests.support.vocabulary import Blocks, NodeWithChain
@@ -267,6 +268,155 @@ def test_chat_forgets_its_oldest_lines() -> None:
     assert node.request(CallSubprotocol("chat", "history", ())) == json.encode([str(n) for n in range(5, 1_005)])
 
 
+@pytest.mark.parametrize("size", [3, pytest.param(7, marks=pytest.mark.wide)])
+def test_chat_falls_silent_on_a_ring_also_when_a_node_returns(size: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(CHAT.on_message.__globals__, "KEPT_LINES", 5)
+    world, config = World(RULEBOOK, seed=1), NodeConfig(RULEBOOK, subprotocols=[CHAT])
+    hosts = [world.add(f"n{number}", [f"n{(number + 1) % size}"], config=config) for number in range(size)]
+    world.start()
+    world.run_for(5)
+
+    def say(*texts: object) -> None:
+        for number, text in enumerate(texts):
+            hosts[number % 2].api.call("chat.say", str(text))
+        world.run_for(2)
+
+    def count_lines() -> int:
+        return sum(peer.received.messages.get(28, 0) for host in hosts for peer in host.node.queries.peers())
+
+    say(*range(20))
+    hosts[2].pause()
+    say(*range(20, 40))
+    say("last")
+    hosts[2].resume()
+    world.run_for(2)
+    hosts[2].crash()
+    hosts[2].start()
+    world.run_for(10)
+    before = count_lines()
+    world.run_for(2)
+
+    assert count_lines() == before > 0
+    history = hosts[0].api.call("chat.history")
+    assert history[-1] == "last"
+    assert [host.api.call("chat.history") for host in hosts] == [history] * size
+
+
+# --- the clock, and calls outside a hook
+
+
+def test_clock_is_virtual_and_a_call_outside_a_hook_takes_effect_at_once() -> None:
+    instances: list[Any] = []
+
+    class Timed(Probe):
+        def __init__(self) -> None:
+            super().__init__()
+            self.started = self.now()
+            instances.append(self)
+
+    world, config = World(RULEBOOK, seed=1), NodeConfig(RULEBOOK, subprotocols=[Timed])
+    host, _ = world.add("a", config=config), world.add("b", ["a"], config=config)
+    world.start()
+    world.run_for(40.25)
+    a, b = instances
+    assert (a.started, a.now()) == (world.start_wall_s, world.start_wall_s + 40.25)
+
+    assert a.send(a.peers[0], Note("outside"))
+    a.publish("outside")
+    a.call_later(0.1, lambda: a.calls.append(a.now() - a.started))
+    world.run_for(0)
+    assert host.events[-1] == Published("probe", b'"outside"')
+    world.run_for(0.5)
+    assert (b.calls[-1], a.calls[-1]) == ("outside", pytest.approx(40.35))
+
+    host.api.call("setmocktime", world.start_wall_s + 7)
+    assert a.now() == world.start_wall_s + 7
+
+
+def test_clock_without_a_runtime_is_that_of_the_input_and_its_name_stays_free() -> None:
+    class Older(Probe):
+        name = "older"
+
+        def __init__(self) -> None:
+            self.now = 0  # type: ignore[method-assign, assignment]
+
+    node = NodeWithChain(subprotocols=[Probe, Older])
+    before = run(node, lambda p: p.now())
+
+    node.wait(3)
+
+    assert run(node, lambda p: p.now()) == before + 3
+
+
+# --- other versions of a protocol
+
+
+def record(name: str, *fields: str | tuple[str, Any]) -> Any:
+    typed = [(each, int, 0) if isinstance(each, str) else (*each, None) for each in fields]
+    return defstruct(name, typed, bases=(Fields,), frozen=True)
+
+
+def lots(*fields: str) -> tuple[str, Any]:
+    return "lots", dict[str, list[record("Lot", *fields)]] | None  # type: ignore[misc, valid-type]
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs", "conflict"),
+    [
+        (["item", "price"], ["item", "price"], None),
+        (["item", "price"], ["item", "price", "count"], None),
+        (["item", "price"], ["item", "count", "price"], "Bid has the fields (item, price) here, but (item, count, "),
+        (["item", "price"], ["price", "item"], "Bid has the fields (item, price) here, but (price, item) at peer "),
+        (["item", lots("x")], ["item", lots("x", "y")], None),
+        (["item", lots("x")], ["item", lots("y", "x")], "Bid.lots has the fields (x) here, but (y, x)"),
+    ],
+)
+def test_peers_warn_once_if_their_fields_conflict(ours: Any, theirs: Any, conflict: str | None) -> None:
+    def configure(fields: Any) -> NodeConfig:
+        class Auction(Probe):
+            messages = (Note, record("Bid", *fields))
+
+            def on_connect(self, peer: int) -> None:
+                self.send(peer, self.messages[1]())
+
+            def on_message(self, peer: int, bid: Any) -> None:
+                self.publish("bid")
+
+        return NodeConfig(RULEBOOK, subprotocols=[Auction])
+
+    world = World(RULEBOOK, seed=1)
+    a = world.add("a", config=configure(ours))
+    b, _ = [world.add(name, ["a"], config=configure(theirs)) for name in "bc"]
+    world.start()
+    world.run_for(2)
+
+    assert a.events.count(Published("probe", b'"bid"')) == 2
+    assert [conflict in each for each in a.node.queries.warnings()] == ([True] if conflict else [])
+    assert len(b.node.queries.warnings()) == (1 if conflict else 0)
+
+
+@pytest.mark.parametrize("body", [b"", b"\x81\xa4Note\x07", b"\x81\xa4Note\x91\xa1\xff", b"\x91" * 60_000], ids=len)
+def test_fields_go_only_to_a_peer_with_another_digest_and_malformed_ones_are_ignored(body: bytes) -> None:
+    node = NodeWithChain(subprotocols=[Probe])
+    older, other = connect(node), node.connect_peer(ready=False)
+
+    other.greet(named={"subprotocols": ["probe"], "subprotocol_digest": bytes(8)})
+    other.send(message("custom", "probe", "", body) + note("good"))
+
+    assert older.all("custom") == []
+    assert other.all("custom") == [["probe", "", msgpack.encode({"Note": ["text"]})]]
+    assert (logged_warnings(node), run(node, lambda p: p.calls[-1])) == ([], "good")
+
+
+def test_fields_of_a_recursive_or_huge_definition_fit_into_one_message() -> None:
+    huge = [record(f"M{number}", "x" * 1_000) for number in range(70)]
+
+    fields = list_fields([record("Forest", ("tree", Tree | None)), *huge])
+
+    assert len(fields) > 60
+    assert len(msgpack.encode(fields)) <= limits.MAX_CUSTOM_BODY
+
+
 # --- exceptions
 
 
@@ -372,6 +522,7 @@ def test_node_runs_sixteen_protocols_and_no_more() -> None:
         ("name = 'rpc'", r"mine.py:2: Mine.name is 'rpc'"),
         ("name = 'chat'", "two of subprotocol 'chat'.*chat.py.*mine.py"),
         ("name = 'mine'\n    def __init__(self): __import__('random').random()", r"mine.py:4: .*`self.random`"),
+        ("name = 'mine'\n    def __init__(self): __import__('time').time()", r"mine.py:4: .*`self.now\(\)`"),
         ("name = 'mine'\n    def __init__(self): __import__('time').sleep(1)", r"mine.py:4: .*`self.call_later`"),
     ],
 )

@@ -38,7 +38,7 @@ class Guards(NamedTuple):
 
 _PLUGIN_GUARDS = Guards(
     randomness="use `host.random`, a subprotocol's `self.random`, or `random.Random` with a seed",
-    clock="use `host.now`, the times in headers, or a subprotocol's `self.call_later`",
+    clock="use `host.now`, the times in headers, or a subprotocol's `self.now()`",
     waiting="use `host.after`, or a subprotocol's `self.call_later`",
     allows_timing=True,
 )
