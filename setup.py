@@ -4,10 +4,15 @@ import sys
 
 # pip runs this file before it reads `requires-python`, so these checks come first, in a syntax that any Python accepts.
 if sys.version_info < (3, 11):  # noqa: UP036
-    sys.exit("pychain needs Python 3.11 or newer; this is Python {}.{}.".format(*sys.version_info))
+    sys.exit(
+        "pychain needs Python 3.11 or newer; this is Python {}.{}. Install a newer one, for example with "
+        "`brew install python` or uv (see docs/install.md). Then remove the virtual environment with `rm -r .venv`, "
+        "because it keeps the old Python, and try again.".format(*sys.version_info)
+    )
 if sys.platform == "win32":
     sys.exit("pychain does not run on Windows. Install it in WSL 2 (Windows Subsystem for Linux).")
 
+import os
 from pathlib import Path
 from sysconfig import get_config_var
 
@@ -18,6 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent / "csrc" / "tools"))
 import compiled
 from building import BuildCore
 
+os.chdir(Path(__file__).resolve().parent)  # `python setup.py build_ext -i` rebuilds the core from any directory
 is_build = {"egg_info", "dist_info"}.isdisjoint(sys.argv)  # these two commands only query the metadata
 is_free_threaded = bool(get_config_var("Py_GIL_DISABLED"))
 setup(

@@ -20,6 +20,7 @@ from pychain import native
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import split_hashes
 from pychain.native import reference
+from pychain.system.core_check import find_core_fault
 from pychain.testing.chainspec.cases_shared import TWO_OF_THREE, spend
 from pychain.testing.chainspec.forge import forge, genesis
 from pychain.testing.chainspec.keys import signer
@@ -62,8 +63,8 @@ def cpu_s(work: Callable[[], object]) -> float:
 
 def main() -> None:
     argparse.ArgumentParser(description=__doc__).parse_args()
-    if not native.compiled:
-        raise SystemExit(native.fallback_reason)
+    if problem := find_core_fault() or native.fallback_reason:
+        raise SystemExit(str(problem))
     print(f"{native.cpu().name}, {native.kernel}")
     for name, work in WORK.items():
         print(f"{name:20}{cpu_s(partial(work, reference)) / cpu_s(partial(work, native)):8.1f}")

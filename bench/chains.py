@@ -24,8 +24,12 @@ from pychain.chain.target import target_from_bits
 from pychain.chain.transaction import new_coinbase, signing_message, transfer_body
 from pychain.consensus.subsidy import subsidy
 from pychain.daemon.chain_files.format import write_chain
+from pychain.system.core_check import find_core_fault
 
-if not native.compiled:  # every benchmark that uses a chain imports this module
+# Every benchmark that uses a chain imports this module.
+if fault := find_core_fault():
+    print(f"Do not trust these results, because {fault}.", file=sys.stderr)
+elif not native.compiled:
     print(f"These results are of the slow Python fallback: {native.fallback_reason}.", file=sys.stderr)
 
 BITS = 0x207FFFFF

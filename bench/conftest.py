@@ -8,6 +8,7 @@ import pytest
 import support  # noqa: F401 (makes `tests` importable)
 
 from pychain import native
+from pychain.system.core_check import find_core_fault, sources_digest
 
 COLUMNS = ["min", "median", "rounds"]
 
@@ -15,7 +16,13 @@ COLUMNS = ["min", "median", "rounds"]
 def pytest_configure(config: pytest.Config) -> None:
     if not config.pluginmanager.hasplugin("benchmark"):
         raise pytest.UsageError("the suites in bench/ need pytest-benchmark; run `pip install -e '.[bench]'`")
+    if fault := find_core_fault():
+        raise pytest.UsageError(str(fault))
     config.option.benchmark_columns = config.option.benchmark_columns or COLUMNS
+
+
+def pytest_report_header() -> str:
+    return f"C core: {native.fallback_reason or f'built from the sources {sources_digest()}'}"
 
 
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:

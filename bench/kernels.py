@@ -23,6 +23,7 @@ from typing import Any
 
 from pychain import native
 from pychain.native import reference
+from pychain.system.core_check import find_core_fault
 
 HEADER = bytes(range(80))
 NO_TARGET = 0  # no hash meets this target, so a search tries all nonces
@@ -143,8 +144,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--json", action="store_true", help="print everything as one JSON object")
     as_json = parser.parse_args().json
-    if not native.compiled:
-        raise SystemExit(native.fallback_reason)
+    if problem := find_core_fault() or native.fallback_reason:
+        raise SystemExit(str(problem))
     hashlib_s = hashlib_seconds_per_nonce()
     fallback_s = {job: fastest_seconds(partial(call, reference)) for job, call in BULK_JOBS.items()}
     rows = [measure_kernel(name, hashlib_s, fallback_s) for name in native.kernels() if name.startswith("sha256:")]

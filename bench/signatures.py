@@ -28,6 +28,7 @@ from typing import Any
 from nacl.bindings import crypto_sign, crypto_sign_seed_keypair
 
 from pychain import native
+from pychain.system.core_check import find_core_fault
 
 MESSAGE_BYTES = 142  # the signed message of a transfer without a memo
 BLOCK_TRANSFERS = 2_000
@@ -188,6 +189,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--json", action="store_true", help="print everything as one JSON object")
     as_json = parser.parse_args().json
+    if fault := find_core_fault():
+        raise SystemExit(str(fault))
     names = [name for name in native.kernels() if name.startswith("ed25519:")]
     if not names:
         raise SystemExit(native.fallback_reason or "the C core has no kernel for signatures here")

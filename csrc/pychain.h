@@ -35,6 +35,9 @@ size_t pychain_init(void);
 /* Returns the name of usable kernel `index` (best first), such as "sha256:shani", or NULL past the end. */
 const char *pychain_kernel_name(size_t index);
 
+/* Likewise for the kernels that this CPU can run, but that failed their test. */
+const char *pychain_failed_kernel_name(size_t index);
+
 /* Return the name of the kernel for searches with one version, and for searches with several. Unless they are forced,
  * these are the kernels that were the fastest in the latest measurement. */
 const char *pychain_kernel_in_use(void);
@@ -107,6 +110,7 @@ pychain_search_result pychain_search_idle(pychain_hit *hit, int64_t *cpu_ns, con
  * verification functions must not be called. */
 size_t pychain_ed25519_init(void);
 const char *pychain_ed25519_name(size_t index);
+const char *pychain_ed25519_failed_name(size_t index);
 const char *pychain_ed25519_in_use(void);
 int pychain_ed25519_use(const char *name);
 

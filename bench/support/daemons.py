@@ -17,6 +17,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
+from pychain.system.core_check import find_core_fault
 from tests.daemon.process import DaemonProcess
 from tests.support.waiting import async_wait_until as async_wait_until
 from tests.support.waiting import wait_until as wait_until
@@ -24,6 +25,9 @@ from tests.support.waiting import wait_until as wait_until
 TIMEOUT_S = 300
 PROBE_S = 0.005
 """The pause between two checks in a wait that is measured."""
+
+if fault := find_core_fault():
+    print(f"Do not trust these results, because {fault}.", file=sys.stderr)
 
 
 class CallError(Exception):

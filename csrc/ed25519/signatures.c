@@ -39,6 +39,8 @@ enum { TABLE_SIZE = sizeof TABLE / sizeof *TABLE };
 
 static const struct ed25519_kernel *usable[TABLE_SIZE];
 static size_t usable_count;
+static const char *failed[TABLE_SIZE];
+static size_t failed_count;
 static _Atomic(const struct ed25519_kernel *) in_use;
 
 static void choose_kernel(void)
@@ -47,9 +49,14 @@ static void choose_kernel(void)
 
     ed25519_fill_base();
     helpers_init();
-    for (size_t i = 0; i < TABLE_SIZE; i++)
-        if (!(TABLE[i]->needs & ~features) && ed25519_selftest(TABLE[i]))
+    for (size_t i = 0; i < TABLE_SIZE; i++) {
+        if (TABLE[i]->needs & ~features)
+            continue;
+        if (ed25519_selftest(TABLE[i]))
             usable[usable_count++] = TABLE[i];
+        else
+            failed[failed_count++] = TABLE[i]->name;
+    }
     atomic_store(&in_use, usable_count != 0 ? usable[0] : NULL);
 }
 
@@ -70,6 +77,11 @@ static const struct ed25519_kernel *ed25519_kernel(void)
 const char *pychain_ed25519_name(size_t index)
 {
     return index < usable_count ? usable[index]->name : NULL;
+}
+
+const char *pychain_ed25519_failed_name(size_t index)
+{
+    return index < failed_count ? failed[index] : NULL;
 }
 
 const char *pychain_ed25519_in_use(void)
@@ -276,6 +288,12 @@ size_t pychain_ed25519_init(void)
 }
 
 const char *pychain_ed25519_name(size_t index)
+{
+    (void)index;
+    return NULL;
+}
+
+const char *pychain_ed25519_failed_name(size_t index)
 {
     (void)index;
     return NULL;

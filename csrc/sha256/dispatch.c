@@ -24,6 +24,8 @@ enum { TABLE_SIZE = sizeof TABLE / sizeof *TABLE };
 
 static struct sha256_kernel usable[TABLE_SIZE];
 static size_t usable_count;
+static const char *failed[TABLE_SIZE];
+static size_t failed_count;
 
 /* sha256d of the bytes 0, 1, 2, ... (mod 251) at lengths around the padding boundaries, from an independent
  * implementation. */
@@ -202,7 +204,7 @@ size_t pychain_init(void)
 {
     const unsigned features = cpu_features();
 
-    if (usable_count != 0)
+    if (usable_count + failed_count != 0)
         return usable_count;
     for (size_t i = 0; i < TABLE_SIZE; i++) {
         if (TABLE[i]->needs & ~features)
@@ -210,6 +212,8 @@ size_t pychain_init(void)
         const struct sha256_kernel kernel = complete(i, features);
         if ((is_form_of_last(&kernel) || hashes_right(&kernel)) && searches_right(&kernel))
             usable[usable_count++] = kernel;
+        else
+            failed[failed_count++] = kernel.name;
     }
     if (usable_count == 0)
         return 0;
@@ -226,6 +230,11 @@ size_t pychain_init(void)
 const char *pychain_kernel_name(size_t index)
 {
     return index < usable_count ? usable[index].name : NULL;
+}
+
+const char *pychain_failed_kernel_name(size_t index)
+{
+    return index < failed_count ? failed[index] : NULL;
 }
 
 const char *pychain_kernel_in_use(void)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import runpy
 from pathlib import Path
 
 from cffi import FFI
@@ -15,9 +17,11 @@ def turn(path: Path) -> tuple[int, Path]:
     return SLOWEST.index(path.name) if path.name in SLOWEST else len(SLOWEST), path
 
 
-# setuptools needs paths relative to setup.py, one level up.
-SOURCES = [str(path.relative_to(CSRC.parent)) for path in sorted(CSRC.rglob("*.c"), key=turn)]
-DEPENDS = sorted(str(path.relative_to(CSRC.parent)) for path in CSRC.rglob("*.h"))
+LISTING = runpy.run_path(str(CSRC.parent / "pychain" / "system" / "core_sources.py"))["list_sources"](CSRC.parent)
+"""The module returns this from `pychain_sources`, so that benchmarks notice an edit that was not compiled."""
+FILES = [Path(line.partition(" ")[2]) for line in LISTING.splitlines()]
+SOURCES = [str(path) for path in sorted(FILES, key=turn) if path.suffix == ".c"]
+DEPENDS = [str(path) for path in FILES if path.suffix != ".c"]
 
 
 def declarations() -> str:
@@ -26,11 +30,16 @@ def declarations() -> str:
     return header[header.index("/* cffi: begin */") : header.index("/* cffi: end */")]
 
 
+def c_string(text: str) -> str:
+    """Returns a C literal with the bytes of `text`."""
+    return '"' + "".join(f"\\{byte:03o}" for byte in os.fsencode(text)) + '"'
+
+
 ffibuilder = FFI()
-ffibuilder.cdef(declarations())
+ffibuilder.cdef(declarations() + "const char *pychain_sources(void);")
 ffibuilder.set_source(
     "pychain.native._core",
-    '#include "pychain.h"',
+    f'#include "pychain.h"\nstatic const char *pychain_sources(void) {{ return {c_string(LISTING)}; }}',
     sources=SOURCES,
     depends=DEPENDS,
     include_dirs=[CSRC.name],

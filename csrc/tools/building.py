@@ -1,25 +1,44 @@
-"""Builds the C core on all CPUs, allows only one build at a time in a source tree, and checks that the module loads."""
+"""Builds the C core on all CPUs, allows only one build at a time in a source tree, and checks that the module loads.
+
+A build in place, such as that of `pip install -e .`, compiles only what has changed since an earlier one.
+"""
 
 from __future__ import annotations
 
 import ctypes
 import fcntl
+import hashlib
 import logging
 import os
-from collections.abc import Sequence
+import shutil
+import subprocess
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from setuptools import Extension
 from setuptools.command.build_ext import build_ext
+from setuptools.errors import CompileError
 
 HERE = Path(__file__).resolve().parent
+OBJECTS = Path("build", "objects")
+"""Objects of earlier builds, named by a digest of their inputs. pip itself builds in a new directory each time."""
 
 
 def usable_cpus() -> int:
     """Returns the number of CPUs that this process may run on."""
     return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+
+
+def read_output(command: list[str]) -> bytes | None:
+    """Returns the standard output of a command, or None if the command fails."""
+    try:
+        return subprocess.run(command, capture_output=True, check=True).stdout
+    except (OSError, subprocess.CalledProcessError):
+        return None
 
 
 class BuildCore(build_ext):
@@ -30,6 +49,11 @@ class BuildCore(build_ext):
     """
 
     def run(self) -> None:
+        # setuptools clears `inplace` while it compiles. It decides by file times what is up to date, and `force`
+        # leaves that decision to `compile_or_reuse`.
+        self.keeps_objects = bool(self.inplace)
+        self.force = self.force or self.keeps_objects
+        self.had_core = any(os.path.exists(self.get_ext_fullpath(ext.name)) for ext in self.extensions)
         tree = os.open(HERE, os.O_RDONLY)
         try:
             fcntl.flock(tree, fcntl.LOCK_EX)
@@ -40,6 +64,8 @@ class BuildCore(build_ext):
     def build_extensions(self) -> None:
         """Runs one compiler per CPU. The sources start in the order in which the extensions list them."""
         compile_some = self.compiler.compile
+        if self.keeps_objects and (version := read_output([*self.compiler.compiler_so, "--version"])) is not None:
+            compile_some = partial(self.compile_or_reuse, compile_some, version)
         turns = {source: turn for turn, source in enumerate(s for ext in self.extensions for s in ext.sources)}
         self.parallel = usable_cpus()
         with ThreadPoolExecutor(self.parallel) as pool:
@@ -60,6 +86,44 @@ class BuildCore(build_ext):
 
             self.compiler.compile = compile_all
             super().build_extensions()
+
+    def compile_or_reuse(
+        self, compile_anew: Callable[..., list[str]], version: bytes, sources: Sequence[str], **options: Any
+    ) -> list[str]:
+        """Returns the object of one source: a kept one if all its inputs are the same, or else a new one.
+
+        The inputs are the compiler's `version`, its arguments, and the source as the preprocessor expands it. So they
+        include every header, also those of the system.
+        """
+        (source,) = sources
+        if Path(source).is_relative_to(self.build_temp):  # generated anew for each build
+            return compile_anew(sources, **options)
+
+        def read_times() -> list[int]:
+            return [os.stat(path).st_ctime_ns for path in (source, *options["depends"])]
+
+        times = read_times()
+        folders = [*options["include_dirs"], *self.compiler.include_dirs]
+        command = [*self.compiler.compiler_so, *(f"-I{folder}" for folder in folders)]
+        for name, *value in [*self.compiler.macros, *options["macros"]]:
+            command.append(f"-U{name}" if not value else f"-D{name}={1 if value[0] is None else value[0]}")
+        command += options["extra_postargs"]
+        text = read_output([*command, "-E", source])
+        digest = hashlib.sha256(repr((version, command, options["debug"])).encode() + (text or b"")).hexdigest()
+        kept = OBJECTS / f"{Path(source).stem}-{digest[:32]}.o"
+        if kept.exists():
+            return [str(kept)]
+        try:
+            (made,) = compile_anew(sources, **options)
+        except CompileError:
+            if self.had_core:  # the core is optional, so pip would hide the error and report success
+                raise SystemExit(f"{source} does not compile, so the earlier core is still in place") from None
+            raise
+        if text is not None and read_times() == times:  # otherwise the digest may be of another text than the object
+            with suppress(OSError):  # a full disk only makes the next build slower
+                OBJECTS.mkdir(parents=True, exist_ok=True)
+                os.replace(shutil.copy(made, kept.with_suffix(".part")), kept)
+        return [made]
 
     def build_extension(self, ext: Extension) -> None:
         super().build_extension(ext)

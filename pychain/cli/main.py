@@ -5,7 +5,6 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 node unreachable.
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Sequence
 from importlib import import_module
@@ -166,8 +165,8 @@ def run(arguments: Sequence[str] | None = None) -> int:
 
 
 def _check_forced_kernels() -> None:
-    """Raises ConfigError if PYCHAIN_KERNEL names a kernel that this machine does not have."""
-    if os.environ.get("PYCHAIN_KERNEL"):
+    """Raises ConfigError if the command has failed to load the core, because PYCHAIN_KERNEL names a missing kernel."""
+    if "pychain.native._errors" in sys.modules:  # it stays loaded if its package fails
         try:
             import_module("pychain.native")
         except ValueError as error:  # a KernelError, which cannot be imported if its package fails to load
@@ -181,8 +180,11 @@ def _run(arguments: Sequence[str] | None) -> int:
     if isinstance(sys.stdout, TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")  # escape characters that the terminal cannot encode
     try:
-        _check_forced_kernels()
-        code = cli.main(args=words, prog_name="pychain", standalone_mode=False, obj=context)
+        try:
+            code = cli.main(args=words, prog_name="pychain", standalone_mode=False, obj=context)
+        except Exception:
+            _check_forced_kernels()
+            raise
         if sys.stdout is not None:  # it may be closed
             sys.stdout.flush()
         return code if isinstance(code, int) else 0

@@ -8,7 +8,6 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 
 from pychain import native
-from pychain.base.errors import MISSING_CORE_REMEDY
 from pychain.base.units import format_coins
 from pychain.client import Client
 from pychain.devnet.audit import audit, wait_for_agreement
@@ -21,6 +20,7 @@ from pychain.devnet.network import Devnet
 from pychain.devnet.observer import Observer
 from pychain.devnet.view import DevnetView, Hints
 from pychain.devnet.watch import Watch
+from pychain.system.core_check import fallback_advice
 from pychain.system.signals import unignored_signals
 from pychain.system.streams import NonBlockingWriter
 
@@ -85,7 +85,7 @@ class Session:
         plan = self._devnet.plan
         self._print(f"starting {plan.count} nodes on '{plan.spec.name}' in {plan.directory}")
         if native.fallback_reason is not None:
-            self._print(f"{native.fallback_reason}: {MISSING_CORE_REMEDY}")
+            self._print(f"{native.fallback_reason}: {fallback_advice()}")
         await self._devnet.start(fresh=fresh)
         try:
             for node in self._devnet.nodes:

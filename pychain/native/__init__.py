@@ -119,7 +119,7 @@ except ImportError as error:
     compiled = False
     fallback_reason = f"the C core is not available ({error}), so hashing runs in pure Python, far slower"
     # Python prefers the current directory, so in a clone it finds this source before an installed copy.
-    if path.isfile(path.join(__path__[0], "..", "..", "csrc", "pychain.h")):
+    if isinstance(error, ModuleNotFoundError) and path.isfile(path.join(__path__[0], "..", "..", "csrc", "pychain.h")):
         fallback_reason += ". This is an unbuilt source tree: run `pip install -e .` in it, or leave its directory"
 
 __all__ = [

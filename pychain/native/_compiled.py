@@ -75,6 +75,12 @@ def kernels() -> list[str]:
     return hash_kernels() + signature_kernels()
 
 
+def failed_kernels() -> list[str]:
+    """Returns the kernels that this machine can run, but that failed their self-test."""
+    lib.pychain_ed25519_init()
+    return _names(lib.pychain_failed_kernel_name) + _names(lib.pychain_ed25519_failed_name)
+
+
 def kernel_in_use() -> str:
     """Returns the SHA-256 and Ed25519 kernels in use, separated by a comma. This is also `pychain.native.kernel`.
 

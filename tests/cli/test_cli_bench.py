@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import sys
+import threading
 import time
 from contextlib import nullcontext
 from itertools import pairwise
@@ -18,6 +19,7 @@ from pychain.cli.bench.measure import REPEATS, measure
 from pychain.cli.bench.rows import Row
 from pychain.cli.bench.scale import format_si
 from pychain.native.mining import forced_kernel, using_kernel
+from pychain.system.cpus import usable_cpus
 from tests.cli.run import Shell
 from tests.cli.terminal import Terminal
 
@@ -37,7 +39,7 @@ def test_report_has_its_documented_fields_and_rows(shell: Shell, tmp_path: Path)
     before, chart = forced_kernel(), tmp_path / "all.svg"
     report = shell.ok("bench", "--json", "--plot", str(chart)).json
     assert forced_kernel() == before
-    assert list(report) == ["cpu", "features", "compiler", "load", "rows"]
+    assert list(report) == ["cpu", "features", "compiler", "load", "rows", "sources"]
     assert report["cpu"] == native.cpu().name
     names: dict[str, list[str]] = {}
     for row in report["rows"]:
@@ -46,6 +48,7 @@ def test_report_has_its_documented_fields_and_rows(shell: Shell, tmp_path: Path)
     expected = {
         "mining": ["hashlib", "reference", "python", *sha256],
         f"mining, {native.MAX_VERSIONS} versions": sha256,
+        "mining, all cores": ["reference", *sha256[:1]] if usable_cpus() > 1 else [],
         "hashing": ["hashlib", "reference", "python", *sha256],
         "hashing, 10,000 a call": sha256,
         "merkle root of 10,000": ["hashlib", *sha256],
@@ -66,7 +69,8 @@ def test_report_has_its_documented_fields_and_rows(shell: Shell, tmp_path: Path)
         ratios = {f"ratio_to_{library}"} | ({"ratio_to_python"} if row["unit"] != "leaves/s" else set())
         is_mining_kernel = row["benchmark"].startswith("mining") and native.kernels().count(row["name"])
         bound = {"cycles", "share_of_bound"} if is_mining_kernel and native.search_bound(row["name"]) else set()
-        assert set(row) == {"benchmark", "name", "unit", "median", "min", "max"} | ratios | bound
+        others = {"threads"} if row["benchmark"] == "mining, all cores" else bound
+        assert set(row) == {"benchmark", "name", "unit", "median", "min", "max"} | ratios | others
         assert row["name"] != library or row[f"ratio_to_{library}"] == 1
         assert row["name"] != python or row["ratio_to_python"] == 1
     svg = chart.read_text(encoding="utf-8")
@@ -86,6 +90,7 @@ def test_table_names_the_cpu_and_every_row(shell: Shell) -> None:
     in_c = [f"C core, {name}" for name in kernels("sha256:")]
     for name in ("simple loop with hashlib", "Python fallback", "SHA-256 written in Python", *in_c):
         assert f"\n  {name} " in shown
+    assert ("mining on all cores" in shown) is (usable_cpus() > 1)
     assert max(map(len, shown.splitlines())) <= 100
 
 
@@ -166,6 +171,15 @@ def test_rate_counts_whole_calls_however_long_they_take() -> None:
     rate = measure(work, 1000, 0.001)
     assert calls == [1] * (1 + REPEATS)
     assert 0 < rate.least <= rate.median <= rate.most <= 1000 / 0.002
+
+
+def test_rate_of_several_threads_is_their_sum_in_wall_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each run takes one second on this clock, and ends only if three threads are in it together."""
+    now_ns = [0]
+    together = threading.Barrier(3, action=lambda: now_ns.append(now_ns[-1] + 10**9), timeout=60)
+    monkeypatch.setattr(time, "perf_counter_ns", lambda: now_ns[-1])
+
+    assert measure(lambda _: together.wait(), 1000, 0.001, threads=3) == (3000, 3000, 3000)
 
 
 def test_python_sha256_matches_hashlib() -> None:

@@ -14,6 +14,7 @@ import pytest
 
 from pychain import native
 from pychain.native import reference
+from tests.daemon.process import Daemon
 
 from .kernels import KERNELS, SHA256_KERNELS
 
@@ -78,7 +79,7 @@ def test_unknown_kernel_in_the_environment_gives_a_clear_error() -> None:
     "arguments",
     [
         ["version"],
-        *(pytest.param(each, marks=pytest.mark.wide) for each in (["node"], ["status", "--json"], ["bench"])),
+        *(pytest.param(each, marks=pytest.mark.wide) for each in (["node"], ["doctor", "--json"], ["bench"])),
     ],
     ids=" ".join,
 )
@@ -88,6 +89,14 @@ def test_command_reports_an_unknown_kernel_in_one_line(arguments: list[str], tmp
     (line,) = done.stderr.splitlines()
     assert (done.returncode, done.stdout) == (2, "")
     assert all(name in line for name in ("PYCHAIN_KERNEL", "'python'", *KERNELS, "sha256:python", "ed25519:libsodium"))
+
+
+@pytest.mark.wide
+def test_command_that_hashes_nothing_ignores_an_unknown_kernel(tmp_path: Path) -> None:
+    code = "import sys; from pychain.cli import begin; sys.argv[1:] = ['status', '--network', 'dev']; begin()"
+    with Daemon(tmp_path, network="dev").wait_ready():
+        done = run_python(code, PYCHAIN_KERNEL="sha256:abacus", PYCHAIN_DATADIR=str(tmp_path))
+    assert (done.returncode, done.stderr) == (0, "")
 
 
 @pytest.mark.wide
@@ -173,6 +182,42 @@ def test_concurrent_builds_wait_for_each_other(tmp_path: Path, build_command: li
     builds = [subprocess.Popen(build_command, cwd=tmp_path, stdout=subprocess.DEVNULL) for _ in range(4)]
     assert [build.wait(TIMEOUT_S) for build in builds] == [0] * 4
     assert run_python("import small", cwd=tmp_path).returncode == 0
+
+
+@pytest.mark.wide
+@pytest.mark.skipif(not has_compiler(), reason="no C compiler here: nothing was built")
+def test_rebuild_compiles_exactly_what_an_edit_affects(tmp_path: Path, build_command: list[str]) -> None:
+    def build(**environment: str) -> subprocess.CompletedProcess[str]:
+        command = [word for word in build_command if word != "--force"]
+        env = os.environ | environment
+        return subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, check=False)
+
+    def compiled(**environment: str) -> list[str]:
+        return sorted(re.findall(r" -c (\w+)\.c ", build(**environment).stdout))
+
+    def read_answer() -> str:
+        return run_python("import ctypes, small; print(ctypes.CDLL(small.__file__).answer())", cwd=tmp_path).stdout
+
+    def write_header(text: str) -> None:
+        (tmp_path / "inner.inc").write_text(text)
+        os.utime(tmp_path / "inner.inc", (0, 0))  # a file's time must decide nothing
+
+    (tmp_path / "part1.c").write_text('#include "outer.h"\nint answer(void) { return ANSWER; }\n')
+    (tmp_path / "outer.h").write_text('#define INNER "inner.inc"\n#include INNER\n')
+    write_header("#define ANSWER 1\n")
+    assert (len(compiled()), read_answer()) == (7, "1\n")
+
+    write_header("#define ANSWER 2\n")
+    assert (compiled(), read_answer()) == (["part1"], "2\n")
+    write_header("#define ANSWER 1\n")
+    assert (compiled(), read_answer()) == ([], "1\n")
+    assert len(compiled(CFLAGS="-fno-inline")) == 7
+
+    # The module is optional, but an edit that does not compile must not pass for a successful rebuild.
+    write_header("#define ANSWER }\n")
+    failed = build()
+    assert failed.returncode == 1
+    assert "part1.c does not compile" in failed.stderr
 
 
 @pytest.mark.parametrize("name", [None, *SHA256_KERNELS])

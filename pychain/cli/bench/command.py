@@ -19,6 +19,7 @@ from pychain.cli.bench.scale import format_si
 from pychain.cli.bench.suites import SUITES
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json, print_table
+from pychain.system.core_check import require_sound_core, sources_digest
 
 COLUMNS = ["", "rate", "vs fallback", "spread", "cycles", "of limit"]
 
@@ -31,6 +32,8 @@ class Report(Struct):
     compiler: str
     load: float | None
     rows: list[Row]
+    sources: str | None
+    """A digest of the sources from which the measured core was built, or None without the core."""
 
 
 @click.command("bench")
@@ -56,16 +59,19 @@ def command(context: Context, suites: tuple[str, ...], seconds: float, plot: Pat
         pychain bench mining --seconds 5 --json
         pychain bench signatures --plot signatures.png
 
-    Measures the CPU time of one thread five times per row, and shows the median and the spread. A busy machine lowers
-    the results, so the load average is shown too. For mining kernels, `cycles` is the CPU cycles per hash, and `of
-    limit` compares that with the minimum that this CPU allows (docs/kernels.md).
+    Measures the CPU time of one thread five times per row, and shows the median and the spread. The rows for all cores
+    measure wall time. A busy machine lowers the results, so the load average is shown too. For mining kernels, `cycles`
+    is the CPU cycles per hash, and `of limit` compares that with the minimum that this CPU allows (docs/kernels.md).
+
+    It fails if the C core fails its self-test, or if it was not rebuilt after an edit of its sources.
     """
+    require_sound_core()
     draw = None if plot is None else _make_plotter(plot)
     cpu, at_start = native.cpu(), load_average()
     plan = Plan(list(dict.fromkeys(suites)) or list(SUITES))
     with progress_bar(plan.size) as begin:
         rows = plan.run(seconds, begin)
-    report = Report(cpu.name, list(cpu.features), cpu.compiler, at_start, rows)
+    report = Report(cpu.name, list(cpu.features), cpu.compiler, at_start, rows, sources_digest())
     if draw is not None:
         draw(report)
     if context.json:
@@ -90,7 +96,8 @@ def _make_plotter(path: Path) -> Callable[[Report], None]:
 
 def _title(report: Report) -> str:
     busy = "" if report.load is None else f", load {report.load:g}"
-    return f"{report.cpu}, one thread ({report.compiler}{busy})"
+    threads = "" if any(row.threads for row in report.rows) else ", one thread"
+    return f"{report.cpu}{threads} ({report.compiler}{busy})"
 
 
 def _print_report(report: Report) -> None:
@@ -99,6 +106,7 @@ def _print_report(report: Report) -> None:
             ("processor", report.cpu),
             ("instructions", ", ".join(report.features) or "none that the kernels use"),
             ("compiler", report.compiler or "none: the C core is not built"),
+            ("sources", report.sources or "none"),
             ("load", "unknown" if report.load is None else report.load),
             ("in use", native.kernel if native.compiled else native.fallback_reason),
         ]

@@ -13,7 +13,7 @@ from pychain.base.errors import MISSING_CORE_REMEDY
 from pychain.base.text import format_hash_rate
 from pychain.cli.bench.rows import Row
 from pychain.cli.bench.scale import format_si
-from pychain.cli.bench.suites import HASHLIB, LIBSODIUM, OPENSSL, PYTHON, REFERENCE, VERSION_ROLLING
+from pychain.cli.bench.suites import ALL_CORES, HASHLIB, LIBSODIUM, OPENSSL, PYTHON, REFERENCE, VERSION_ROLLING
 from pychain.native.mining import forced_kernel, hashing_kernel, rolling_kernel, searches_in_python
 
 C_CORE, FALLBACK, OTHER = "C core", "fallback without the C core", "for comparison"
@@ -45,6 +45,8 @@ def benchmark_label(benchmark: str) -> str:
     """Returns the heading of a benchmark. It differs from the name in JSON where that name is unclear."""
     if benchmark == VERSION_ROLLING:
         return "mining with version rolling"
+    if benchmark == ALL_CORES:
+        return "mining on all cores"
     return benchmark.replace(" a call", " per call")
 
 
@@ -73,7 +75,17 @@ def conclusions(rows: Sequence[Row]) -> Iterator[str]:
             row = measured[suite]
             factor = format_factor(speedup(row, rows))
             yield f"{what} in the C core: {format_si(row.median)} {row.unit}, {factor} times the fallback."
+    yield from _scaling_conclusions(rows)
     yield from _mining_conclusions(rows)
+
+
+def _scaling_conclusions(rows: Sequence[Row]) -> Iterator[str]:
+    """Yields how much C and Python gain from all cores, if that was measured."""
+    alone = {row.name: row.median for row in rows if row.benchmark == "mining"}
+    if together := [row for row in rows if row.benchmark == ALL_CORES]:
+        in_python, in_c = (format_factor(row.median / alone[row.name]) for row in together)
+        threads = together[0].threads
+        yield f"With {threads} threads, C mines {in_c} times as fast as with one, and Python {in_python} times."
 
 
 def _mining_conclusions(rows: Sequence[Row]) -> Iterator[str]:

@@ -1,4 +1,8 @@
-"""Measures the rate of a workload in thread CPU time, which is the clock least affected by other processes."""
+"""Measures the rate of a workload.
+
+One thread is measured in its CPU time, which is the clock least affected by other processes. Several threads are
+measured in wall time, because CPU time would not show that they wait for each other.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +10,8 @@ import os
 import statistics
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import NamedTuple
 
 REPEATS = 5
@@ -21,19 +27,34 @@ class Rate(NamedTuple):
     most: float
 
 
-def measure(work: Callable[[int], object], units: int, seconds: float) -> Rate:
+def measure(work: Callable[[int], object], units: int, seconds: float, threads: int = 1) -> Rate:
     """Time `work` in REPEATS runs that together take about `seconds`, and return its rate.
 
     work: `work(n)` processes n * `units` units.
+    threads: the number of threads that each run `work` at the same time. The rate is their sum.
     """
-    amount, elapsed = 1, _cpu_seconds(work, 1)
+    if threads == 1:
+        return _measure(partial(_cpu_seconds, work), units, seconds)
+    with ThreadPoolExecutor(threads) as pool:
+
+        def wall_seconds(amount: int) -> float:
+            begin = time.perf_counter_ns()
+            list(pool.map(work, [amount] * threads))
+            return (time.perf_counter_ns() - begin) / NS
+
+        return _measure(wall_seconds, units * threads, seconds)
+
+
+def _measure(run: Callable[[int], float], units: int, seconds: float) -> Rate:
+    """Returns the rate of `run`, which processes its argument times `units` units and returns the seconds for that."""
+    amount, elapsed = 1, run(1)
     share = seconds / REPEATS
     # Calibrate n first, because a very short run is too imprecise to extrapolate from.
     while elapsed < share / 4:
         amount *= max(2, min(16, int(share / max(elapsed, 1e-9)) // 2))
-        elapsed = _cpu_seconds(work, amount)
+        elapsed = run(amount)
     amount = max(1, int(amount * share / elapsed))
-    rates = [units * amount / _cpu_seconds(work, amount) for _ in range(REPEATS)]
+    rates = [units * amount / run(amount) for _ in range(REPEATS)]
     return Rate(statistics.median(rates), min(rates), max(rates))
 
 

@@ -29,6 +29,8 @@ class Row(Struct, kw_only=True):
     """CPU cycles per hash. Only mining kernels have it."""
     share_of_bound: float | UnsetType = UNSET
     """The measured rate as a fraction (0 to 1) of the best that this CPU allows (docs/kernels.md)."""
+    threads: int | UnsetType = UNSET
+    """The number of threads whose rates are added up. Only the rows for all cores have it."""
 
 
 class Plan:
@@ -51,7 +53,7 @@ class Plan:
             for case in cases:
                 begin(case)
                 with using_kernel(case.name) if case.kernel else nullcontext():
-                    rates[case.benchmark, case.name] = measure(case.work, case.units, seconds)
+                    rates[case.benchmark, case.name] = measure(case.work, case.units, seconds, case.threads)
                     limit = native.search_bound(case.name) if case.searches else None
                     if limit is not None:
                         limits[case.benchmark, case.name] = limit
@@ -89,6 +91,7 @@ def _build_row(
         min=round(rate.least, 1),
         max=round(rate.most, 1),
         ratio_to_python=ratio(suite.python),
+        threads=UNSET if case.threads == 1 else case.threads,
     )
     if suite.library == HASHLIB:
         row.ratio_to_hashlib = ratio(suite.library)

@@ -18,6 +18,8 @@ from pychain import native
 from pychain.cli.bench import python_sha256
 from pychain.cli.bench.blocks import Sample, one_by_one, verify_as_batch
 from pychain.native import reference
+from pychain.native.mining import hashing_kernel
+from pychain.system.cpus import usable_cpus
 from pychain.wallet.keys import PrivateKey
 
 HEADER = bytes(range(80))
@@ -36,6 +38,8 @@ HASHES_PER_SEARCH = 1 << 24
 HASHLIB, REFERENCE, PYTHON, LIBSODIUM, OPENSSL = "hashlib", "reference", "python", "libsodium", "openssl"
 VERSION_ROLLING = f"mining, {native.MAX_VERSIONS} versions"
 """The benchmark that tries many header versions for each nonce, as the node's miner does."""
+ALL_CORES = "mining, all cores"
+"""The benchmark that runs a search in one Python thread for each core. Only the C core releases the GIL."""
 
 Work = Callable[[int], object]
 
@@ -52,6 +56,7 @@ class Case(NamedTuple):
     """Whether `name` is a native kernel, which must be selected while the case is measured."""
     searches: bool = False
     """Whether the kernel searches for nonces. Such a case is also compared with the CPU's theoretical bound."""
+    threads: int = 1
 
 
 class Suite(NamedTuple):
@@ -68,7 +73,7 @@ class Suite(NamedTuple):
 
 
 def _mining() -> Iterator[Case]:
-    """Yields the mining cases: double SHA-256 of an 80-byte header for successive nonces, on one thread."""
+    """Yields the mining cases: double SHA-256 of an 80-byte header for successive nonces."""
 
     def loop(double: Callable[[bytes], bytes]) -> Work:
         def work(count: int) -> None:
@@ -101,6 +106,11 @@ def _mining() -> Iterator[Case]:
         *_kernel_cases("sha256:", VERSION_ROLLING, "hashes/s", search_rolling_versions, native.MAX_VERSIONS),
     ):
         yield case._replace(searches=True)
+    if (cores := usable_cpus()) > 1:
+        yield Case(ALL_CORES, REFERENCE, "hashes/s", search_workload(reference.search), threads=cores)
+        for case in _kernel_cases("sha256:", ALL_CORES, "hashes/s", search_workload(native.search)):
+            if case.name == hashing_kernel():
+                yield case._replace(threads=cores)
 
 
 def _hashing() -> Iterator[Case]:

@@ -12,6 +12,7 @@ from pychain.base.errors import MISSING_CORE_REMEDY
 from pychain.chain.spec import ChainSpec
 from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
 from pychain.daemon.settings import unknown_variables
+from pychain.system.core_check import find_core_fault
 
 FEW_DESCRIPTORS = 1_024
 """Below this limit, a node refuses peers and clients although it has free slots."""
@@ -19,7 +20,9 @@ FEW_DESCRIPTORS = 1_024
 
 def check_machine(spec: ChainSpec) -> Iterator[Finding]:
     """Run the checks that apply to every node on this machine."""
-    if native.compiled:
+    if fault := find_core_fault():
+        yield failed_finding("core", fault.message, fault.advice)
+    elif native.compiled:
         yield ok_finding("core", f"built; it uses {native.kernel}")
     else:
         yield failed_finding("core", str(native.fallback_reason), MISSING_CORE_REMEDY)
