@@ -15,6 +15,7 @@ The OS releases the lock however the process ends, so a crash never needs manual
 from __future__ import annotations
 
 import fcntl
+import io
 import os
 import stat
 from itertools import count
@@ -25,6 +26,7 @@ import msgspec
 from pychain.base.errors import ConfigError, PychainError
 from pychain.base.networks import MAX_SPEC_BYTES
 from pychain.base.warnings import NodeWarning, WarningCode, warn_privately
+from pychain.system.descriptors import hold, release
 from pychain.system.files import atomic_replace, make_directory, open_internal
 from pychain.system.layout import COOKIE_FILE, LOCK_FILE, READY_FILE, RESTORE_MARKER, SPEC_FILE
 from pychain.system.owners import create_for_owner
@@ -118,9 +120,15 @@ class DataDirectory:
         self._write(SPEC_FILE, text.encode(), private=False)
 
     def close(self) -> None:
-        """Delete `ready.json` and `.cookie`, and release the lock."""
-        self._remove_runtime_files()
-        os.close(self._lock)
+        """Delete `ready.json` and `.cookie`, and release the lock. It may be called again."""
+        if self._lock.closed:  # the files may be those of the next node
+            return
+        try:
+            self._remove_runtime_files()
+        except OSError:
+            self._unlock()
+            raise
+        self._unlock()
 
     def warnings(self) -> list[NodeWarning]:
         """Returns warnings if other users can modify the directory (and fake the chain), or it is a network drive."""
@@ -136,6 +144,10 @@ class DataDirectory:
             where = f"on a network drive or shared folder ({kind}), which can damage the chain's index"
             lines.append(f"the data directory {{}} is {where}: choose a local disk with --datadir")
         return [warn_privately(WarningCode.DATA_DIRECTORY, line, self.path) for line in lines]
+
+    def _unlock(self) -> None:
+        release(self._lock)
+        self._lock.close()
 
     def _remove_runtime_files(self) -> None:
         for name in (READY_FILE, COOKIE_FILE):
@@ -218,13 +230,15 @@ def _file_system_type(device: int) -> str | None:
     return next((row[row.index("-") + 1] for row in _read_mounts() if row[2] == number), None)
 
 
-def _acquire_lock(path: Path) -> int:
-    """Lock the data directory, write our pid to the lock file, and return the descriptor that holds the lock.
+def _acquire_lock(path: Path) -> io.FileIO:
+    """Lock the data directory, write our pid to the lock file, and return the open file that holds the lock.
 
     Raises DirectoryInUseError if another process holds it. Child processes do not inherit the descriptor.
     """
     create_for_owner(path / LOCK_FILE, path)
     descriptor = open_internal(path / LOCK_FILE, os.O_RDWR)
+    file = io.FileIO(descriptor, "r+")
+    hold(file)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         # The file is emptied only after we have the lock, so that a refused process leaves the holder's pid intact.
@@ -232,9 +246,9 @@ def _acquire_lock(path: Path) -> int:
         os.pwrite(descriptor, b"%d\n" % os.getpid(), 0)
     except OSError as error:
         holder = os.pread(descriptor, _PID_BYTES, 0).strip()
-        os.close(descriptor)
+        file.close()
         if not isinstance(error, BlockingIOError):
             raise
         who = f" (pid {int(holder)})" if holder.isdigit() else ""
         raise DirectoryInUseError(f"another node{who} is using {path}; stop it with `pychain stop`") from None
-    return descriptor
+    return file

@@ -1,21 +1,39 @@
-"""Cleanups that always finish, because the process and its event loop may outlive a node."""
+"""Cleanups that always finish, because the process and its event loop may outlive a node.
+
+Three things can disturb a cleanup. A cancellation arrives at an `await`, and anyio repeats it in every turn of the
+loop. An interrupt, which is KeyboardInterrupt or SystemExit from a signal handler, arrives anywhere. And the loop may
+be closed, so that nothing can wait any more.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import os
 import threading
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import AbstractContextManager, AsyncExitStack, suppress
 from functools import partial
-from typing import ParamSpec, TypeVar
+from typing import Any, Literal, NamedTuple, ParamSpec, TypeVar
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
+INTERRUPTS = (KeyboardInterrupt, SystemExit)
+MAX_ATTEMPTS = 3
+"""How often an interrupted cleanup is started. The limit is for a cleanup that raises the interrupt itself."""
+
+
+def describe_interrupt(error: BaseException) -> str:
+    """Returns the fault of a node that an interrupt has stopped."""
+    return f"{type(error).__name__} has interrupted the node, so it has stopped at its last commit; open it again"
+
 
 async def finish_despite_cancel(step: Callable[[], Awaitable[object]]) -> None:
-    """Run `step` to its end, and start it again if this task is cancelled. The cancellation is raised afterwards."""
+    """Run `step` to its end, and start it again if this task is cancelled. The cancellation is raised afterwards.
+
+    `step` must not wait once its work is done, or a repeated cancellation would never let it end.
+    """
     task = asyncio.current_task()
     assert task is not None
     cancelled = None
@@ -33,17 +51,98 @@ async def finish_despite_cancel(step: Callable[[], Awaitable[object]]) -> None:
         raise cancelled
 
 
-class CleanupStack(AsyncExitStack):
-    """An exit stack whose asynchronous callbacks finish even if the task is cancelled. They must be repeatable.
+class _Cleanup(NamedTuple):
+    run: Callable[[], Any]
+    is_async: bool
 
-    `asyncio.shield` would not be enough, because `asyncio.run` cancels every task when it ends.
+
+class CleanupStack(AsyncExitStack):
+    """An exit stack whose callbacks finish despite a cancellation or an interrupt. They must be repeatable.
+
+    `asyncio.shield` would not be enough, because `asyncio.run` cancels every task when it ends. In a forked child no
+    callback runs, because the resources belong to the parent. Only the three methods below register a cleanup.
     """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._pid = os.getpid()
+        self._cleanups: list[_Cleanup] = []
+        """A cleanup stays here while it runs, so that `close_now` finds one that was cut short."""
+
+    def callback(self, callback: Callable[P, T], /, *args: P.args, **kwds: P.kwargs) -> Callable[P, T]:
+        self._cleanups.append(_Cleanup(partial(callback, *args, **kwds), is_async=False))
+        return callback
 
     def push_async_callback(
         self, callback: Callable[P, Awaitable[T]], /, *args: P.args, **kwds: P.kwargs
     ) -> Callable[P, Awaitable[T]]:
-        super().push_async_callback(finish_despite_cancel, partial(callback, *args, **kwds))
+        self._cleanups.append(_Cleanup(partial(callback, *args, **kwds), is_async=True))
         return callback
+
+    def enter_context(self, cm: AbstractContextManager[T, Any]) -> T:
+        entered = cm.__enter__()
+        self.callback(cm.__exit__, None, None, None)
+        return entered
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> Literal[False]:
+        """Run all cleanups, the latest first. Raises the last error, but no error replaces an interrupt."""
+        raised, attempts = error, 0
+        while self._cleanups and os.getpid() == self._pid:
+            cleanup, attempts = self._cleanups[-1], attempts + 1
+            try:
+                if cleanup.is_async:
+                    await finish_despite_cancel(cleanup.run)
+                else:
+                    cleanup.run()
+            except INTERRUPTS as interrupt:
+                raised = interrupt
+                if attempts < MAX_ATTEMPTS:
+                    continue
+            except (Exception, asyncio.CancelledError) as failure:
+                raised = raised if isinstance(raised, INTERRUPTS) else failure
+            self._cleanups.remove(cleanup)
+            attempts = 0
+        if raised is not None and raised is not error:
+            raise raised
+        return False
+
+    def close_now(self) -> list[Exception]:
+        """Run the remaining cleanups that need no event loop, and drop the others. Returns their errors."""
+        errors = []
+        while self._cleanups and os.getpid() == self._pid:
+            try:
+                if not self._cleanups[-1].is_async:
+                    self._cleanups[-1].run()
+            except Exception as error:
+                errors.append(error)
+            self._cleanups.pop()
+        return errors
+
+
+class Pool(ThreadPoolExecutor):
+    """A thread pool that runs nothing in a forked child, and still takes jobs after the main thread has ended."""
+
+    def __init__(self, threads: int | None, name: str, initializer: Callable[[], object]) -> None:
+        super().__init__(threads, name, initializer)
+        self._pid = os.getpid()
+        self.is_inline = False
+        """True once Python has ended the threads of all pools. A job then runs in the thread that submits it."""
+
+    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        if os.getpid() != self._pid:
+            return Future()
+        try:
+            return super().submit(fn, *args, **kwargs)
+        except RuntimeError as error:
+            if "interpreter shutdown" not in str(error):
+                raise
+        self.is_inline = True
+        result: Future[T] = Future()
+        try:
+            result.set_result(fn(*args, **kwargs))
+        except Exception as error:
+            result.set_exception(error)
+        return result
 
 
 async def join_pools(*pools: ThreadPoolExecutor) -> None:
@@ -57,7 +156,8 @@ async def join_pools(*pools: ThreadPoolExecutor) -> None:
     def join() -> None:
         for pool in pools:
             pool.shutdown()
-        loop.call_soon_threadsafe(is_done.set)
+        with suppress(RuntimeError):  # the loop has been closed
+            loop.call_soon_threadsafe(is_done.set)
 
     thread = threading.Thread(target=join, name="join")
     try:

@@ -127,7 +127,9 @@ class SearchThreads:
         self.threads = threads
         self._fail = fail
         self._meter = HashMeter()
-        self._changed = threading.Condition()
+        self._lock = threading.RLock()
+        """It is entered directly, because an interrupt inside the condition's own `__enter__` would leave it held."""
+        self._changed = threading.Condition(self._lock)
         self._job: Job | None = None
         self._load = 1.0
         self._closed = False
@@ -159,7 +161,7 @@ class SearchThreads:
 
     def close(self) -> None:
         """End the threads and wait for them."""
-        with self._changed:
+        with self._lock:
             self._closed = True
         self.stop()
         for thread in self._running:
@@ -185,7 +187,7 @@ class SearchThreads:
 
     def _replace(self, job: Job | None) -> None:
         """Stop the current job, install `job` (None to idle), and wake the threads."""
-        with self._changed:
+        with self._lock:
             if self._job is not None:
                 self._job.stop.set()
             self._job = job
@@ -216,7 +218,7 @@ class SearchThreads:
 
     def _next_job(self, done: Job | None) -> Job | None:
         """Block until there is a job other than `done`, and return it. Returns None if the pool is closed."""
-        with self._changed:
+        with self._lock:
             while not self._closed and (self._job is None or self._job is done):
                 self._changed.wait()
             return None if self._closed else self._job
@@ -259,7 +261,7 @@ class SearchThreads:
 
         A new job does not end the rest, because frequent jobs would then raise the load.
         """
-        with self._changed:
+        with self._lock:
             self._changed.wait_for(lambda: self._closed or self._load >= 1, (until_ns - time.monotonic_ns()) / NS)
 
 

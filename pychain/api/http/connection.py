@@ -26,6 +26,7 @@ from pychain.api.http.message import App, Outcome, Request, Response, Route, Str
 from pychain.api.http.render import CLOSE, KEEP_ALIVE, LAST_CHUNK, render, render_chunk, render_stream_head
 from pychain.api.http.routes import too_large
 from pychain.base.hosts import subscriber_network
+from pychain.system.descriptors import hold
 
 _log = logging.getLogger(__name__)
 
@@ -37,6 +38,7 @@ WRITE_BUFFER_BYTES = 64 * 1024
 """The size of the write buffer above which a stream is paused."""
 JOINED_BYTES = 1024 * 1024
 """A larger body is written separately from its head, because copying it would block the event loop."""
+_INTERRUPTS = (KeyboardInterrupt, SystemExit)
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 
 
@@ -126,6 +128,7 @@ class Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start the request timeout for a new connection. Refuse the connection with 503 if no slot is free."""
         self._transport = cast(asyncio.Transport, transport)
+        hold(transport.get_extra_info("socket"))
         self.set_source(str((transport.get_extra_info("peername") or ("",))[0]))
         self._local = str((transport.get_extra_info("sockname") or ("",))[0])
         self._transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
@@ -165,7 +168,11 @@ class Connection(asyncio.Protocol):
                     data = (framing_head(self._headers) or b"") + data
                 elif self._closing:
                     return True
-            except httptools.HttpParserError:
+            except httptools.HttpParserError as error:
+                # The parser wraps whatever a callback has raised, but Ctrl-C must reach the program.
+                if isinstance(error, httptools.HttpParserCallbackError) and isinstance(error.__context__, _INTERRUPTS):
+                    self._transport.abort()
+                    raise error.__context__ from None
                 return False
         return True
 
@@ -349,13 +356,17 @@ class Connection(asyncio.Protocol):
     async def _await_handler(self, awaited: Awaitable[Outcome], request: Request) -> None:
         """Wait for an async handler, write its response, and continue with the queued requests."""
         try:
-            outcome = await awaited
-        except Exception as error:
-            outcome = _internal_error(error)
-        self._task = None
-        if not self._transport.is_closing():
-            self._write_response(request, outcome)
-            self._serve_queue()
+            try:
+                outcome = await awaited
+            except Exception as error:
+                outcome = _internal_error(error)
+            self._task = None
+            if not self._transport.is_closing():
+                self._write_response(request, outcome)
+                self._serve_queue()
+        except _INTERRUPTS:  # the client would wait for a response that never comes
+            self._transport.abort()
+            raise
 
     def _write_response(self, request: Request, outcome: Outcome) -> None:
         """Write a complete response, or write the head of a stream and hand the connection over to it."""

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from pychain.api.http.connection import Connection
 from pychain.api.http.message import App
+from pychain.system.descriptors import hold, release
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -44,6 +45,8 @@ async def close_servers(servers: Collection[asyncio.Server]) -> None:
     for _ in range(_ACCEPT_TURNS):
         await asyncio.sleep(0)
     for server in servers:
+        for listener in server.sockets or ():
+            release(listener)
         server.close()
     await asyncio.sleep(0)  # uvloop accepts until now, and announces a socket in the next turn
 
@@ -104,6 +107,7 @@ class HttpServer:
             loop.remove_reader(listener.fileno())
             loop.call_later(ACCEPT_RETRY_S, self._watch_tls, listener, get_context)
             return
+        hold(client)
         connection = Connection(self, is_tls=True)
         connection.set_source(address[0])
         if not self.acquire_slot(connection):
@@ -151,7 +155,8 @@ class HttpServer:
             return
         self._sweeper.cancel()
         while self._tls_listeners:
-            asyncio.get_running_loop().remove_reader(self._tls_listeners.pop().fileno())
+            asyncio.get_running_loop().remove_reader(self._tls_listeners[-1].fileno())
+            release(self._tls_listeners.pop())
         await close_servers(self._servers)
         await self._cancel_handshakes()
         tasks = [task for connection in list(self.connections) if (task := connection.finish()) is not None]

@@ -47,6 +47,7 @@ from pychain.daemon.apps.link import (
     frame,
 )
 from pychain.p2p.messages import printable
+from pychain.system.descriptors import hold
 from pychain.system.plugins.settings import FIXED_VARIABLES
 
 _log = logging.getLogger(__name__)
@@ -124,9 +125,10 @@ class ChildHost:
         return answer.results
 
     def close(self) -> None:
-        child, self._child, self.is_open = self._child, None, False
-        if child is not None:
-            child.stop()
+        self.is_open = False
+        if self._child is not None:
+            self._child.stop()
+        self._child = None  # only now, so that an interrupted call can be repeated
 
     async def _start(self) -> None:
         """Start a child, load the files and set `description`. Raises WorkerEndedError if that fails."""
@@ -191,6 +193,7 @@ class _Child(asyncio.Protocol):
         self._is_killed = False
         self._last_note = bytes(NOTE_BYTES)
         self._socket, theirs = socket.socketpair()
+        hold(self._socket)
         with theirs, tempfile.TemporaryFile() as note:
             note.truncate(NOTE_BYTES)
             self._note = mmap.mmap(note.fileno(), NOTE_BYTES)
@@ -223,15 +226,15 @@ class _Child(asyncio.Protocol):
         """End the child at once. Its tables are safe, because SQLite stores only whole transactions."""
         if self._is_killed:
             return
-        self._is_killed = True
         self._process.kill()
         self._process.wait()
+        self._is_killed = True
         self._read_output()
         self._loop.remove_reader(self._stdout)
         self._stdout.close()
         with self._note:
             self._last_note = bytes(self._note)
-        if self._transport is not None:
+        if self._transport is not None and not self._loop.is_closed():
             self._transport.abort()
 
     def data_received(self, data: bytes) -> None:

@@ -15,10 +15,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
-from pychain.daemon.stopping import join_pools
+from pychain.daemon.stopping import Pool, join_pools
 from pychain.ledger.store import WritableStore
 from pychain.system.threads import set_os_thread_name
 
@@ -37,7 +36,7 @@ class Committer:
         self._fail = fail
         self._quiet_s = quiet_s
         self._loop = asyncio.get_running_loop()
-        self.pool = ThreadPoolExecutor(1, "commit", set_os_thread_name)
+        self.pool = Pool(1, "commit", set_os_thread_name)
         self._maintenance_queued = False
         """True while a maintenance step is queued or running."""
         self._is_quiet = False
@@ -74,6 +73,8 @@ class Committer:
 
     def _run_maintenance_step(self) -> None:
         """Run one maintenance step on the commit thread. If more remain, queue the next behind any waiting commits."""
+        if self.pool.is_inline:  # all steps would run at once, and block the event loop
+            return
         try:
             more = self._store.tend(self._is_quiet)
         except Exception as error:

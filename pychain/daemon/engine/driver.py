@@ -10,7 +10,9 @@ effects in order, and keeps one timer for the node's next deadline. It keeps the
 - A long queue is handled in slices of `SLICE_NS`, so that sockets and the API are served in between. While the queue is
   long, the transport stops reading, which bounds the queue's memory.
 - An exception from the node or from an effect is a bug. The node's state can no longer be trusted, so the node gets no
-  further input and the store stays at its last commit.
+  further input and the store stays at its last commit. The same holds for an interrupt such as Ctrl-C, which is then
+  raised again, because it is meant for the program that owns the process.
+- The copy of a driver in a forked child handles no input.
 """
 
 from __future__ import annotations
@@ -18,14 +20,17 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
+import os
 import time
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Protocol
 
 from pychain.api.backend import NodeEndedError
 from pychain.base.time import NS, Now
 from pychain.daemon.clock import Clock
+from pychain.daemon.stopping import describe_interrupt
 from pychain.node.effects import Effect, Reply, Stopped
 from pychain.node.inputs import Asked, AskedTogether, CommitDone, Input, Tick
 from pychain.node.requests import Answer, Request
@@ -81,6 +86,9 @@ class Driver:
         self._on_turn = on_turn
         self._loop = asyncio.get_running_loop()
         self._inputs: deque[Input] = deque()
+        self._pid = os.getpid()
+        self.turns = 0
+        """The number of inputs that the node has handled."""
         self._busy = False
         self._congested = False
         self._timer: asyncio.TimerHandle | None = None
@@ -103,7 +111,6 @@ class Driver:
         if not self._congested and len(self._inputs) >= CONGESTED_INPUTS:
             self._set_congested(True)
         if not self._busy:
-            self._busy = True
             self._process_inputs()
 
     async def ask(self, request: Request) -> Answer:
@@ -124,19 +131,25 @@ class Driver:
 
     def _feed_requests(self) -> None:
         """Feed the waiting requests to the node, in batches of up to `MAX_BATCHED_REQUESTS`."""
-        # A batch costs the node only one turn, and an idle iteration of the event loop costs only microseconds. So keep
-        # waiting as long as each iteration brings more requests.
-        if self._previous_request_count < len(self._unsent_requests) < MAX_BATCHED_REQUESTS:
-            self._previous_request_count = len(self._unsent_requests)
-            self._loop.call_soon(self._feed_requests)
-            return
-        unsent, self._unsent_requests, self._previous_request_count = self._unsent_requests, [], 0
-        for start in range(0, len(unsent), MAX_BATCHED_REQUESTS):
-            batch = unsent[start : start + MAX_BATCHED_REQUESTS]
-            self.feed(batch[0] if len(batch) == 1 else AskedTogether(tuple(batch)))
+        try:
+            # A batch costs the node only one turn, and an idle iteration of the event loop costs only microseconds. So
+            # keep waiting as long as each iteration brings more requests.
+            if self._previous_request_count < len(self._unsent_requests) < MAX_BATCHED_REQUESTS:
+                self._previous_request_count = len(self._unsent_requests)
+                self._loop.call_soon(self._feed_requests)
+                return
+            unsent, self._unsent_requests, self._previous_request_count = self._unsent_requests, [], 0
+            for start in range(0, len(unsent), MAX_BATCHED_REQUESTS):
+                batch = unsent[start : start + MAX_BATCHED_REQUESTS]
+                self.feed(batch[0] if len(batch) == 1 else AskedTogether(tuple(batch)))
+        except BaseException as error:
+            self.fail(error)
 
     def fail(self, error: BaseException) -> None:
-        """Stop the node after a bug in it or in a worker. The store stays at its last commit."""
+        """Stop the node after a bug or an interrupt, which is raised again. The store stays at its last commit."""
+        if not isinstance(error, Exception):
+            self._mark_stopped(describe_interrupt(error))
+            raise error
         _log.critical("internal error, the node stops", exc_info=error)
         self._mark_stopped(f"internal error: {type(error).__name__}: {error} (the log has the traceback)")
 
@@ -146,25 +159,29 @@ class Driver:
 
     def _process_inputs(self) -> None:
         """Handle queued inputs for one time slice, and schedule another slice if some remain."""
-        now_ns = time.monotonic_ns()
-        until_ns = now_ns + SLICE_NS
         try:
+            self._busy = True
+            if os.getpid() != self._pid:
+                return
+            now_ns = time.monotonic_ns()
+            until_ns = now_ns + SLICE_NS
             while self._inputs and now_ns < until_ns:
                 self._handle(self._inputs.popleft())
+                self.turns += 1
                 began_ns, now_ns = now_ns, time.monotonic_ns()
                 self._on_turn(now_ns - began_ns)
             if not self.ended.done():
                 self._set_timer()
-        except Exception as error:
+            if self._inputs:
+                # `_busy` stays set, so that `feed` only appends and cannot start a second run ahead of the event loop.
+                self._loop.call_soon(self._process_inputs)
+                return
+            self._busy = False
+            # Reading resumes only when the queue is empty, so that sockets are not paused and resumed for every input.
+            if self._congested:
+                self._set_congested(False)
+        except BaseException as error:
             self.fail(error)
-        if self._inputs:
-            # `_busy` stays set, so that `feed` only appends and cannot start a second run ahead of the event loop.
-            self._loop.call_soon(self._process_inputs)
-            return
-        self._busy = False
-        # Reading resumes only when the queue is empty, so that sockets are not paused and resumed for every input.
-        if self._congested:
-            self._set_congested(False)
 
     def _handle(self, event: Input) -> None:
         """Pass one input to the node, and execute the resulting effects in order."""
@@ -190,8 +207,12 @@ class Driver:
         """Mark the node as stopped: drop queued inputs, cancel the timer, and fail all unanswered requests."""
         if self.ended.done():
             return
-        self.ended.set_result(fault)
         self._inputs.clear()
+        if self._loop.is_closed():  # no waiter can be woken
+            with suppress(RuntimeError):
+                self.ended.set_result(fault)
+            return
+        self.ended.set_result(fault)
         if self._timer is not None:
             self._timer.cancel()
         for answer in self._pending_answers.values():
@@ -224,8 +245,7 @@ class Driver:
             deadline_ns = self._node.deadline()
             if deadline_ns is None or deadline_ns > time.monotonic_ns():
                 self._set_timer()
-                return
-        except Exception as error:
+            else:
+                self.feed(Tick())
+        except BaseException as error:
             self.fail(error)
-            return
-        self.feed(Tick())

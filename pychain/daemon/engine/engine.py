@@ -44,6 +44,7 @@ from pychain.ledger.store import REINDEX_ADVICE, DamagedStoreError, WritableStor
 from pychain.node.config import NodeConfig
 from pychain.node.effects import Commit, Effect, Publish, ReadBlocks, VerifyBlocks, VerifyTransfers
 from pychain.node.events import NewTip
+from pychain.node.inputs import Stop
 from pychain.node.node import Node
 from pychain.system.entropy import SystemEntropy
 from pychain.system.layout import STORE_INDEX
@@ -131,9 +132,24 @@ class Engine:
         self.workers = Workers(
             spec, self.store, self.driver.feed, self.driver.fail, verifiers, meters, tuning, verified
         )
+        # These two have work only if the loop has ended before the node. The store must not close under a worker.
+        stack.callback(self.workers.join)
+        stack.callback(self.driver.abort, "the node has stopped, because its event loop has ended")
         self._loop = asyncio.get_running_loop()
         if isinstance(self.store, LmdbStore):
             self.store.report_damage_to(self._on_damage)
+
+    async def stop(self) -> None:
+        """Stop the node, and wait until `driver.ended` is done."""
+        driver = self.driver
+        driver.feed(Stop())
+        while not driver.ended.done():
+            turns = driver.turns
+            await self.workers.wait_for_commits()
+            await asyncio.sleep(0)  # the turn of the loop in which a busy driver handles its next slice
+            # A stopping node waits only for commits. An interrupt can drop a callback before its first line has run.
+            if driver.turns == turns:
+                driver.abort("an interrupt has cut off the node's work, so it has stopped at its last commit")
 
     async def prune(self, below: int) -> None:
         """Delete the block files that hold only blocks below height `below`. The last `KEPT_BLOCKS` always stay."""

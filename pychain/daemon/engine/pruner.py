@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from concurrent.futures import ThreadPoolExecutor
 
-from pychain.daemon.stopping import join_pools
+from pychain.daemon.stopping import Pool, join_pools
 from pychain.ledger.store import WritableStore
 from pychain.system.threads import set_os_thread_name
 
@@ -29,7 +28,7 @@ class Pruner:
         self._store = store
         self._keep_bytes = keep_bytes
         self._next_height = 0
-        self._pool = ThreadPoolExecutor(1, "prune", set_os_thread_name)
+        self._pool = Pool(1, "prune", set_os_thread_name)
         self._running: asyncio.Future[int] | None = None
 
     def on_new_tip(self, height: int) -> None:

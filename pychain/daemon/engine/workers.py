@@ -20,7 +20,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from contextlib import suppress
 from typing import TypeVar
 
@@ -40,7 +40,7 @@ from pychain.consensus.semantic import (
 )
 from pychain.daemon.engine.committer import Committer
 from pychain.daemon.interpreter import ThreadTuning
-from pychain.daemon.stopping import join_pools
+from pychain.daemon.stopping import Pool, join_pools
 from pychain.ledger.mempool.signature_cache import SignatureCache
 from pychain.ledger.store import Batch, DamagedBlockError, WritableStore
 from pychain.node.effects import ReadBlocks, VerifyBlocks
@@ -109,11 +109,11 @@ class Workers:
         self._meters = meters
         self._loop = asyncio.get_running_loop()
         self._signature_cache = known
-        self._verifiers = ThreadPoolExecutor(verifiers, "verify", tuning.init_worker)
+        self._verifiers = Pool(verifiers, "verify", tuning.init_worker)
         self._python_stage_lock = threading.Lock()
-        self._readers = ThreadPoolExecutor(READERS, "read", set_os_thread_name)
-        self._prefetcher = ThreadPoolExecutor(1, "prefetch", set_os_thread_name)
-        self._others = ThreadPoolExecutor(None, "job", set_os_thread_name)
+        self._readers = Pool(READERS, "read", set_os_thread_name)
+        self._prefetcher = Pool(1, "prefetch", set_os_thread_name)
+        self._others = Pool(None, "job", set_os_thread_name)
         self._committer = Committer(store, fail)
 
     def verify_blocks(self, effect: VerifyBlocks) -> None:
@@ -154,6 +154,15 @@ class Workers:
         """Run any other slow work on a thread. It may use the store, because `close` waits for it."""
         return await self._loop.run_in_executor(self._others, work)
 
+    async def wait_for_commits(self) -> None:
+        """Wait until the results of all queued commits have been delivered."""
+        await self._loop.run_in_executor(self._committer.pool, lambda: None)
+
+    def join(self) -> None:
+        """Do what `close` does without the event loop, by blocking."""
+        for pool in (self._verifiers, self._readers, self._others, self._committer.pool, self._prefetcher):
+            pool.shutdown(cancel_futures=True)
+
     async def close(self) -> None:
         """Cancel the jobs that have not started, and wait for the running ones, even if this task is cancelled."""
         pools = (self._verifiers, self._readers, self._others)
@@ -167,9 +176,7 @@ class Workers:
 
     # --- on the threads
 
-    def _submit(
-        self, pool: ThreadPoolExecutor, job: Callable[[], Input], durations: Distribution | None = None
-    ) -> None:
+    def _submit(self, pool: Pool, job: Callable[[], Input], durations: Distribution | None = None) -> None:
         pool.submit(self._run, job, durations)
 
     def _run(self, job: Callable[[], Input], durations: Distribution | None) -> None:
@@ -183,9 +190,12 @@ class Workers:
 
     def _deliver_result(self, result: Input, took_ns: int, durations: Distribution | None) -> None:
         """Record how long a job took, and deliver its result. Runs on the event loop's thread."""
-        if durations is not None:
-            durations.observe(took_ns)
-        self._deliver(result)
+        try:
+            if durations is not None:
+                durations.observe(took_ns)
+            self._deliver(result)
+        except BaseException as error:  # the node would wait for this result for ever
+            self._fail(error)
 
     def _run_block_checks(self, effect: VerifyBlocks) -> Input:
         """Parse raw blocks and run all checks that need no chain state. Returns `BlocksVerified`."""

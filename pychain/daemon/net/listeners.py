@@ -12,6 +12,8 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from pychain.system.descriptors import hold
+
 BACKLOG = 128
 """The listen backlog."""
 PORT_TRIES = 16
@@ -122,6 +124,7 @@ def _bind(host: str, port: int, flags: Flags | None) -> socket.socket:
         why = os.strerror(code).lower() if code is not None and code > 0 else "this is not a host name or address"
         hint = "" if flags is None else _suggest_remedy(code, flags)
         raise OSError(code or errno.EINVAL, f"cannot listen on {where}: {why}{hint}") from None
+    hold(listener)
     listener.setblocking(False)
     return listener
 

@@ -8,10 +8,11 @@ import itertools
 import logging
 import socket
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 from pychain.api.http.server import close_servers
 from pychain.base.time import NS
-from pychain.daemon.net.connection import Connection, describe_network_error
+from pychain.daemon.net.connection import GRACE_S, Connection, describe_network_error
 from pychain.daemon.net.dial import connect
 from pychain.daemon.net.same_port import socket_on_listen_port
 from pychain.node.inputs import DialFailed, Input
@@ -199,6 +200,9 @@ class Transport:
         await asyncio.gather(*dials, return_exceptions=True)
         for connection in list(self._connections.values()):
             connection.hang_up(reason)
-        while self._connections:
-            self._connection_closed.clear()
-            await self._connection_closed.wait()
+        # Each connection ends within its grace time, unless an interrupt has cut off one of its callbacks.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(GRACE_S + 1):
+                while self._connections:
+                    self._connection_closed.clear()
+                    await self._connection_closed.wait()

@@ -116,13 +116,13 @@ class Snapshot:
 
     def get_many(self, table: CheckedTable, keys: Sequence[bytes]) -> list[bytes | None]:
         """Returns the value of each key, with None for a missing one."""
-        with self._reading() as transaction:
+        with self.lock, self._reading() as transaction:
             values, deferred = table.get_many(transaction, keys), self._deferred_rows(table)
             return list(map(deferred.get, keys, values)) if deferred else values
 
     def rows(self, table: CheckedTable, start: bytes, limit: int) -> list[Row]:
         """Returns up to `limit` rows (key, value) in ascending order, starting at the key `start`."""
-        with self._reading() as transaction:
+        with self.lock, self._reading() as transaction:
             rows = table.rows(transaction, start, limit)
             deferred = {key: value for key, value in self._deferred_rows(table).items() if key >= start}
         if not deferred or (len(rows) == limit and min(deferred) > rows[-1][0]):
@@ -131,7 +131,7 @@ class Snapshot:
 
     def packed_rows(self, table: CheckedTable, start: bytes, limit: int, size: int) -> bytes:
         """Like `rows`, but concatenates them with their checksums. Each row must then have `size` bytes."""
-        with self._reading() as transaction:
+        with self.lock, self._reading() as transaction:
             data, deferred = table.packed_rows(transaction, start, limit, size), self._deferred_rows(table)
             # A key is not above the row that begins with it.
             last = data[-size:] if len(data) == limit * size else None
@@ -152,7 +152,7 @@ class Snapshot:
 
         The snapshot must not move meanwhile.
         """
-        with self._reading() as transaction:
+        with self.lock, self._reading() as transaction:
             deferred = list(self._deferred_rows(table))
             remaining = transaction.stat(table.database)["entries"] + table.get_many(transaction, deferred).count(None)
         for rows in self.slices(table, limit):
@@ -165,16 +165,16 @@ class Snapshot:
 
     @contextmanager
     def cursor(self, table: CheckedTable) -> Iterator[lmdb.Cursor[bytes]]:
-        """Provide a cursor, which does not see deferred rows. The snapshot does not move while it is in use."""
+        """Provide a cursor, which does not see deferred rows. Hold `lock` if another thread may move the snapshot."""
         try:
-            with self.lock, self._transaction.cursor(table.database) as cursor:
+            with self._transaction.cursor(table.database) as cursor:
                 yield cursor
         except lmdb.Error as error:
             raise self._convert(error) from error
 
     def count(self, table: CheckedTable) -> int:
         """Returns the number of rows in a table, without the deferred ones. The number has no checksum."""
-        with self._reading() as transaction:
+        with self.lock, self._reading() as transaction:
             return transaction.stat(table.database)["entries"]
 
     def renew(self) -> None:
@@ -196,9 +196,9 @@ class Snapshot:
 
     @contextmanager
     def _reading(self) -> Iterator[lmdb.Transaction[bytes]]:
+        # The caller takes the lock. A generator that an interrupt leaves suspended would never release it.
         try:
-            with self.lock:
-                yield self._transaction
+            yield self._transaction
         except lmdb.Error as error:
             raise self._convert(error) from error
 

@@ -375,12 +375,13 @@ class LmdbStore:
     def close(self) -> None:
         """Sweep the journal for up to `CLOSE_S`, and close the store. What is not swept stays in the journal."""
         with self._write_lock:
-            if self._failure is None:
+            # This comes first, so that a second call does not continue a sweep that was interrupted.
+            failure, self._failure = self._failure, StoreError("the store is closed")
+            if failure is None:
                 # Only visible layers are swept, and the node may have stopped before it advanced to the last commit.
                 self._state.memtable.advance()
                 with suppress(StoreError):
                     self._sweep_all(CLOSE_S)
-            self._failure = StoreError("the store is closed")
             self.transfer_log.close()
             self._environment.close()
             self._state.clear()

@@ -58,7 +58,7 @@ class RunIndex:
         """Returns the highest `limit` transaction numbers of `key` that are below `before`, in descending order."""
         found: set[int] = set()
         # All runs are read in one snapshot, because a merge moves records between them.
-        with self._environment.newest.cursor(self._table) as cursor:
+        with self._environment.newest.lock, self._environment.newest.cursor(self._table) as cursor:
             for run in self._run_ids(cursor):
                 found.update(self._newest_in_run(cursor, run, key, before, limit))
         return sorted(found, reverse=True)[:limit]
@@ -90,7 +90,7 @@ class RunIndex:
                 yield
 
     def _runs(self) -> list[bytes]:
-        with self._environment.newest.cursor(self._table) as cursor:
+        with self._environment.newest.lock, self._environment.newest.cursor(self._table) as cursor:
             return self._run_ids(cursor)
 
     def _run_ids(self, cursor: lmdb.Cursor[bytes]) -> list[bytes]:

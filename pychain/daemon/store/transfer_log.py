@@ -91,7 +91,7 @@ class FileLog:
 
     def close(self) -> None:
         """Sync what is left, and close the file."""
-        if self._timer is not None:
+        if self._timer is not None and self._timer.is_alive():
             self._timer.cancel()
             self._timer.join()
         self._sync()

@@ -13,6 +13,7 @@ from pychain.base.time import Now
 from pychain.mining.stratum.lines import LineFramer
 from pychain.mining.stratum.server.limits import KEEPALIVE_S, MAX_LINE_BYTES, MAX_UNSENT_BYTES
 from pychain.mining.stratum.server.session import Effect, End, SendLine, Session, Solved
+from pychain.system.descriptors import hold
 from pychain.system.sockets import disable_delay, set_option
 
 GRACE_S = 2.0
@@ -68,6 +69,7 @@ class MinerConnection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Ask the server for a session, and abort the socket if it is refused."""
         tcp = cast(asyncio.Transport, transport)
+        hold(tcp.get_extra_info("socket"))
         name = tcp.get_extra_info("peername")
         if name is not None:  # else it is already gone
             self.host = subscriber_network(name[0])

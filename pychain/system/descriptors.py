@@ -1,0 +1,72 @@
+"""The sockets and locks of nodes, which a forked child must not take along.
+
+A port, a connection and a `flock` last until every copy of their descriptor is closed. Two things prevent that:
+
+- A child gives up its copies right after the fork. This also helps if the parent is killed later.
+- The parent ends the socket or lock itself with `release`, because the child may not have run yet.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import io
+import os
+import socket
+from contextlib import suppress
+from contextvars import ContextVar
+from typing import Protocol
+
+
+class HasDescriptor(Protocol):
+    """A socket, whose `fileno` is -1 once it is closed, or a locked `io.FileIO`."""
+
+    def fileno(self) -> int: ...
+
+
+OWNER: ContextVar[object] = ContextVar("pychain owner", default=None)
+"""A token of the embedded node to which the running task or callback belongs."""
+
+_held: dict[int, tuple[HasDescriptor, object]] = {}
+"""The latest socket or lock with each descriptor, and its owner. It may have been closed since."""
+
+
+def hold(resource: HasDescriptor | None) -> None:
+    """Keep a socket or lock from forked children. A transport without a socket has something else in its place."""
+    if resource is not None and hasattr(resource, "fileno"):
+        _held[resource.fileno()] = resource, OWNER.get()
+
+
+def release(resource: HasDescriptor | None) -> None:
+    """Unlock a file or shut a socket down, for all processes that have it. The descriptor stays open."""
+    if resource is None or not _is_open(resource):
+        return
+    with suppress(OSError):  # the connection has ended already, or macOS refuses this for a listener
+        if isinstance(resource, io.FileIO):
+            fcntl.flock(resource, fcntl.LOCK_UN)
+        else:
+            with socket.socket(fileno=os.dup(resource.fileno())) as copy:  # uvloop's sockets have no `shutdown`
+                copy.shutdown(socket.SHUT_RDWR)
+
+
+def release_all(owner: object) -> None:
+    """Release whatever an owner has left open."""
+    for resource, its_owner in _held.copy().values():
+        if its_owner is owner:
+            release(resource)
+
+
+def _is_open(resource: HasDescriptor) -> bool:
+    return not resource.closed if isinstance(resource, io.FileIO) else resource.fileno() >= 0
+
+
+def _drop_inherited() -> None:
+    """Put a dead socket in place of each descriptor. Closing would free a number that its object closes again later."""
+    inherited = [resource.fileno() for resource, _ in _held.values() if _is_open(resource)]
+    _held.clear()
+    if inherited:
+        with socket.socket(socket.AF_UNIX) as dead:
+            for descriptor in inherited:
+                os.dup2(dead.fileno(), descriptor, inheritable=False)
+
+
+os.register_at_fork(after_in_child=_drop_inherited)
