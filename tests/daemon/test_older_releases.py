@@ -23,7 +23,7 @@ from tests.node.test_subprotocols import CHAT_FILE
 from tests.support.ports import reserve_port
 
 ROOT = Path(__file__).parents[2]
-COMMITS = {"0.1": "4330133", "0.2": "f4a4d80", "0.4": "566d809b", "0.6": "8bee5235"}
+COMMITS = {"0.1": "4330133", "0.2": "f4a4d80", "0.4": "566d809b", "0.6": "8bee5235", "0.7": "3d9fd6b0"}
 """The commit of each release that these tests check out."""
 RELEASE_0_1, RELEASE_0_2 = "0.1", "0.2"
 PRELUDE = """

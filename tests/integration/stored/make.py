@@ -27,6 +27,7 @@ from typing import Any
 import mnemonic
 
 from tests.daemon.process import TIMEOUT_S, DaemonApi, DaemonProcess
+from tests.support.ports import reserve_port
 
 PASSWORD = "correct horse"
 START = 1_735_689_600
@@ -539,6 +540,37 @@ def write_backup(release: Release) -> dict[str, Any]:
     return answers
 
 
+def write_network_with_url(release: Release) -> dict[str, Any]:
+    """Write the formats that came with 0.7, and return the release's answers.
+
+    Anna joined through the administrator's URL, and Ben has an unused invitation with it. `restored` is the
+    administrator's directory after the restore of an older backup, and its own backup has displaced a longer one.
+    """
+    datadir = ("--datadir", "node")
+    (release.home / "node").mkdir(mode=0o700, parents=True)
+    (release.home / "office.toml").write_text(SPEC)
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "office.toml"\n', ""))
+    release.run_json("network", "close", "--network", "office.toml", *datadir)
+    release.run_json("wallet", "create", "--kdf", "interactive", *datadir)
+    own = release.run_json("wallet", "address", *datadir)["address"]
+    port = reserve_port()
+    url = f"http://127.0.0.1:{port}"
+    with release.node("node", "--api-port", str(port), "--public-url", url, "--no-api-open-reads") as node:
+        node.mine(5, own)
+        for name in ("anna", "ben"):
+            (release.home / f"{name}.txt").write_text(release.try_run("network", "invite", name, *datadir) or "")
+        release.run_json("network", "join", "--invitation-file", "anna.txt", "--datadir", "anna")
+        release.run_json("backup", "older.tar", *datadir)
+        node.mine(15, own)
+        with release.node("anna") as member:
+            member.rpc("waitforblockheight", 20)
+        release.run_json("backup", "nightly.tar", *datadir)
+        answers = {"port": port, "tip": node.tip, "address": own}
+    release.run_json("restore", "older.tar", "--datadir", "restored")
+    release.run_json("backup", "nightly.tar", "--datadir", "restored")
+    return answers
+
+
 def store_link(release: Release, link: str) -> dict[str, str]:
     """Returns what the release's JavaScript client writes to a browser's storage for a link. This needs Node.js."""
     package = Path(release.python("import pychain; print(pychain.__path__[0])").strip())
@@ -591,6 +623,8 @@ def make(program: Path, target: Path) -> None:
             answers["published"] = write_published_network(Release(program, release.home / "published"))
         if release.try_run("backup", "--help") is not None:
             answers["backup"] = write_backup(Release(program, release.home / "backup"))
+        if "--public-url" in (release.try_run("node", "--help") or ""):
+            answers["url"] = write_network_with_url(Release(program, release.home / "url"))
         pack(release.home, target, answers)
 
 
