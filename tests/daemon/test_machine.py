@@ -171,16 +171,20 @@ def test_watchdog_polls_less_often_while_the_loop_is_idle(run: Run[None]) -> Non
         ({"cpu.max": "1600000 100000\n"}, 8),
         ({"cpu/cpu.cfs_quota_us": "50000\n", "cpu/cpu.cfs_period_us": "100000\n"}, 1),
         ({"cpu/cpu.cfs_quota_us": "-1\n", "cpu/cpu.cfs_period_us": "100000\n"}, 8),
+        ({"own": "0::/a/b\n", "a/b/cpu.max": "200000 100000\n", "a/cpu.max": "max 100000\n"}, 2),
+        ({"own": "0::/a/b\n", "a/b/cpu.max": "400000 100000\n", "a/cpu.max": "300000 100000\n"}, 3),
+        ({"own": "0::/a\n", "other/cpu.max": "100000 100000\n"}, 8),
+        ({"own": "4:cpu,cpuacct:/a\n", "cpu/a/cpu.cfs_quota_us": "50\n", "cpu/a/cpu.cfs_period_us": "100\n"}, 1),
     ],
 )
-def test_usable_cpus_respect_the_container_quota(
+def test_usable_cpus_respect_the_quotas_of_all_own_cgroups(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, files: dict[str, str], expected: int
 ) -> None:
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(8), raising=False)
-    (tmp_path / "cpu").mkdir()
     for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
-    assert usable_cpus(tmp_path) == expected
+    assert usable_cpus(tmp_path, tmp_path / "own") == expected
 
 
 @pytest.mark.needs("ps")
