@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
 
 from msgspec import Struct
 
@@ -14,6 +15,11 @@ from pychain.p2p.limits import PING_INTERVAL_NS, PING_PACE, PING_TIMEOUT_NS, PIN
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import Fields, GoodbyeCode, MessageType, Ping, Pong
 from pychain.p2p.wire import Wire
+
+_PROXY_BYTES_A_TIMEOUT: Final = 256 * 1024
+_MAX_PROXY_TIMEOUTS: Final = 16
+"""A proxy or tunnel accepts megabytes long before the peer reads them, and we cannot see them move. So the pong of a
+WebSocket peer gets another timeout for each 256 KiB that may wait there before the ping, up to this many."""
 
 
 class _PingState(Struct):
@@ -34,6 +40,8 @@ class _PingState(Struct):
     """The most bytes of an incomplete `headers` at an earlier timeout of the pending ping. They count only once."""
     queued_until: int = 0
     """The number of bytes that the peer has to read before it gets the pending ping."""
+    proxy_timeouts: int = 0
+    """The further timeouts that the pending ping gets, because it may wait in a proxy."""
 
     def has_slow_link(self) -> bool:
         """Whether the ping or its pong has waited behind data that kept moving during the timeout."""
@@ -115,8 +123,12 @@ class PingManager(Manager):
         """Disconnect peers whose pong is overdue, and ping peers that have been silent since the last check."""
         for peer_id in [each for each, due_ns in self._pending.items() if due_ns <= now.mono_ns]:
             del self._pending[peer_id]
-            if self._peers[peer_id].has_slow_link():
-                self._start_timeout(self._peers[peer_id], now)
+            overdue = self._peers[peer_id]
+            if overdue.has_slow_link():
+                self._start_timeout(overdue, now)
+            elif overdue.proxy_timeouts:
+                overdue.proxy_timeouts -= 1
+                self._start_timeout(overdue, now)
             else:
                 self._wire.hang_up(peer_id, GoodbyeCode.TIMEOUT, f"no pong within {PING_TIMEOUT_NS // NS} s")
         if self._check_ns is None or now.mono_ns < self._check_ns:
@@ -146,6 +158,10 @@ class PingManager(Manager):
         state.nonce = int.from_bytes(self._entropy.bytes(8), "big")
         state.peer.round_trip.pending_since_ns = now.mono_ns
         state.skipped = state.header_bytes = 0
+        if state.peer.address.scheme or state.peer.address.is_unknown:
+            # The previous pong proved that the peer has read everything before its ping.
+            unconfirmed = state.peer.sent.bytes - state.queued_until
+            state.proxy_timeouts = min(unconfirmed // _PROXY_BYTES_A_TIMEOUT, _MAX_PROXY_TIMEOUTS)
         state.queued_until = state.peer.sent.bytes
         self._start_timeout(state, now)
         self._wire.send(peer_id, Ping(state.nonce))

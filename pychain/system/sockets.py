@@ -22,6 +22,12 @@ def disable_delay(connected: socket.socket) -> None:
     set_option(connected, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
 
+def limit_unsent(connected: socket.socket, size: int) -> None:
+    """Let the kernel accept a write only while fewer than `size` bytes are unsent. Bytes in flight do not count."""
+    if hasattr(socket, "TCP_NOTSENT_LOWAT"):
+        set_option(connected, socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, size)
+
+
 def is_own_address(host: str) -> bool:
     """Returns True if `host` is an IP address of this machine, or `localhost`."""
     try:

@@ -55,8 +55,8 @@ def chain(counts: tuple[int, ...]) -> tuple[bytes, ...]:
     return tuple(raws)
 
 
-def sync(counts: tuple[int, ...], bytes_per_s: list[int], limit_s: int) -> Host:
-    """Sync a new node from peers with these links, check that nobody is disconnected, and return the node."""
+def start_sync(counts: tuple[int, ...], bytes_per_s: list[int]) -> tuple[World, list[Host], Host]:
+    """Start a new node whose peers have these links. Returns the world, the peers and the node."""
     world = World(Rulebook(SPEC), 1, start_wall_s=SPEC.genesis_time + SPACING_S * len(counts))
     sources = [world.add(f"old{number}") for number in range(len(bytes_per_s))]
     world.start()
@@ -69,6 +69,12 @@ def sync(counts: tuple[int, ...], bytes_per_s: list[int], limit_s: int) -> Host:
         latency_ns = 100_000_000 if rate == FAST else 10_000_000
         world.network.set_link(source.name, "new", LinkModel(latency_ns, rate))
     new.start()
+    return world, sources, new
+
+
+def sync(counts: tuple[int, ...], bytes_per_s: list[int], limit_s: int) -> Host:
+    """Sync a new node from peers with these links, check that nobody is disconnected, and return the node."""
+    world, _, new = start_sync(counts, bytes_per_s)
     world.run_until(lambda: new.node.queries.tip.height == len(counts), limit_s)
     world.run_for(300)
     assert [event for event in new.events if isinstance(event, PeerDown)] == []
@@ -97,13 +103,26 @@ def test_slow_sync_downloads_each_block_once(counts: tuple[int, ...], bytes_per_
 def test_idle_peer_that_is_just_as_slow_gets_only_a_sample_of_a_backlog() -> None:
     # The first peer is asked for most of the larger blocks, while all blocks still seem to be small.
     new = sync(MEDIUM, [9_000, 6_000, 7_000], 1_000)
-    assert new.node.queries.received().bytes <= 1.25 * sum(map(len, chain(MEDIUM)))
+    assert new.node.queries.received().bytes <= 1.15 * sum(map(len, chain(MEDIUM)))
 
 
 @pytest.mark.wide
 @pytest.mark.parametrize("counts", [LARGE, MEDIUM], ids=["large", "medium"])
 def test_trickling_peers_do_not_hold_up_a_fast_one(counts: tuple[int, ...]) -> None:
     sync(counts, [5_000, 5_000, FAST], 4 * TIMEOUT_S)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(("recovered", "after_s"), [(1, 50), (2, 69), (1, 110)])
+def test_peer_whose_link_has_recovered_takes_over_within_a_minute(recovered: int, after_s: int) -> None:
+    world, sources, new = start_sync(MEDIUM, [9_000, 6_000, 7_000])
+    world.run_for(after_s)
+    assert new.node.queries.tip.height < 400  # the first peer's backlog takes over 100 s more
+
+    world.network.set_link(sources[recovered].name, "new", LinkModel(10_000_000, FAST))
+    world.run_for(60)
+
+    assert new.node.queries.tip.height == len(MEDIUM)
 
 
 def test_peer_that_delivers_all_but_the_oldest_block_loses_it() -> None:

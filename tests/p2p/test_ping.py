@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from pychain.base.entropy import Random
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.limits import PINGS_LEFT_OUT
 from pychain.p2p.messages import GoodbyeCode, Ping, Pong
+from pychain.p2p.netaddress import UNKNOWN_HOST
 from pychain.p2p.ping import PingManager
 from tests.p2p.recording import CountedEntropy, RecordingWire, at, make_hello, make_peer
 
@@ -74,6 +77,24 @@ def test_silent_peer_is_disconnected_after_the_timeout() -> None:
     assert wire.goodbye_codes() == [(1, GoodbyeCode.TIMEOUT)]
     assert len(wire.sent_to(1, Ping)) == 1
     manager.on_pong(peer, Pong(last_nonce(wire)), at(48))  # too late, and harmless
+    assert wire.goodbye_codes() == [(1, GoodbyeCode.TIMEOUT)]
+
+
+@pytest.mark.parametrize(
+    ("host", "sent", "timeouts"),
+    [("127.0.0.1", 1 << 20, 1), (UNKNOWN_HOST, 1000, 1), (UNKNOWN_HOST, 1 << 20, 5), (UNKNOWN_HOST, 1 << 30, 17)],
+)
+def test_pong_may_wait_for_the_bytes_that_a_proxy_has_accepted(host: str, sent: int, timeouts: int) -> None:
+    wire = RecordingWire()
+    manager = PingManager(wire, CountedEntropy(), Random(1))
+    peer = make_peer(1, host, hello=make_hello(), wire=wire)
+    peer.sent.bytes = peer.drained_bytes = sent
+    manager.peer_ready(peer, at(0))
+
+    for number in range(1, timeouts + 1):
+        assert wire.goodbye_codes() == []
+        manager.poll(at(45 * number))
+
     assert wire.goodbye_codes() == [(1, GoodbyeCode.TIMEOUT)]
 
 

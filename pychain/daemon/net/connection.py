@@ -23,7 +23,7 @@ from typing import Protocol, cast
 from pychain.node.inputs import BytesDrained, BytesReceived, Input, PeerClosed, PeerOpened
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
-from pychain.system.sockets import disable_delay
+from pychain.system.sockets import disable_delay, limit_unsent
 
 PIECE_BYTES = 128 * 1024
 """The most bytes passed to asyncio's transport in one write. The rest waits in our queue without being copied."""
@@ -128,6 +128,8 @@ class Connection(asyncio.BufferedProtocol):
         self._transport = tcp
         self.peer = peer
         disable_delay(tcp.get_extra_info("socket"))
+        # Otherwise megabytes could wait in the kernel, and the node would not see that a slow peer is reading them.
+        limit_unsent(tcp.get_extra_info("socket"), PIECE_BYTES)
         # With a limit of 0, asyncio calls `pause_writing` as soon as it has to buffer anything, and `resume_writing`
         # when its buffer is empty again. So the backlog stays in our queue, where we can count it.
         tcp.set_write_buffer_limits(high=0)

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from pychain.base.rate import TokenBucket
 from pychain.base.rolling import drop_oldest
+from pychain.base.time import seconds
 from pychain.p2p import limits
 from pychain.p2p.blocks.header_states import HeaderState
 from pychain.p2p.connections.peer import Peer, is_progress
@@ -20,8 +21,10 @@ Checks are at least half a second apart, so a link of about 0.5 Mbit/s is enough
 """
 MAX_FULL_ONLY = 64
 """How many blocks are remembered as needing a full download."""
-_PACE_TIMEOUTS = 30
-"""A peer counts as slow for this many timeouts after it was last seen to be slow. Its link may recover."""
+SAMPLE_SHARE = 8
+"""A sample that measures an idle peer is this fraction of what the slow peer delivers during a timeout."""
+_MEASUREMENT_NS = seconds(30)
+"""How long a measurement of a link counts. With one timeout more, a link that recovers is noticed within a minute."""
 
 
 class Mark(NamedTuple):
@@ -45,7 +48,8 @@ class Source:
     """
 
     __slots__ = (
-        "_pace",
+        "_last_mark",
+        "_measured_ns",
         "_received",
         "_stalled_ns",
         "asked_again_ns",
@@ -55,7 +59,6 @@ class Source:
         "failures",
         "full_only",
         "has_delivered",
-        "has_shared",
         "headers",
         "headers_allowance",
         "headers_bytes",
@@ -67,8 +70,10 @@ class Source:
         "late",
         "oldest_renewed",
         "other",
+        "pace",
         "peer",
         "quota",
+        "sampled_for",
         "stalls",
     )
 
@@ -109,15 +114,19 @@ class Source:
         """The number of blocks that have arrived while they were in flight."""
         self.oldest_renewed: bytes | None = None
         """The oldest block in flight when the peer's timeouts last started again."""
-        self.has_shared = False
-        """Whether some of the peer's requests have gone to other peers, to find out if those are faster."""
+        self.sampled_for: Source | None = None
+        """The slow peer from whose backlog this peer is sending a sample, to find out if it is faster."""
         self.is_outpaced = False
         """Whether the peer has lost its requests to faster peers, and still has to send some of those blocks."""
         self.stalls = 0
         """The number of consecutive timeouts during which the peer sent nothing of the requested blocks."""
         self._stalled_ns: int | None = None
-        self._pace: tuple[int, int] | None = None
-        """The bytes of blocks that the peer sent during its last timeout, and until when that counts as its pace."""
+        self.pace = 0
+        """The bytes of blocks that the peer has shown it can send during a timeout."""
+        self._measured_ns: int | None = None
+        """When the peer's link was last measured. A short request gives only a lower bound, and does not count."""
+        self._last_mark: Mark | None = None
+        """The start of the latest request, until the peer is idle again."""
         self._received = 0
         """The bytes received from the peer as of the last request or `is_sending` check."""
 
@@ -172,7 +181,8 @@ class Source:
 
     def record_requests(self, hashes: Sequence[bytes], mono_ns: int, all_bytes: int) -> None:
         """Start the timeout of these blocks at `mono_ns`, when all peers together have delivered `all_bytes`."""
-        self.in_flight.update(dict.fromkeys(hashes, Mark(mono_ns, self.peer.block_bytes(), self.delivered, all_bytes)))
+        mark = self._last_mark = Mark(mono_ns, self.peer.block_bytes(), self.delivered, all_bytes)
+        self.in_flight.update(dict.fromkeys(hashes, mark))
         self._received = self.peer.received.bytes
 
     def is_sending(self) -> bool:
@@ -239,15 +249,37 @@ class Source:
             self.stalls = self.stalls + 1 if is_stall else 0
             self._stalled_ns = mono_ns
 
-    def record_pace(self, size: int, mono_ns: int, timeout_ns: int) -> None:
-        """Record that the peer sent only `size` bytes of blocks during a timeout, although more were requested."""
-        self._pace = size, mono_ns + _PACE_TIMEOUTS * timeout_ns
+    def record_slow(self, mark: Mark, mono_ns: int) -> None:
+        """Set the pace of a peer that has needed more than a timeout for the requests of `mark`."""
+        self.pace = self.peer.block_bytes() - mark.peer_bytes
+        self._measured_ns = mono_ns
 
-    def may_outpace(self, size: int, mono_ns: int) -> bool:
-        """Whether the peer is idle, and might send more than twice `size` bytes during a timeout."""
-        if self.in_flight or self.is_outpaced:
-            return False
-        return self._pace is None or self._pace[0] > 2 * size or mono_ns >= self._pace[1]
+    def record_idle(self, mono_ns: int, timeout_ns: int) -> None:
+        """Raise the pace if the peer has finished its latest request faster."""
+        mark, self._last_mark = self._last_mark, None
+        if mark is not None and self.delivered > mark.peer_blocks:
+            elapsed_ns = max(1, mono_ns - mark.mono_ns)
+            self.pace = max(self.pace, (self.peer.block_bytes() - mark.peer_bytes) * timeout_ns // elapsed_ns)
+            if elapsed_ns * SAMPLE_SHARE >= timeout_ns:
+                self._measured_ns = mono_ns
+
+    def record_sample(self, slow: Source, mono_ns: int) -> None:
+        """Record that the peer is asked for a sample of the backlog of `slow`."""
+        self.sampled_for = slow
+        self._measured_ns = mono_ns
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the peer has no block left to send."""
+        return not (self.in_flight or self.is_outpaced)
+
+    def needs_sample(self, mono_ns: int) -> bool:
+        """Whether the peer is idle, and its link has not been measured lately."""
+        return self.is_idle and (self._measured_ns is None or mono_ns >= self._measured_ns + _MEASUREMENT_NS)
+
+    def outpaces(self, slow: Source) -> bool:
+        """Whether the peer is idle, and has shown more than twice the pace of `slow`."""
+        return self.is_idle and self.pace > 2 * slow.pace
 
     def record_outpaced(self) -> None:
         """Rank the peer behind others and give it the smallest quota, because it has a backlog to send."""

@@ -34,7 +34,7 @@ from pychain.p2p import limits
 from pychain.p2p.blocks.header_states import HeaderState
 from pychain.p2p.blocks.header_sync import HeaderCheck, HeaderSync
 from pychain.p2p.blocks.outage import PeerOutage
-from pychain.p2p.blocks.sources import MAX_FULL_ONLY, Ranking, Source
+from pychain.p2p.blocks.sources import MAX_FULL_ONLY, SAMPLE_SHARE, Ranking, Source
 from pychain.p2p.blocks.targets import Targets
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.manager import Manager
@@ -394,6 +394,7 @@ class SyncManager(Manager):
         for peer_id, source in list(self._busy.items()) if self._busy else ():
             self._check_overdue(source, now)
             if not source.is_busy:
+                self._on_idle(source, now)
                 self._busy.pop(peer_id, None)
         for peer_id, source in list(self._lacking.items()) if self._lacking else ():
             self._expire_lacking_blocks(peer_id, source, now)
@@ -480,51 +481,74 @@ class SyncManager(Manager):
         is_delivering = source.has_progressed(mark, self._timeout_ns)
         source.record_timeout(now.mono_ns, self._timeout_ns, is_stall=not is_delivering)
         if is_delivering:
-            overdue = self._pace_slow_peer(source, overdue, now)
-            if not overdue:
-                return
-        self._timed_out.update(overdue)
-        for block_hash in overdue:
-            self._cancel_request(block_hash, source)
-        self.replan()
+            self._check_slow_peer(source, overdue, now)
+            return
+        self._release_requests(source, overdue)
         if source.stalls >= limits.SYNC_STALLS_MAX:
             seconds = limits.SYNC_STALLS_MAX * self._timeout_ns // 10**9
             text = f"no block came within {seconds} s of being asked for"
             self._wire.hang_up(source.peer.peer_id, GoodbyeCode.TIMEOUT, text)
 
-    def _pace_slow_peer(self, slow: Source, overdue: list[bytes], now: Now) -> list[bytes]:
-        """Returns the blocks to take from a peer that is late but still sending. The others get a new timeout."""
-        mark = slow.in_flight[overdue[0]]
-        slow.record_pace(slow.peer.block_bytes() - mark.peer_bytes, now.mono_ns, self._timeout_ns)
-        # A request cannot be withdrawn, so each block that moves to another peer is downloaded twice.
-        moved: list[bytes] = []
-        if self._can_others_do_better(slow, overdue[0], now):
-            if slow.has_shared or overdue[0] == slow.oldest_renewed:
-                slow.record_outpaced()
-                return overdue
-            # The other peers may be just as slow. At first they get only as many blocks as it takes to measure them.
-            slow.has_shared = True
-            moved = overdue[: 2 * (slow.delivered - mark.peer_blocks) + 1]
-        slow.oldest_renewed = overdue[0]
-        slow.record_requests(list(slow.in_flight), now.mono_ns, self._delivered_bytes)
-        return moved
+    def _release_requests(self, source: Source, hashes: list[bytes]) -> None:
+        """End late requests to a peer, so that other peers get them."""
+        self._timed_out.update(hashes)
+        for block_hash in hashes:
+            self._cancel_request(block_hash, source)
+        self.replan()
 
-    def _can_others_do_better(self, slow: Source, oldest: bytes, now: Now) -> bool:
-        """Whether the overdue blocks of a peer that is still sending should be requested from other peers."""
+    def _check_slow_peer(self, slow: Source, overdue: list[bytes], now: Now) -> None:
+        """Release the requests of a peer that is late but still sending, or give them a new timeout.
+
+        A request cannot be withdrawn, so each block that moves to another peer is downloaded twice. The backlog
+        therefore moves only to peers that have shown that they are faster, if necessary with a small sample.
+        """
+        oldest = overdue[0]
         mark = slow.in_flight[oldest]
-        delivered, size = slow.delivered - mark.peer_blocks, slow.peer.block_bytes() - mark.peer_bytes
+        slow.record_slow(mark, now.mono_ns)
+        delivered = slow.delivered - mark.peer_blocks
         # At its pace, the peer is done after two more timeouts, unless it keeps leaving out the oldest block.
-        if 2 * delivered >= len(slow.in_flight) and oldest != slow.oldest_renewed:
-            return False
+        is_oldest_stuck = oldest == slow.oldest_renewed
+        is_nearly_done = 2 * delivered >= len(slow.in_flight) and not is_oldest_stuck
+        others = [] if is_nearly_done else self._list_alternatives(slow, oldest)
+        average = (self._delivered_bytes - mark.all_bytes) // len(self._busy)
+        if others and (average > _OUTPACED * slow.pace or any(each.outpaces(slow) for each in others)):
+            slow.record_outpaced()
+            self._release_requests(slow, overdue)
+            return
+        # The slow peer would deliver its next blocks first, and much later blocks may be too small to measure a link.
+        start = 0 if is_oldest_stuck and delivered else delivered + 1
+        sample = list(slow.in_flight)[min(start, len(slow.in_flight) - 1) :][: max(1, delivered // SAMPLE_SHARE)]
+        self._request_sample(slow, sample, others, now)
+        slow.oldest_renewed = oldest
+        slow.record_requests(list(slow.in_flight), now.mono_ns, self._delivered_bytes)
+
+    def _list_alternatives(self, slow: Source, oldest: bytes) -> list[Source]:
+        """Returns the peers to which a slow peer's requests could give way."""
         others = [each for each in self._peers.values() if each is not slow and each.peer.is_open]
         # Blocks of another branch give way to any peer, because they use up the limit on blocks in flight.
         target = self.targets.target
         if self._view.is_on_chain(oldest, self._view.best_header() if target is None else target.hash):
             others = [each for each in others if self._is_on_chain_of(each, oldest) and each.may_have(oldest)]
-        if any(each.may_outpace(size, now.mono_ns) for each in others):
-            return True
-        share = (self._delivered_bytes - mark.all_bytes) // len(self._busy)
-        return bool(others) and share > _OUTPACED * size
+        return others
+
+    def _request_sample(self, slow: Source, sample: list[bytes], others: list[Source], now: Now) -> None:
+        """Ask idle peers for some blocks of a slow peer as well. All get the same blocks, so the fastest one wins."""
+        idle = sorted([each for each in others if each.needs_sample(now.mono_ns)], key=lambda source: source.rank)
+        batches: dict[int, list[bytes]] = {}
+        for source in _best_sources(idle, _MAX_ASKED_TOO):
+            hashes = [each for each in sample[: source.quota] if self._can_deliver(source, each)]
+            if hashes:
+                source.record_sample(slow, now.mono_ns)
+                self._assign(source, hashes, batches, now)
+        self._send_wants(batches)
+
+    def _on_idle(self, source: Source, now: Now) -> None:
+        """Measure a peer that has finished its requests. If it sent a sample fast, release the slow peer's backlog."""
+        source.record_idle(now.mono_ns, self._timeout_ns)
+        slow, source.sampled_for = source.sampled_for, None
+        if slow is not None and slow.in_flight and source.outpaces(slow):
+            slow.record_outpaced()
+            self._release_requests(slow, list(slow.in_flight))
 
     def _request_blocks(self, now: Now) -> None:
         """Send one round of block requests, within the rate limits and the limit on blocks in flight."""
