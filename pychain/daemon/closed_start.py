@@ -16,7 +16,7 @@ from pychain.daemon.closed import is_closed
 from pychain.daemon.closed.files import Member, read_manifest, read_membership
 from pychain.daemon.closed.restored import must_catch_up, unmark_restored
 from pychain.daemon.settings import Settings, refuse_libp2p_options
-from pychain.daemon.web_settings import is_loopback
+from pychain.daemon.web_settings import CHOOSE_READS, is_loopback
 from pychain.ledger.events import Notice
 from pychain.ledger.mining import CAUGHT_UP
 from pychain.p2p.endpoint import Endpoint
@@ -26,10 +26,6 @@ from pychain.system.layout import SPEC_FILE
 from pychain.system.reading import read_text
 
 _log = logging.getLogger(__name__)
-
-_CHOOSE_READS = (
-    "Add --api-open-reads (the setting api_open_reads) to allow that, or --no-api-open-reads to require a password"
-)
 
 
 def check_start(settings: Settings) -> tuple[Member, ManifestSet]:
@@ -46,11 +42,11 @@ def check_start(settings: Settings) -> tuple[Member, ManifestSet]:
     refuse_libp2p_options(options, bool(settings.connect_relayed), "this needs libp2p, which closed networks never use")
     if (public := settings.web.public) is not None and "api_open_reads" not in settings.given:
         raise ConfigError(
-            f"public_url: anyone who reaches {public.http_url} could read this closed network's chain. {_CHOOSE_READS}"
+            f"public_url: anyone who reaches {public.http_url} could read this closed network's chain. {CHOOSE_READS}"
         )
     if not is_loopback(options.api_host) and "api_open_reads" not in settings.given:
         raise ConfigError(
-            f"api_host: anyone who reaches {options.api_host} could read this closed network's chain. {_CHOOSE_READS}"
+            f"api_host: anyone who reaches {options.api_host} could read this closed network's chain. {CHOOSE_READS}"
         )
     return member, manifest
 
@@ -99,7 +95,7 @@ def start_warnings(settings: Settings) -> list[NodeWarning]:
             text += ". The administrator changes it with `pychain network publish`"
             warnings.append(warn_privately(WarningCode.SPEC_UNUSED, text, file))
     if (options.api_allowed_hosts or options.api_trusted_proxies) and "api_open_reads" not in settings.given:
-        text = f"anyone who reaches this node through a proxy can read this closed network's chain. {_CHOOSE_READS}"
+        text = f"anyone who reaches this node through a proxy can read this closed network's chain. {CHOOSE_READS}"
         warnings.append(NodeWarning(WarningCode.OPEN_ACCESS, text))
     if options.stratum_port is not None and not is_loopback(options.stratum_host):
         text = (

@@ -23,13 +23,16 @@ MAX_HOST_BYTES = 300
 def is_local(request: Request) -> bool:
     """Returns True if a request is from a person or program at this machine. This is the only definition of "local".
 
-    A proxy on this machine connects from loopback too, and may replace the Host, so every sign of a proxy counts. A
-    client that forges one only loses rights.
+    A proxy on this machine connects from loopback too, so every sign of a proxy counts. A client that forges one only
+    loses rights. A proxy that replaces the Host and leaves no sign cannot be told from a local program. With only
+    `proxy_pass`, nginx is such a proxy from version 1.29.7, and so is any tunnel that copies bytes.
     """
-    if request.remote or request.is_proxied or any(name in request.headers for name in _FORWARDING_HEADERS):
+    if request.remote or request.is_proxied or request.is_http_1_0:  # older versions of nginx use HTTP/1.0
         return False
-    # With only `proxy_pass`, nginx replaces the Host and adds no header. It then uses HTTP/1.0, which no browser does.
-    if request.is_http_1_0:
+    if any(name in request.headers for name in _FORWARDING_HEADERS):
+        return False
+    # The usual lines for WebSockets make nginx send `Connection: upgrade` with every request.
+    if b"upgrade" in request.headers.get(b"connection", b"").lower() and not request.headers.get(b"upgrade"):
         return False
     name = parse_host_header(request.headers.get(b"host", b""))
     return name is not None and is_loopback_name(name)

@@ -8,7 +8,7 @@ A request may have three kinds of credentials, and gets whatever one of them all
 | an API user's password | everything, or only reads if the user is read-only |
 | the cookie of a browser's login | the routes for `Audience.ACCOUNTS` |
 
-A request is *secure* if it is local (see `guard.is_local`), came by TLS, or came from a trusted proxy. The values of
+A request is *secure* if it is local (see `locality.is_local`), came by TLS, or came from a trusted proxy. The values of
 forwarding headers are never read, because any client can send them.
 """
 
@@ -88,6 +88,8 @@ class Router(Routes):
         self._cookies = cookies
         self._https_host = https_host
         self._websocket = websocket
+        self.has_served_stranger = False
+        """Whether a request that is not local has been allowed to read without a password."""
         self._cached_routes: dict[_Head, Route] = {}
         """Caches the routes of accepted local calls, keyed by all checked parts of the head.
 
@@ -156,6 +158,7 @@ class Router(Routes):
         if audience is Audience.PUBLIC:
             return endpoint.route
         if is_open:
+            self.has_served_stranger = self.has_served_stranger or not is_local(request)
             is_hidden = audience is Audience.PEERS and not request.sees_peers
             if not is_hidden and (audience is not Audience.OPERATOR or is_local(request)):
                 return endpoint.route

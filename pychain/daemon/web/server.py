@@ -19,10 +19,11 @@ from pychain.api.http.message import App, Audience, Files, Route, RouteDef
 from pychain.api.http.router import Router
 from pychain.api.http.server import MAX_CONNECTIONS, HttpServer
 from pychain.api.route_table import EXPLORER, FILES, routes
+from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.daemon.net.connection import Connection
 from pychain.daemon.settings import COOKIE_USER, Settings
 from pychain.daemon.web.api_ports import ApiPorts
-from pychain.daemon.web_settings import WebSettings
+from pychain.daemon.web_settings import CHOOSE_READS, WebSettings
 
 if TYPE_CHECKING:
     from pychain.api.web.login import Logins
@@ -58,7 +59,7 @@ class ApiServer:
         logins = _create_logins(settings, context)
         users = {COOKIE_USER: credential(cookie), **settings.api_users, **settings.api_readers}
         public_hosts = [] if web.public is None else [web.public.host]
-        router = Router(
+        self._router = router = Router(
             HostGuard(options.api_allowed_hosts + public_hosts),
             BasicAuth(users, read_only=settings.api_readers),
             RateLimiter(options.api_rate_limit),
@@ -69,6 +70,10 @@ class ApiServer:
             https_host=web.public.host if web.public is not None and web.public.scheme == "wss" else None,
             websocket=_websocket_route(web, new_peer),
         )
+        # With a setting for proxies, a closed network's node has warned since its start.
+        has_warned = options.api_allowed_hosts or options.api_trusted_proxies
+        if context.queries.member is not None and "api_open_reads" not in settings.given and not has_warned:
+            context.warning_board.add(self._warn_of_open_reads)
         if options.api_faults:
             context.faults.configure(parse_misbehaviour(options.api_faults))
         app: App = router
@@ -85,6 +90,14 @@ class ApiServer:
             router.mount(logins.routes())
             router.mount(_browser_routes(settings, context, ports))
             router.mount(_public_views(web, context, api))
+
+    def _warn_of_open_reads(self) -> list[NodeWarning]:
+        """Returns a warning once a proxy has published a closed network whose operator has not chosen open reads."""
+        text = (
+            "a forwarded request was answered without a password, so anyone who reaches that proxy can read this "
+            f"closed network's chain. {CHOOSE_READS}"
+        )
+        return [NodeWarning(WarningCode.OPEN_ACCESS, text)] if self._router.has_served_stranger else []
 
     async def start(self) -> None:
         """Serve on the bound sockets."""
