@@ -51,6 +51,10 @@ class Connection:
             raise NotConnectedError(f"the node at {endpoint.host_port} does not answer") from None
         except OSError as error:
             why = error.strerror or str(error)
+            if endpoint.tls:
+                from pychain.system.authorities import explain_refusal  # `ssl` is slow to import
+
+                why = explain_refusal(error) or why
             raise NotConnectedError(f"cannot connect to the node at {endpoint.host_port}: {why}") from None
 
     @property

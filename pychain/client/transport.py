@@ -174,7 +174,9 @@ def _tls_context(endpoint: Endpoint) -> ssl.SSLContext:
     import ssl
 
     if endpoint.certificate is None:
-        return ssl.create_default_context()
+        from pychain.system.authorities import load_authorities
+
+        return load_authorities().context
     # As a trust anchor, the certificate would also vouch for everything that its key has signed.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False

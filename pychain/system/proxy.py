@@ -1,14 +1,20 @@
-"""Outgoing connections through a SOCKS5 proxy (RFC 1928, RFC 1929) or an HTTP proxy (CONNECT).
+"""Outgoing connections through a SOCKS5 proxy (RFC 1928, RFC 1929) or an HTTP proxy (CONNECT, RFC 9110).
 
-The proxy also resolves the names.
+The proxy also resolves the names. Both handshakes read exactly the proxy's answer, however it is cut, because the next
+byte belongs to the protocol inside the tunnel.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
+import re
 import socket
+from base64 import b64encode
+from contextlib import suppress
 from dataclasses import dataclass, field
+from ipaddress import ip_address
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
@@ -19,9 +25,11 @@ _log = logging.getLogger(__name__)
 PROXY_TIMEOUT_S: Final = 20.0
 """The timeout of a whole dial, as in Bitcoin Core. Tor may have to build a circuit first."""
 MAX_CREDENTIAL_BYTES: Final = 255
-"""The longest user name or password. RFC 1929 stores each length in one byte."""
+"""The longest user name or password for SOCKS5. RFC 1929 stores each length in one byte."""
 _SCHEMES: Final = "socks5", "socks5h", "http"
 """The accepted URL schemes. With each, the proxy resolves host names."""
+_DEFAULT_PORT: Final = 1080
+"""The port that curl assumes for both kinds of proxy."""
 ISOLATION_BYTES: Final = 16
 """The number of random bytes in the per-connection credentials that give Tor stream isolation."""
 _FORM: Final = "expected socks5://[user:password@]host:port, or the same with http://"
@@ -30,13 +38,29 @@ _HTTP_ADVICE: Final = {
     407: "; give the right login as http://user:password@host:port",
 }
 """The likely cause of each refusal of an HTTP proxy."""
-_MAX_ANSWER: Final = 80
+_MAX_REASON: Final = 80
 """The most characters of a proxy's refusal that are quoted."""
+_MAX_HEAD_BYTES: Final = 32 * 1024
+"""The longest answer to CONNECT, including interim responses. Real ones have a few hundred bytes."""
+_NO_LOGIN, _LOGIN = 0, 2
+_IPV4, _NAME, _IPV6 = 1, 3, 4
+_SOCKS_REFUSALS: Final = {
+    1: "general failure",
+    2: "its rules forbid this host or port",
+    3: "network unreachable",
+    4: "host unreachable",
+    5: "connection refused",
+    6: "TTL expired",
+    8: "address type not supported",
+}
 
 
 @dataclass(frozen=True, slots=True)
 class Proxy:
-    """A SOCKS5 or HTTP proxy. `username` and `password` are both set or both None."""
+    """A SOCKS5 or HTTP proxy. `username` and `password` are both set or both None.
+
+    Bytes of the login that are not UTF-8 are kept as surrogate escapes, so the proxy gets the bytes of the URL.
+    """
 
     host: str
     port: int
@@ -48,11 +72,11 @@ class Proxy:
     def parse(cls, url: str) -> Proxy:
         """Parse `socks5://[user:password@]host:port` or `http://...`, with optional percent escapes in the credentials.
 
-        Raises ConfigError if it is invalid. The message never contains the password.
+        Raises ConfigError if it is invalid. The message never contains a part of the login.
         """
         try:
             parts = urlsplit(url)
-            host, port = parts.hostname, parts.port
+            host, port = parts.hostname, _DEFAULT_PORT if parts.port is None else parts.port
         except ValueError:
             raise ConfigError(_FORM) from None
         others = parts.path.strip("/") or parts.query or parts.fragment
@@ -61,8 +85,12 @@ class Proxy:
         is_http = parts.scheme == "http"
         if "@" not in parts.netloc:
             return cls(host, port, is_http=is_http)
-        username, password = unquote(parts.username or ""), unquote(parts.password or "")
-        if not all(0 < len(text.encode()) <= MAX_CREDENTIAL_BYTES for text in (username, password)):
+        username, password = (
+            unquote(text or "", errors="surrogateescape") for text in (parts.username, parts.password)
+        )
+        if is_http and ":" in username:
+            raise ConfigError(f"{_FORM}; HTTP cannot send a user name with a colon (%3A)")
+        if not is_http and not all(0 < len(_to_bytes(text)) <= MAX_CREDENTIAL_BYTES for text in (username, password)):
             raise ConfigError(f"{_FORM}, where user and password have 1 to {MAX_CREDENTIAL_BYTES} bytes")
         return cls(host, port, username, password, is_http)
 
@@ -72,46 +100,159 @@ class ProxyClient:
 
     def __init__(self, proxy: Proxy) -> None:
         self._proxy = proxy
-        self.host_port = f"[{proxy.host}]:{proxy.port}" if ":" in proxy.host else f"{proxy.host}:{proxy.port}"
+        self.host_port = _join(proxy.host, proxy.port)
         self._is_unreachable = False
 
     async def connect(self, host: str, port: int) -> socket.socket:
         """Returns a socket that is connected to `host` through the proxy. The proxy resolves host names.
 
-        Raises OSError if the proxy is unreachable or refuses.
+        Raises OSError if the proxy is unreachable or refuses, or UnicodeError for a name that IDNA cannot encode.
         """
-        from python_socks import (
-            ProxyConnectionError,
-            ProxyError,
-            ProxyTimeoutError,
-            ProxyType,
-        )  # few nodes have a proxy
-        from python_socks.async_.asyncio import Proxy as Client
-
-        proxy = self._proxy
-        if proxy.is_http:
-            client = Client(ProxyType.HTTP, proxy.host, proxy.port, proxy.username, proxy.password)
-        else:
-            # Without configured credentials, each connection offers random ones, like Bitcoin Core's -proxyrandomize.
-            # Tor then uses a separate circuit for each, so that no exit node sees all our peers.
-            username = proxy.username or os.urandom(ISOLATION_BYTES).hex()
-            client = Client(ProxyType.SOCKS5, proxy.host, proxy.port, username, proxy.password or username, rdns=True)
+        open_tunnel = _open_http_tunnel if self._proxy.is_http else _open_socks_tunnel
+        ascii_host = host.encode("idna").decode()
         try:
-            stream = await client.connect(host, port, timeout=PROXY_TIMEOUT_S)
-        except ProxyConnectionError as error:
+            async with asyncio.timeout(PROXY_TIMEOUT_S):
+                stream = await self._reach_proxy()
+                try:
+                    await open_tunnel(stream, self._proxy, ascii_host, port)
+                except BaseException:
+                    stream.close()
+                    raise
+        except TimeoutError:
+            raise OSError(f"the proxy {self.host_port} did not connect within {PROXY_TIMEOUT_S:.0f} s") from None
+        except ConnectionError:
+            raise _refusal("it closed the connection; check its port, and whether it is SOCKS5 or HTTP") from None
+        return stream
+
+    async def _reach_proxy(self) -> socket.socket:
+        """Returns a socket that is connected to the proxy itself. Raises OSError."""
+        try:
+            stream = await _connect_socket(self._proxy.host, self._proxy.port)
+        except (OSError, UnicodeError) as error:
             # The errors of a name lookup have negative numbers, which `os.strerror` does not know.
-            why = os.strerror(error.errno).lower() if error.errno and error.errno > 0 else "its name was not found"
+            number = getattr(error, "errno", None) or 0
+            why = os.strerror(number).lower() if number > 0 else "its name was not found"
             reason = f"no connection to the proxy {self.host_port}: {why}"
             if not self._is_unreachable:
                 _log.warning("%s; nothing is dialled until it is back", reason)
             self._is_unreachable = True
             raise OSError(reason) from None
-        except ProxyTimeoutError:
-            raise OSError(f"the proxy {self.host_port} did not connect within {PROXY_TIMEOUT_S:.0f} s") from None
-        except ProxyError as error:
-            self._is_unreachable = False
-            answer = "".join([each if " " <= each <= "~" else "?" for each in str(error)[:_MAX_ANSWER]])
-            advice = _HTTP_ADVICE.get(error.error_code or 0, "") if proxy.is_http else ""
-            raise OSError(f"the proxy did not connect: {answer}{advice}") from None
         self._is_unreachable = False
         return stream
+
+
+async def _connect_socket(host: str, port: int) -> socket.socket:
+    """Returns a socket that is connected to the first of the host's addresses that accepts. Raises OSError."""
+    loop, failure = asyncio.get_running_loop(), OSError()
+    for family, kind, _, _, address in await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+        try:
+            stream = socket.socket(family, kind)
+            try:
+                stream.setblocking(False)
+                await loop.sock_connect(stream, address)
+            except BaseException:
+                stream.close()
+                raise
+        except OSError as error:
+            failure = error
+        else:
+            return stream
+    raise failure
+
+
+async def _open_http_tunnel(stream: socket.socket, proxy: Proxy, host: str, port: int) -> None:
+    """Send CONNECT and read the answer. Raises OSError unless its status is 2xx."""
+    import h11  # few nodes have a proxy
+
+    target, secrets = _join(host, port), []
+    headers = [("Host", target)]
+    if proxy.username is not None:
+        token = b64encode(_to_bytes(f"{proxy.username}:{proxy.password}"))
+        headers.append(("Proxy-Authorization", f"Basic {token.decode()}"))
+        secrets = [token, _to_bytes(proxy.username), _to_bytes(proxy.password or "")]
+    client = h11.Connection(h11.CLIENT)
+    try:
+        request = h11.Request(method="CONNECT", target=target, headers=headers)
+        await asyncio.get_running_loop().sock_sendall(stream, client.send(request) or b"")
+        for _ in range(_MAX_HEAD_BYTES):
+            client.receive_data(await _receive(stream, 1))
+            if isinstance(answer := client.next_event(), h11.Response):
+                break
+        else:
+            raise _refusal("its answer is too long")
+    except h11.ProtocolError:
+        raise _refusal("its answer is not HTTP; check its port, and whether it needs socks5://") from None
+    if answer.status_code // 100 != 2:
+        # Some proxies repeat the login in their refusal.
+        reason = b"" if any(each and each in answer.reason for each in secrets) else answer.reason[:_MAX_REASON]
+        status = f"{answer.status_code} {re.sub(rb'[^ -~]', b'?', reason).decode()}".strip()
+        raise _refusal(status + _HTTP_ADVICE.get(answer.status_code, ""))
+
+
+async def _open_socks_tunnel(stream: socket.socket, proxy: Proxy, host: str, port: int) -> None:
+    """Log in and ask for a connection. Raises OSError if the proxy refuses."""
+
+    async def ask(request: bytes) -> bytes:
+        """Send a request, and return the version and the code with which each answer begins."""
+        await asyncio.get_running_loop().sock_sendall(stream, request)
+        return await _receive(stream, 2)
+
+    version, method = await ask(bytes((5, 2, _LOGIN, _NO_LOGIN)))
+    if version != 5:
+        raise _refusal("its answer is not SOCKS5; check its port, and whether it needs http://")
+    if method == _LOGIN:
+        # Without configured credentials, each connection offers random ones, like Bitcoin Core's -proxyrandomize.
+        # Tor then uses a separate circuit for each, so that no exit node sees all our peers.
+        username = proxy.username or os.urandom(ISOLATION_BYTES).hex()
+        _, status = await ask(b"\x01" + _with_length(username) + _with_length(proxy.password or username))
+        if status:
+            raise _refusal("it refused the login; give the right one as socks5://user:password@host:port")
+    elif method != _NO_LOGIN:
+        raise _refusal("it needs another kind of login than a user and a password")
+
+    _, code = await ask(bytes((5, 1, 0)) + _socks_address(host) + port.to_bytes(2, "big"))
+    if code:
+        raise _refusal(_SOCKS_REFUSALS.get(code, f"SOCKS5 error {code}"))
+    # The answer ends with the address and port that the proxy has bound, which are of no use here.
+    _, kind = await _receive(stream, 2)
+    if kind not in (_IPV4, _NAME, _IPV6):
+        raise _refusal(f"its answer has the unknown address type {kind}")
+    size = {_IPV4: 4, _IPV6: 16}.get(kind) or (await _receive(stream, 1))[0]
+    await _receive(stream, size + 2)
+
+
+def _socks_address(host: str) -> bytes:
+    with suppress(ValueError):
+        address = ip_address(host)
+        return bytes((_IPV4 if address.version == 4 else _IPV6,)) + address.packed
+    if len(host) > MAX_CREDENTIAL_BYTES:
+        raise _refusal("the host name is too long for SOCKS5")
+    return bytes((_NAME,)) + _with_length(host)
+
+
+async def _receive(stream: socket.socket, size: int) -> bytes:
+    """Returns exactly `size` bytes. Raises ConnectionError if the stream ends earlier."""
+    data = b""
+    while len(data) < size:
+        piece = await asyncio.get_running_loop().sock_recv(stream, size - len(data))
+        if not piece:
+            raise ConnectionError
+        data += piece
+    return data
+
+
+def _refusal(cause: str) -> OSError:
+    return OSError(f"the proxy did not connect: {cause}")
+
+
+def _join(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def _to_bytes(text: str) -> bytes:
+    return text.encode(errors="surrogateescape")
+
+
+def _with_length(text: str) -> bytes:
+    data = _to_bytes(text)
+    return bytes((len(data),)) + data

@@ -32,7 +32,6 @@ OPTIONAL_MODULES = {
     "pychain.daemon.discovery.forwarding": "on request",
     "pychain.daemon.discovery.mdns": "on request",
     "zeroconf": "on request",
-    "python_socks": "only behind a proxy",
     "segno": "at the first request for a QR code",
     "pychain.api.__main__": "writes a document",
     "pychain.daemon.chain_files.exporting": "other commands",

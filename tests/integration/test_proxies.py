@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 from contextlib import ExitStack
 from pathlib import Path
@@ -12,6 +13,8 @@ from pychain.chain.address import encode_address
 from pychain.wallet.keys import dev_key
 from tests.api.visitor import ADMIN, SPEC, BrowserClient, transfer
 from tests.cli.run import EXIT_UNREACHABLE, Shell
+from tests.daemon.net.carriers import listening
+from tests.daemon.net.test_websocket import outcome
 from tests.daemon.process import Daemon
 from tests.integration.explorer.browser import Browser
 from tests.libp2p.foreign import PROGRAMS
@@ -100,6 +103,23 @@ def test_status_names_the_cause_of_a_failed_dial(
         check(f"https://127.0.0.1:{port}/Secret/", "its certificate is refused")
         monkeypatch.setenv("SSL_CERT_FILE", certificate)
         check(f"https://127.0.0.1:{port}/Secret/", "HTTP 502")  # no node is behind nginx
+
+
+@pytest.mark.needs("tinyproxy")
+def test_every_dial_passes_a_proxy_with_an_upstream(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Such a proxy writes the status line and the headers of its answer separately."""
+
+    async def dial_often() -> list[str]:
+        async with listening(scheme="wss", directory=tmp_path) as (_, _, address):
+            port = address.address.port
+            with (
+                tinyproxy(tmp_path, reserve_port(), port) as outer,
+                tinyproxy(tmp_path, reserve_port(), port, upstream=outer) as office,
+            ):
+                return [await outcome(address.host_port, office) for _ in range(100)]
+
+    monkeypatch.setenv("SSL_CERT_FILE", make_certificate(tmp_path))
+    assert asyncio.run(dial_often()) == ["opened"] * 100
 
 
 def bundle_guest(directory: Path) -> None:

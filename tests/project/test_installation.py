@@ -55,7 +55,6 @@ def is_allowed(name: str, version: str, system: dict[str, str] | None = None) ->
         "lmdb 2.2.0",
         "lmdb 2.2.1",
         "msgspec 0.22.0",
-        "python-socks 2.5.1",
     ],
 )
 def test_versions_that_break_the_product_are_excluded(broken: str) -> None:

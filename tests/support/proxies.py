@@ -42,12 +42,18 @@ def nginx(directory: Path, port: int, api_port: int, host: NatHost | None = None
 
 
 @contextmanager
-def tinyproxy(directory: Path, port: int, allowed_port: int, host: NatHost | None = None) -> Iterator[str]:
-    """Run a proxy that needs a login, and connects only to `allowed_port`. Yields its URL with that login."""
-    settings = directory / "tinyproxy.conf"
+def tinyproxy(
+    directory: Path, port: int, allowed_port: int, host: NatHost | None = None, upstream: str | None = None
+) -> Iterator[str]:
+    """Run a proxy that needs a login, and connects only to `allowed_port`. Yields its URL with that login.
+
+    upstream: the URL of another proxy, to which it passes each request.
+    """
+    settings = directory / f"tinyproxy-{port}.conf"
     settings.write_text(
         f"Listen {_address_of(host)}\nPort {port}\nConnectPort {allowed_port}\nTimeout 600\nLogLevel Error\n"
         f"BasicAuth {PROXY_USER} {PROXY_PASSWORD}\n"
+        + (f"Upstream http {upstream.removeprefix('http://')}\n" if upstream else "")
     )
     with _serving(["tinyproxy", "-d", "-c", str(settings)], port, host):
         yield f"http://{PROXY_USER}:{PROXY_PASSWORD}@{_address_of(host)}:{port}"

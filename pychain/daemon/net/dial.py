@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 import ssl
+from contextlib import suppress
 from functools import lru_cache
+from ipaddress import ip_network
 from typing import Final
 
 from pychain.base.errors import ConfigError
@@ -14,6 +15,7 @@ from pychain.base.time import NS
 from pychain.daemon.net.connection import Connection, describe_network_error
 from pychain.p2p.limits import DIAL_TIMEOUT_NS
 from pychain.p2p.netaddress import NO_PROXY, NetAddress
+from pychain.system.authorities import explain_refusal, load_authorities
 from pychain.system.proxy import Proxy, ProxyClient
 
 WEBSOCKET_TIMEOUT_S = 15.0
@@ -78,24 +80,14 @@ async def _open_socket(
 
 async def _open_tls(protocol: asyncio.Protocol, address: NetAddress, proxy: ProxyClient | None) -> asyncio.Transport:
     """Connect `protocol` by TLS. The certificate is always verified."""
-    context = _tls_context(os.environ.get("SSL_CERT_FILE"))
     try:
-        return await _open_socket(protocol, address, proxy, context, WEBSOCKET_TIMEOUT_S)
+        return await _open_socket(protocol, address, proxy, load_authorities().context, WEBSOCKET_TIMEOUT_S)
     except ssl.SSLCertVerificationError as error:
-        fault = error.verify_message.removesuffix(".")
-        is_untrusted = "issuer" in fault or "signed" in fault
-        advice = "; to trust it, set SSL_CERT_FILE to the file of its authority" if is_untrusted else ""
-        raise RefusedCertificateError(f"its certificate is refused: {fault}{advice}") from None
+        raise RefusedCertificateError(explain_refusal(error)) from None
     except ssl.SSLError as error:
         raise OSError(f"{describe_network_error(error)}; a port without TLS needs ws://") from None
     except ConnectionResetError:
         raise OSError("the connection was closed during the TLS handshake; a port without TLS needs ws://") from None
-
-
-@lru_cache(maxsize=1)
-def _tls_context(_authorities: str | None) -> ssl.SSLContext:
-    """Returns the context for dials. OpenSSL reads SSL_CERT_FILE itself, so the argument is only the cache's key."""
-    return ssl.create_default_context()
 
 
 def _proxy_of_environment(address: NetAddress) -> ProxyClient | None:
@@ -105,9 +97,20 @@ def _proxy_of_environment(address: NetAddress) -> ProxyClient | None:
     proxies = urllib.request.getproxies_environment()
     if "https" not in proxies or address.is_loopback:
         return None
-    if urllib.request.proxy_bypass_environment(f"{address.host}:{address.port}", proxies):  # type: ignore[attr-defined]
+    exceptions = proxies.get("no", "").replace(",", " ").split()
+    # urllib matches names, but no ranges of addresses.
+    by_name = {"no": ",".join(exceptions)}
+    if urllib.request.proxy_bypass_environment(f"{address.host}:{address.port}", by_name):  # type: ignore[attr-defined]
         return None
-    return _proxy_client(proxies["https"])
+    return None if any(_is_in_range(address, each) for each in exceptions) else _proxy_client(proxies["https"])
+
+
+def _is_in_range(address: NetAddress, text: str) -> bool:
+    """Returns True if `text` is a range such as `192.0.2.0/24`, or a single IP address, that contains the address."""
+    with suppress(ValueError):
+        network = ip_network(text.replace("[", "").replace("]", ""), strict=False)
+        return address.ip is not None and address.ip in network
+    return False
 
 
 @lru_cache(maxsize=1)

@@ -30,6 +30,7 @@ ONION = "pychainpychainpychainpychainpychainpychainpychainpychain.onion"
         ("socks5://127.0.0.1:9050", Proxy("127.0.0.1", 9050)),
         ("socks5://[::1]:1080/", Proxy("::1", 1080)),
         ("http://me:pw@proxy.example:3128", Proxy("proxy.example", 3128, "me", "pw", is_http=True)),
+        ("http://token@proxy.example", Proxy("proxy.example", 1080, "token", "", is_http=True)),
         ("socks5h://127.0.0.1:9050", Proxy("127.0.0.1", 9050)),
         ("socks5://me:a%40b%3Ac@proxy.example:1", Proxy("proxy.example", 1, "me", "a@b:c")),
     ],
@@ -43,7 +44,7 @@ def test_proxy_urls_are_parsed(url: str, proxy: Proxy) -> None:
     [
         "127.0.0.1:9050",
         "https://127.0.0.1:9050",
-        "socks5://127.0.0.1",
+        "http://a%3Asecret:b@h:1",
         "socks5://:9050",
         "socks5://h:99999",
         "socks5://h:1/path",

@@ -4,20 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import os
+import ssl
 import struct
 import tracemalloc
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from websockets.frames import Frame, Opcode
 
+from pychain.client import Client, UnreachableError
 from pychain.daemon.net import dial, websocket
 from pychain.daemon.net.transport import Transport
 from pychain.node.inputs import DialFailed, PeerOpened
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
+from pychain.system.authorities import load_authorities
 from pychain.system.proxy import Proxy, ProxyClient
 from tests.conftest import Run
 from tests.daemon.net.carriers import LOOPBACK, MIB, ORIGIN, connect, listening
@@ -241,6 +251,52 @@ def test_certificate_is_verified(run: Run[None], trusted: Path, monkeypatch: pyt
     run(scenario())
 
 
+def test_unusable_certificate_file_is_named(run: Run[None], trusted: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    pem, file = Path(os.environ["SSL_CERT_FILE"]).read_text(), trusted / "office.cer"
+
+    async def scenario() -> None:
+        async with listening(scheme="wss", directory=trusted) as (_, _, address):
+            monkeypatch.setenv("SSL_CERT_FILE", str(file))
+            assert f"{file} cannot be read: no such file" in await outcome(address.host_port)
+            file.write_text(pem, "utf-16")
+            assert f"{file} has no certificate" in await outcome(address.host_port)
+            file.write_bytes(ssl.PEM_cert_to_DER_cert(pem))
+            assert await outcome(address.host_port) == "opened"
+
+    run(scenario())
+
+
+def test_refusal_by_the_strict_check_names_python(run: Run[None], trusted: Path) -> None:
+    """Many offices' certificates lack the identifier of their authority's key."""
+    key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
+    office, host = (x509.Name.from_rfc4514_string(name) for name in ("CN=Office", "CN=localhost"))
+    authority, leaf = (
+        x509.CertificateBuilder(office, name, key.public_key(), 1, now - timedelta(1), now + timedelta(1))
+        .add_extension(extension, critical=True)
+        .sign(key, SHA256())
+        .public_bytes(Encoding.PEM)
+        for name, extension in [
+            (office, x509.BasicConstraints(ca=True, path_length=None)),
+            (host, x509.SubjectAlternativeName([x509.IPAddress(ip_address(LOOPBACK))])),
+        ]
+    )
+    Path(os.environ["SSL_CERT_FILE"]).write_bytes(authority)
+    (trusted / "leaf.pem").write_bytes(leaf + key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(trusted / "leaf.pem")
+    load_authorities().context.verify_flags |= ssl.VERIFY_X509_STRICT
+
+    async def scenario() -> None:
+        async with await asyncio.start_server(lambda _, writer: writer.close(), LOOPBACK, 0, ssl=tls) as server:
+            url = f"https://{LOOPBACK}:{server.sockets[0].getsockname()[1]}"
+            assert "strict check of Python 3.13" in await outcome(url)
+            with pytest.raises(UnreachableError, match="strict check of Python"):
+                async with Client.connect(url=url, login="a:b") as client:
+                    await client.call("getblockcount")
+
+    run(scenario())
+
+
 def test_http_proxy_carries_a_dial_or_explains_its_refusal(run: Run[None], trusted: Path) -> None:
     async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
@@ -274,6 +330,10 @@ def test_http_proxy_carries_a_dial_or_explains_its_refusal(run: Run[None], trust
         ("wss://club.example", True),
         ("wss://a.near.example", False),
         ("wss://127.0.0.1", False),
+        ("wss://192.0.2.10", False),
+        ("wss://198.51.100.1", True),
+        ("wss://[2001:db8::7]", False),
+        ("wss://[2001:db9::7]", True),
         ("ws://club.example", False),
         ("club.example:1", False),
     ],
@@ -284,5 +344,5 @@ def test_only_wss_follows_the_environments_proxy(monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr(dial, "_open_socket", open_socket)
     monkeypatch.setenv("https_proxy", "proxy.example:3128")
-    monkeypatch.setenv("no_proxy", "near.example")
+    monkeypatch.setenv("no_proxy", "192.0.2.0/24, 2001:db8::/32 near.example,a/b")
     assert asyncio.run(outcome(url)) == ("proxy.example:3128" if is_proxied else "direct")
