@@ -152,6 +152,22 @@ def test_exception_in_a_scenario_fails_the_run(shell: Shell) -> None:
 
 
 @pytest.mark.usefixtures("fragile")
+def test_interrupted_sweep_has_named_its_failed_seeds(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    run_cell = sweeps.run_cell
+
+    def run_until_seed_6(cell: sweeps.Cell) -> sweeps.Outcome:
+        if cell.seed == 6:
+            raise KeyboardInterrupt
+        return run_cell(cell)
+
+    monkeypatch.setattr(sweeps, "run_cell", run_until_seed_6)
+    result = shell("sim", "sweep", "fragile", "--seeds", "4..6", "--jobs", "1")
+    assert [line.rpartition(": ")[2] for line in result.err.splitlines() if " failed" in line] == [
+        "pychain sim run fragile --seed 5"
+    ]
+
+
+@pytest.mark.usefixtures("fragile")
 def test_sweep_lists_its_failures(shell: Shell, tmp_path: Path) -> None:
     table = tmp_path / "runs.csv"
     args = ("sim", "sweep", "fragile", "--seeds", "3..6", "--nodes", "1,2", "--jobs", "1", "--csv", str(table))

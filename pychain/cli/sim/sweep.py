@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Any
 
 import click
 
+from pychain.base.text import escape_controls
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import print_facts, print_json, print_table
 from pychain.cli.sim.completion import complete_settings
@@ -15,10 +18,12 @@ from pychain.cli.sim.panels import SERIES_PANELS
 from pychain.cli.sim.progress import sweep_progress
 from pychain.cli.sim.runs import speed_reporter, warn_of_unreached_traces
 from pychain.cli.sim.tables import check_table, write_runs
+from pychain.sim.play import Report
+from pychain.sim.scenario import Scenario
 from pychain.sim.sweep.choice import Choice
 from pychain.sim.sweep.precision import FIRST_SEEDS, choose_against, seeds_needed, widest_margin
 from pychain.sim.sweep.repeatable import check_repeatable
-from pychain.sim.sweep.results import RunFailedError, format_value
+from pychain.sim.sweep.results import RunFailedError, format_value, repeat_command
 from pychain.sim.sweep.summary import Measure, Sweep, groups, summarise_sweep
 from pychain.sim.sweep.sweeps import Cell, Outcome, cells_of, parse_grid, parse_seeds, run_all
 from pychain.system.cpus import usable_cpus
@@ -109,7 +114,7 @@ def sweep(
     check_repeatable(cells[0])
 
     def run(these: Sequence[Cell]) -> list[Outcome]:
-        return _run_cells(choice.scenario.name, these, jobs, scheduler)
+        return _run_cells(choice.scenario, these, jobs, scheduler)
 
     rows, result = _run_in_rounds(choice, compared, numbers, until, cells, run)
     reports = [outcome.report for row in rows for outcome in row]
@@ -172,18 +177,28 @@ def _run_in_rounds(
             return rows, result
 
 
-def _run_cells(name: str, cells: Sequence[Cell], jobs: int | None, scheduler: str | None) -> list[Outcome]:
+def _run_cells(
+    scenario: Scenario[Any], cells: Sequence[Cell], jobs: int | None, scheduler: str | None
+) -> list[Outcome]:
     """Run all cells in local processes, or on the Dask cluster of `scheduler`."""
-    if scheduler is None:
-        with sweep_progress(name, len(cells)) as done, speed_reporter() as ended:
-            outcomes = run_all(cells, jobs or usable_cpus(), done)
-    else:
+    if scheduler is not None:
         if jobs is not None:
             raise click.UsageError("--jobs cannot be used with --scheduler, which uses all workers of the cluster")
         from pychain.sim.sweep.cluster import check_scheduler, run_on_cluster
 
         check_scheduler(scheduler)
-        with sweep_progress(name, len(cells)) as done, speed_reporter() as ended:
+    with sweep_progress(scenario.name, len(cells)) as advance, speed_reporter() as ended:
+
+        def done(report: Report) -> None:
+            # A failed run is named at once, because the sweep may be interrupted before its summary.
+            if report.failures:
+                line = f"seed {report.seed} failed ({report.failures[0]}): {repeat_command(report, scenario)}"
+                click.echo(escape_controls(line), sys.stderr)  # the bar replaces this stream, to print above itself
+            advance(report)
+
+        if scheduler is None:
+            outcomes = run_all(cells, jobs or usable_cpus(), done)
+        else:
             outcomes = run_on_cluster(scheduler, cells, done)
     ended(sum([each.report.events for each in outcomes]), sum([each.report.virtual_s for each in outcomes]))
     return outcomes
