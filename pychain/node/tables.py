@@ -129,24 +129,26 @@ class Tables:
         Yields a warning for each that is unreadable.
         """
         moved = self._backup_writes[name] = {}
-        # The table's own output shows which format version this program writes. Backups of later versions are left
-        # alone.
-        version = saved.version(table.dump())
-        for row in (name, *[_backup_name(name, each) for each in range(1, version + 1)]):
+        # The table's own output shows its format version. A table may also read the next version, if it writes that
+        # only for contents that need it, as the members' addresses do.
+        last_version = saved.version(table.dump()) + 1
+        for row in (name, *[_backup_name(name, each) for each in range(1, last_version + 1)]):
             content = self._ledger.store.table(row)
             if not content:
                 continue
-            # A backup is merged into the table, so it is cleared when the table is next written.
-            if row != name:
-                moved[row] = b""
             try:
                 table.load(content)
             except NewerFormatError as error:
                 # Keep the newer version's data under a backup name, because the next save overwrites this row.
-                moved[_backup_name(name, error.version)] = content
-                yield f"the table '{name}' is kept and starts empty here: {error}"
+                if row == name:
+                    moved[_backup_name(name, error.version)] = content
+                    yield f"the table '{name}' is kept and starts empty here: {error}"
+                continue
             except DecodeError as error:
                 yield f"the table '{name}' is unreadable and starts empty: {error}"
+            # A backup is merged into the table, so it is cleared when the table is next written.
+            if row != name:
+                moved[row] = b""
 
     def poll(self, now: Now) -> None:
         """Save the tables if that is due. Large transfer tables are skipped, because they would stall the turn."""

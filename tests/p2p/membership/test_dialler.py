@@ -6,10 +6,53 @@ from unittest.mock import MagicMock
 
 import pytest
 
+from pychain.base.formats import NewerFormatError
+from pychain.ledger.memory_store import MemoryStore
+from pychain.ledger.store import Batch
+from pychain.node.tables import Tables
+from pychain.p2p import saved
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.membership.dialler import MemberDialler
 from pychain.p2p.netaddress import NetAddress
 from tests.p2p.recording import at, make_peer
+from tests.support.vocabulary import NodeWithChain
+
+TCP, URL = "/ip4/198.51.100.7/tcp/30700", "/dns/tunnel.example/tcp/443/tls/ws"
+
+
+def table(version: int, *addresses: str) -> bytes:
+    return saved.dump(b"pychain member addresses %d\n" % version, dict.fromkeys(addresses, "admin"))
+
+
+def new_dialler() -> MemberDialler:
+    return MemberDialler(MagicMock(), MagicMock(), MagicMock())
+
+
+@pytest.mark.parametrize(
+    ("stored", "written"),
+    [
+        pytest.param(table(1, TCP), table(1, TCP), id="no URL"),
+        pytest.param(table(1, TCP, URL), table(2, TCP, URL), id="URL from 0.7"),
+        pytest.param(table(2, TCP, URL), table(2, TCP, URL), id="URL"),
+    ],
+)
+def test_table_has_version_2_only_with_a_url(stored: bytes, written: bytes) -> None:
+    dialler = new_dialler()
+    dialler.load(stored)
+    assert dialler.dump() == written
+    with pytest.raises(NewerFormatError):
+        dialler.load(table(3, URL))
+
+
+def test_table_that_an_older_release_has_set_aside_is_merged_after_the_upgrade() -> None:
+    store, dialler = MemoryStore(), new_dialler()
+    store.commit(Batch(tables={"members": table(1, TCP), "members 2": table(2, URL)}))
+    store.advance()
+
+    node = NodeWithChain(store=store)
+    Tables(node.node._parts.ledger, {"members": dialler}, {}).load(node.now)
+
+    assert dialler.dump() == table(2, URL, TCP)
 
 
 @pytest.mark.parametrize("count", [1, 3, 12])
