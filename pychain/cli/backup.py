@@ -37,9 +37,9 @@ def command(context: Context, file: Path) -> None:
     """Save the data directory in FILE: keys, wallets, settings, applications and the chain.
 
     The node may keep running. FILE is a tar archive that holds secret keys. It replaces an earlier backup of the same
-    chain, but no other file. An earlier backup with other keys, or with more of the chain, is kept as FILE.kept-N. If a
-    key or the stored chain is damaged, the archive is written to FILE.damaged, and the exit code is 1. `pychain
-    restore` brings a backup back.
+    chain, but no other file. An earlier backup that the new one does not contain is kept as FILE.kept-N. If a key or
+    the stored chain is damaged, the archive is written to FILE.damaged, and the exit code is 1. `pychain restore`
+    brings a backup back.
 
     \b
         pychain backup /mnt/usb/office.tar --network office

@@ -77,6 +77,8 @@ READY_FILE: Final = "ready.json"
 COOKIE_FILE: Final = ".cookie"
 LOG_FILE: Final = "node.log"
 BACKUP_RECORD_FILE: Final = ".last-backup"
+CHAIN_HASHES: Final = f"{STATE_DIRECTORY}/chain-hashes"
+"""Exists only in archives. It has the hashes of the active chain from genesis on, by which backups are compared."""
 RESTORE_MARKER: Final = ".restoring"
 RESTORE_STAGE: Final = f"{RESTORE_MARKER}.part"
 LOST_AND_FOUND: Final = "lost+found"
@@ -115,6 +117,7 @@ LAYOUT: Final[dict[str, Kind]] = {
     STATE_DIRECTORY: Kind.KEPT,
     STORE_INDEX: Kind.KEPT,
     STORE_LOCK: Kind.TEMPORARY,
+    CHAIN_HASHES: Kind.TEMPORARY,
     f"{STATE_DIRECTORY}/own-transfers-*.log": Kind.GROWING,
     f"{STATE_DIRECTORY}/{CONVERSION_DIRECTORY}/**": Kind.TEMPORARY,
     f"{STATE_DIRECTORY}/{REINDEX_DIRECTORY}/**": Kind.TEMPORARY,

@@ -7,20 +7,29 @@ import json
 import os
 import tarfile
 from functools import partial
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
+from zlib import crc32
 
 import pytest
 
 from pychain.base.errors import PychainError
+from pychain.chain.spec import packaged_spec, packaged_text
 from pychain.daemon.backup import keeping
 from pychain.daemon.backup.archive import ArchiveReader, Description, small_file, write_archive
 from pychain.daemon.backup.destination import is_on_same_disk, write_destination
+from pychain.daemon.closed.files import invited_file, manifest_file
+from pychain.daemon.store.block_files import MAGIC, RECORD
+from pychain.p2p.membership.signing import Change, sign_change
+from pychain.system.layout import CHAIN_HASHES
+from pychain.testing.closed import Administrator
 from pychain.wallet.keys import dev_key
 from tests.cli.run import EXIT_FAILURE, Shell
 from tests.cli.stopped_node import copy_stopped_node, flip_bit
 from tests.daemon.process import Daemon
 from tests.support.kills import read_tree, states_after_each_write
+from tests.support.vocabulary import Blocks
 
 FIRST, SECOND = "blocks/blk00000.dat", "blocks/blk00001.dat"
 WALLET = "wallets/default.json"
@@ -41,10 +50,38 @@ def wallet(*numbers: int, sealed: str = "00", **fields: Any) -> bytes:
     return json.dumps({"format": "pychain-wallet", "version": 2, "accounts": accounts, "box": box}).encode()
 
 
-def save(directory: Path, files: Files, height: int = 100) -> keeping.Kept | None:
-    about = Description(network="dev", genesis="00", created=0, height=height)
+def chain(height: int, fork: int | None = None, branch: str = "other") -> bytes:
+    """Returns the hashes of a chain. After the height `fork` they are those of a `branch`."""
+    names = [f"{'main' if fork is None or each <= fork else branch} {each}" for each in range(height + 1)]
+    return b"".join(sha256(name.encode()).digest() for name in names)
+
+
+MAIN = chain(100)
+
+
+def save(directory: Path, files: Files, hashes: bytes = MAIN) -> keeping.Kept | None:
+    about = Description(network="dev", genesis="00", created=0, height=len(hashes) // 32 - 1, has_hashes=True)
+    return write(directory, about, files | {CHAIN_HASHES: hashes})
+
+
+def write(directory: Path, about: Description, files: Files) -> keeping.Kept | None:
     members = [small_file(name, content, 0) for name, content in files.items()]
     return write_destination(directory / "b.tar", lambda out: write_archive(out, about, members))[1]
+
+
+def signed(*changes: Change) -> Files:
+    """Returns the manifest of an administrator who has made these changes. Only their number decides its serial."""
+    admin = Administrator(packaged_spec("dev"), packaged_text("dev"), seed=0)
+    manifest = admin.manifest
+    for change in changes:
+        manifest = manifest.with_manifest(sign_change(admin.key, manifest, 0, change))
+    return manifest_file(manifest)
+
+
+REVOKE_ANNA, REVOKE_BEN = Change(revoked=["anna"]), Change(revoked=["ben"])
+CARD, OTHER_CARD = (Change(accounts={"anna": dev_key(each).public_key}) for each in (1, 2))
+VERSION, OTHER_VERSION = (Change(apps={"shop": ((1, b"first"), (9, source))}) for source in (b"one", b"other"))
+SPEC, OTHER_SPEC = (Change(spec_text=f"{packaged_text('dev')}# {text}\n") for text in ("one", "other"))
 
 
 def saved(directory: Path, name: str) -> list[bytes]:
@@ -73,6 +110,13 @@ def saved(directory: Path, name: str) -> list[bytes]:
         ({WALLET: wallet(0)}, {WALLET: wallet(0, watched=True)}, 100, f"the account 'k0' of {WALLET}"),
         ({WALLET: wallet(0, path="m/44'/7371107'/0'")}, {WALLET: wallet(0)}, 100, f"the account 'k0' of {WALLET}"),
         ({WALLET: wallet(0)}, {"wallets/renamed.json": wallet(0, 1, sealed="11")}, 100, None),
+        (invited_file(["anna"]), invited_file(["ben"]), 100, "the invitation of 'anna'"),
+        (invited_file(["anna"]), invited_file(["anna", "ben"]), 100, None),
+        (signed(REVOKE_ANNA), signed(REVOKE_BEN, CARD), 100, "the revocation of 'anna'"),
+        (signed(CARD), signed(OTHER_CARD), 100, "the card or named account 'anna'"),
+        (signed(VERSION), signed(OTHER_VERSION), 100, "the version of 'shop' from height 9"),
+        (signed(SPEC), signed(OTHER_SPEC), 100, "a published chain spec"),
+        (signed(CARD, VERSION, SPEC), signed(CARD, VERSION, SPEC, OTHER_SPEC, REVOKE_ANNA), 100, None),
         (ANNA, ANNA, 93, "the chain up to height 100"),
         (ANNA, ANNA, 94, None),
         ({FIRST: b"1", SECOND: b"2"}, {SECOND: b"23"}, 200, "the unpruned chain"),
@@ -85,16 +129,41 @@ def test_earlier_archive_is_kept_once_if_it_has_more(
 ) -> None:
     save(tmp_path, earlier)
     before = (tmp_path / "b.tar").read_bytes()
-    assert save(tmp_path, later, height) == (loss and (tmp_path / "b.tar.kept-1", [loss]))
-    assert save(tmp_path, later, height) is None
+    assert save(tmp_path, later, chain(height)) == (loss and (tmp_path / "b.tar.kept-1", [loss]))
+    assert save(tmp_path, later, chain(height)) is None
     assert [path.read_bytes() for path in tmp_path.glob("b.tar.*")] == ([before] if loss else [])
+
+
+@pytest.mark.parametrize(("fork", "loss"), [(93, "another chain up to height 100"), (94, None)])
+def test_longer_chain_must_share_all_but_the_last_six_blocks(tmp_path: Path, fork: int, loss: str | None) -> None:
+    """The node has pruned the blocks that it would share, so only the hashes show that."""
+    save(tmp_path, {SECOND: b"early"}, chain(100))
+    kept = save(tmp_path, {"blocks/blk00002.dat": b"late"}, chain(500, fork))
+    assert (kept and kept.only_there) == (loss and [loss])
+
+
+@pytest.mark.parametrize("height", [9, None], ids=["before 0.8", "damaged store"])
+@pytest.mark.parametrize(("tip", "is_kept"), [("a10", False), ("b10", False), ("c10", True)])
+def test_archive_without_hashes_is_compared_by_its_blocks(
+    tmp_path: Path, height: int | None, tip: str, is_kept: bool
+) -> None:
+    blocks = Blocks("genesis - a1..a10 \n a3 - b4..b10 \n a2 - c3..c10")
+    # The earlier node has a stale branch too, and 0.7 has saved the hashes that it had restored from another archive.
+    stored = [*blocks.up_to("a9"), *blocks.up_to("c5", after="a2")]
+    records = b"".join(RECORD.pack(MAGIC, len(each.raw), crc32(each.raw)) + each.raw for each in stored)
+    hashes = b"".join(each.hash for each in [blocks["genesis"], *blocks.up_to(tip)])
+    about = Description(network="dev", genesis="00", created=0, height=height)
+    write(tmp_path, about, {FIRST: records, CHAIN_HASHES: hashes})
+
+    assert write(tmp_path, about, {FIRST: records, CHAIN_HASHES: hashes}) is None
+    assert bool(save(tmp_path, {FIRST: b"blocks"}, hashes)) == is_kept
 
 
 @pytest.mark.parametrize("second", [BEN, ANNA], ids=["two nodes", "two copies of a node"])
 def test_alternating_nodes_do_not_fill_the_disk(tmp_path: Path, second: Files) -> None:
     for night in range(1, 6):
-        save(tmp_path, ANNA | {FIRST: b"a" * night}, 100 + night)
-        save(tmp_path, second | {FIRST: b"b" * night}, night)
+        save(tmp_path, ANNA | {FIRST: b"a" * night}, chain(100 + night))
+        save(tmp_path, second | {FIRST: b"b" * night}, chain(10 * night, fork=0))
         assert len(os.listdir(tmp_path)) <= 3
         assert {b"a" * night, b"b" * night} <= set(saved(tmp_path, FIRST))
 
@@ -106,16 +175,16 @@ def test_wallet_with_a_flipped_bit_in_its_box_does_not_destroy_the_intact_one(tm
     assert wallet(0) in saved(tmp_path, WALLET)
 
 
-def test_kept_archive_outlives_a_chain_that_has_pruned_its_blocks(tmp_path: Path) -> None:
-    for files in (ANNA | {SECOND: b"early"}, BEN, ANNA | {"blocks/blk00002.dat": b"late"}, BEN):
+def test_unpruned_kept_archive_outlives_a_pruned_one(tmp_path: Path) -> None:
+    for files in (ANNA | {FIRST: b"early"}, BEN, ANNA | {"blocks/blk00002.dat": b"late"}, BEN):
         save(tmp_path, files)
-    assert saved(tmp_path, SECOND) == [b"early"]
+    assert saved(tmp_path, FIRST) == [b"early"]
 
 
 def test_kept_archive_outlives_a_longer_chain_with_another_history(tmp_path: Path) -> None:
-    save(tmp_path, ANNA | {FIRST: b"start, lost days"}, 277)
-    save(tmp_path, ANNA | {FIRST: b"start"}, 142)
-    save(tmp_path, ANNA | {FIRST: b"start, and other days"}, 300)
+    save(tmp_path, ANNA | {FIRST: b"start, lost days"}, chain(277))
+    save(tmp_path, ANNA | {FIRST: b"start"}, chain(142))
+    save(tmp_path, ANNA | {FIRST: b"start, and other days"}, chain(300, fork=142))
     save(tmp_path, BEN)
     assert saved(tmp_path, FIRST) == [b"start, lost days", b"start, and other days"]
 
@@ -134,17 +203,17 @@ def test_damaged_archive_never_replaces_a_kept_one(tmp_path: Path, is_truncated:
 def test_alternating_nodes_that_prune_quickly_do_not_fill_the_disk(tmp_path: Path) -> None:
     for night in range(1, 9):
         for node in (ANNA, BEN):
-            save(tmp_path, node | {f"blocks/blk{night:05}.dat": b"blocks"}, 100 * night)
-    assert len(os.listdir(tmp_path)) == 5
+            save(tmp_path, node | {f"blocks/blk{night:05}.dat": b"blocks"}, chain(100 * night))
+    assert len(os.listdir(tmp_path)) == 3
 
 
-def test_archives_beyond_the_limit_keep_their_keys_and_the_longest_chain(
+def test_archives_beyond_the_limit_keep_their_keys_and_each_history(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(keeping, "MAX_KEPT", 2)
     keys = [bytes([number]) for number in range(6)]
     for key in keys:
-        save(tmp_path, {"node.key": key, "notes": key, FIRST: key}, 500 if key == keys[0] else 100)
+        save(tmp_path, {"node.key": key, "notes": key, FIRST: key}, chain(50, fork=0) if key == keys[0] else chain(100))
     assert sorted(saved(tmp_path, "node.key")) == sorted(saved(tmp_path, "notes")) == keys
     assert sorted(saved(tmp_path, FIRST)) == [keys[0], *keys[-2:]]
     assert "removed the chain from" in caplog.text

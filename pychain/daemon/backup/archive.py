@@ -1,7 +1,7 @@
 """The format of a backup: a plain tar archive that is written and read in one pass, so that it can be a pipe.
 
     backup.json    a `Description`
-    ...            the directories and files of the data directory
+    ...            the directories and files of the data directory, and `state/chain-hashes`
     SHA256SUMS     the digest of each file before it, in the format of `sha256sum`
 
 A file of the data directory that has one of these two names is stored as `./NAME`.
@@ -62,6 +62,7 @@ class Description(msgspec.Struct, frozen=True, kw_only=True):
     genesis: the genesis hash in display order.
     created: when the backup began, in Unix seconds.
     height: the height of the tip. It is 0 if no node has run, and None if the store is too damaged to tell.
+    has_hashes: whether the member `CHAIN_HASHES` belongs to this chain. Version 0.7 restores it, and saves it again.
     outside: the paths that the node uses, and that the backup lacks.
     damage: what was wrong with the store or the blocks.
     damaged_keys: the keys, wallets and manifest that did not decode, by their paths in the data directory.
@@ -73,6 +74,7 @@ class Description(msgspec.Struct, frozen=True, kw_only=True):
     genesis: str
     created: Annotated[int, msgspec.Meta(ge=0, le=MAX_WALL_S)]
     height: int | None
+    has_hashes: bool = False
     outside: list[str] = []
     damage: list[str] = []
     damaged_keys: list[str] = []

@@ -1,4 +1,4 @@
-"""The files of a data directory that no peer can supply: which they are, what they hold, and whether they decode."""
+"""The files of a data directory that hold keys or what was signed: what they hold, and whether they decode."""
 
 from __future__ import annotations
 
@@ -13,10 +13,20 @@ from typing import Final
 import msgspec
 
 from pychain.base.errors import PychainError
-from pychain.daemon.closed.files import read_manifest, read_member, read_network_key, read_own_network_key
+from pychain.daemon.closed.files import (
+    MAX_FILE_BYTES,
+    decode_invited_file,
+    decode_manifest_file,
+    read_manifest,
+    read_member,
+    read_network_key,
+    read_own_network_key,
+)
 from pychain.libp2p.keys import ED25519_BYTES
+from pychain.p2p.membership.parts import ACCOUNT, APP, SPEC, entries_of
 from pychain.system.layout import (
     FAUCET_FILE,
+    INVITED_FILE,
     MANIFEST_FILE,
     MEMBER_FILE,
     NETWORK_KEY_FILE,
@@ -29,7 +39,7 @@ from pychain.wallet.keystore import format as wallet_format
 from pychain.wallet.keystore.faucet import read_faucet_key
 from pychain.wallet.keystore.files import Keystore
 
-MAX_KEY_FILE_BYTES: Final = wallet_format.MAX_FILE_BYTES
+MAX_KEY_FILE_BYTES: Final = max(wallet_format.MAX_FILE_BYTES, MAX_FILE_BYTES)
 
 _KEY_FILES: Final = (NODE_KEY_FILE, NETWORK_KEY_FILE, MEMBER_FILE, FAUCET_FILE, TLS_KEY_FILE)
 _END_BYTES: Final = 16
@@ -46,18 +56,25 @@ class _Secrets(msgspec.Struct):
 
 
 def is_key_file(name: str) -> bool:
-    """Returns True if a path in the data directory is that of a key, a replaced key or a wallet."""
-    return name.removesuffix(REPLACED_SUFFIX) in _KEY_FILES or _WALLET.fullmatch(name) is not None
+    """Returns True if a path in the data directory is that of a key, a wallet, a manifest or the invited names."""
+    is_key = name.removesuffix(REPLACED_SUFFIX) in _KEY_FILES
+    return is_key or name in (MANIFEST_FILE, INVITED_FILE) or _WALLET.fullmatch(name) is not None
 
 
 def list_keys(name: str, content: bytes) -> dict[str, str]:
-    """Returns a description of each key or account in a key file, by a fingerprint.
+    """Returns a description of each key, account or signed statement in a key file, by a fingerprint.
 
     A new password, label or wallet name changes no fingerprint. A file that does not decode counts as one key.
     """
     if _WALLET.fullmatch(name):
         with suppress(PychainError):
             return _list_accounts(name, content)
+    elif name == MANIFEST_FILE:
+        with suppress(PychainError):
+            return _list_signed(content)
+    elif name == INVITED_FILE:
+        with suppress(PychainError):
+            return {f"invited {each}": f"the invitation of '{each}'" for each in decode_invited_file(content)}
     else:
         with suppress(ValueError, RecursionError, msgspec.DecodeError):
             if (secrets := msgspec.json.decode(content, type=_Secrets)) != _Secrets():
@@ -77,6 +94,23 @@ def _list_accounts(name: str, content: bytes) -> dict[str, str]:
         }
         for part in filter(parts.get, parts):
             found[f"{part} {account.public_key.hex()}"] = f"the account '{account.label}' of {name}"
+    return found
+
+
+def _list_signed(content: bytes) -> dict[str, str]:
+    """Lists the contents of all manifests in the file. A serial shows nothing, because an outdated copy can sign."""
+    manifests = decode_manifest_file(content)
+    found = {f"revoked {name}": f"the revocation of '{name}'" for name in sorted(manifests.revoked)}
+    for parts in (manifest.parts for manifest in manifests.all):
+        for name, key in entries_of(ACCOUNT, parts.values).items():
+            found[f"card {name} {key.hex()}"] = f"the card or named account '{name}'"
+        for name, versions in entries_of(APP, parts.values).items():
+            for height, source in versions:
+                fingerprint = f"version {name} {height} {sha256(source).hexdigest()}"
+                found[fingerprint] = f"the version of '{name}' from height {height:,}"
+        # The history also has the specs that the administrator has knowingly replaced.
+        for edit in parts.histories[SPEC]:
+            found[f"spec {edit.digest.hex()}"] = "a published chain spec"
     return found
 
 

@@ -26,7 +26,7 @@ from pychain.daemon.closed.restored import mark_restored
 from pychain.daemon.datadir import DataDirectory
 from pychain.system.changes import ignore_termination
 from pychain.system.files import make_directory, open_internal, sync_directory, sync_file
-from pychain.system.layout import LOCK_FILE, LOST_AND_FOUND, RESTORE_MARKER, RESTORE_STAGE
+from pychain.system.layout import CHAIN_HASHES, LOCK_FILE, LOST_AND_FOUND, RESTORE_MARKER, RESTORE_STAGE
 from pychain.system.owners import give_to_owner
 
 _RESERVED: Final = (LOCK_FILE, LOST_AND_FOUND, RESTORE_MARKER, RESTORE_STAGE)
@@ -133,6 +133,9 @@ def _unpack(members: Iterable[Member], datadir: Path) -> list[Member]:
                 (stage / member.name).mkdir(mode=0o700)
                 give_to_owner(stage / member.name, datadir)
                 directories.append(member)
+            elif member.name == CHAIN_HASHES:
+                for _ in member.chunks:  # the reader cannot skip
+                    pass
             else:
                 _write_file(member, member.chunks, datadir)
         except (FileExistsError, FileNotFoundError, NotADirectoryError):

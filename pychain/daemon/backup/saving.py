@@ -86,13 +86,14 @@ def save_backup(settings: Settings, config: Path | None, file: Path, progress: P
             faults[0] += f". {_BRANCH_ADVICE}"
         if faults and not is_stream(file):
             file = file.with_name(file.name + DAMAGED_SUFFIX)
-        height = checked.height if damage else store.height or 0
+        height = checked.height if damage else store.height
         check_destination(file, datadir, contents, genesis)
         description = Description(
             network=settings.spec.name,
             genesis=genesis,
             created=created,
             height=height,
+            has_hashes=bool(store.hashes),
             outside=_outside_paths(settings, config, contents),
             damage=damage,
             damaged_keys=damaged_keys,

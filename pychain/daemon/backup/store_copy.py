@@ -19,14 +19,15 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from pychain.daemon.backup.archive import CHUNK_BYTES, Member
+from pychain.chain.hashes import HASH_BYTES
+from pychain.daemon.backup.archive import CHUNK_BYTES, Member, small_file
 from pychain.daemon.datadir import is_in_use
 from pychain.daemon.rlimit import raise_descriptor_limit
 from pychain.daemon.store.block_files import SECTOR_BYTES
 from pychain.daemon.store.environment import MAP_BYTES, Environment
-from pychain.daemon.store.inspection import height_reader
+from pychain.daemon.store.inspection import chain_reader
 from pychain.ledger.store import DamagedStoreError, StoreError
-from pychain.system.layout import STATE_DIRECTORY, STORE_DIRECTORIES, STORE_INDEX, Kind, kind_of
+from pychain.system.layout import CHAIN_HASHES, STATE_DIRECTORY, STORE_DIRECTORIES, STORE_INDEX, Kind, kind_of
 
 _HEADER_BYTES: Final = 64 << 10
 """The size of LMDB's two header pages, with its largest page size. Every commit changes one of them."""
@@ -34,7 +35,7 @@ _HEADER_BYTES: Final = 64 << 10
 
 def is_store_file(name: str) -> bool:
     """Returns True if a path in the data directory is one that `StoreCopy` provides."""
-    return name == STORE_INDEX or kind_of(name) is Kind.GROWING
+    return name in (STORE_INDEX, CHAIN_HASHES) or kind_of(name) is Kind.GROWING
 
 
 class _OpenFile(NamedTuple):
@@ -48,7 +49,7 @@ class _OpenFile(NamedTuple):
 class StoreCopy:
     """The files of a store at one moment. They stay open until `stack` closes.
 
-    height: the height of the tip in this copy. It is None if the store is empty or damaged.
+    hashes: the hashes of the active chain in this copy, from genesis on. It has none if the store is empty or damaged.
     """
 
     def __init__(self, datadir: Path, stack: ExitStack, *, is_damaged: bool) -> None:
@@ -61,7 +62,7 @@ class StoreCopy:
         self._error_if_changed: StoreError | None = None
         """Set if nothing keeps a node from reusing the pages of the index."""
         self._headers = _read_start(datadir / STORE_INDEX)
-        self.height: int | None = None
+        self.hashes = b""
         raise_descriptor_limit()
         self._open_growing_files()
         index = self._open_index()
@@ -72,7 +73,12 @@ class StoreCopy:
 
     @property
     def size(self) -> int:
-        return sum(file.size for file in self._files.values())
+        return sum(file.size for file in self._files.values()) + len(self.hashes)
+
+    @property
+    def height(self) -> int:
+        """The height of the tip in this copy, or 0 if the store is empty or damaged."""
+        return max(0, len(self.hashes) // HASH_BYTES - 1)
 
     def members(self) -> Iterator[Member]:
         """Yields the files, and the index first, because the node's index grows faster while its pages are held.
@@ -83,6 +89,8 @@ class StoreCopy:
             status = os.fstat(file.descriptor)
             yield Member(name, status.st_mode, int(status.st_mtime), file.size, self._read(name, file))
             self._transaction.close()
+            if name == STORE_INDEX and self.hashes:
+                yield small_file(CHAIN_HASHES, self.hashes, int(status.st_mtime))
 
     def _open(self, name: str) -> int | None:
         """Open a regular file. Returns None if it is gone or is something else, such as a link."""
@@ -131,13 +139,13 @@ class StoreCopy:
             if not self._is_damaged:
                 raise environment.uncertain_commit
             return _OpenFile(descriptor, size)
-        read_height = (lambda: None) if self._is_damaged else height_reader(environment)
+        read_hashes = bytes if self._is_damaged else chain_reader(environment)
         while (head := environment.read_header_pages()) is None:
             environment.advance()
         status = os.fstat(descriptor)
         if not os.path.samestat(status, (self._datadir / STORE_INDEX).stat()):
             raise StoreError(f"{self._datadir / STORE_INDEX} has just been replaced; run the command again")
-        self.height = read_height()
+        self.hashes = read_hashes()
         return _OpenFile(descriptor, status.st_size, head)
 
     def _read(self, name: str, file: _OpenFile) -> Iterator[bytes]:

@@ -190,6 +190,11 @@ def read_manifest_file(path: Path) -> ManifestSet:
     return _verify(_read(path, _ManifestFile), path)
 
 
+def decode_manifest_file(content: bytes) -> ManifestSet:
+    """Like `read_manifest`, for the file's content. Raises PychainError."""
+    return _verify(decode_document(content, _FORMATS[MANIFEST_FILE], "a manifest", _ManifestFile), Path(MANIFEST_FILE))
+
+
 def _verify(file: _ManifestFile, path: Path) -> ManifestSet:
     network, messages = NetworkId(file.genesis, file.network_key), (Manifest(file.body, file.signature), *file.others)
     try:
@@ -224,6 +229,11 @@ def read_invited(datadir: Path) -> list[str]:
     """Returns the names that were invited from this directory. Raises DamagedFileError."""
     path = datadir / INVITED_FILE
     return _read(path, _InvitedFile).names if path.exists() else []
+
+
+def decode_invited_file(content: bytes) -> list[str]:
+    """Like `read_invited`, for the file's content. Raises PychainError."""
+    return decode_document(content, _FORMATS[INVITED_FILE], "a list of names", _InvitedFile).names
 
 
 def has_original_key(datadir: Path) -> bool:
@@ -358,7 +368,7 @@ def _set_aside_dropped_versions(datadir: Path, new_file: bytes) -> None:
         return
     if not old_lists:
         return
-    new = _verify(decode_document(new_file, _FORMATS[MANIFEST_FILE], "", _ManifestFile), datadir / MANIFEST_FILE)
+    new = decode_manifest_file(new_file)
     for name, versions in dict.fromkeys(old_lists):
         if not any(set(versions) <= set(each.parts.values.get(APP + name, ())) for each in new.all):
             from pychain.apps.copies import set_aside  # imported late, because few changes drop a version

@@ -10,7 +10,6 @@ import heapq
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from functools import partial
 from pathlib import Path
 
 from msgspec import Struct, field, structs
@@ -23,10 +22,10 @@ from pychain.daemon.store.block_rows import INDEX_SLICE
 from pychain.daemon.store.checked_table import CheckedTable, Row
 from pychain.daemon.store.child import ReaderCrashedError, run_in_child
 from pychain.daemon.store.deferred import decode_deferred
-from pychain.daemon.store.environment import MAP_BYTES, Environment, Snapshot
+from pychain.daemon.store.environment import MAP_BYTES, Environment
 from pychain.daemon.store.legacy_block_rows import block_reader, header_decoder
 from pychain.daemon.store.legacy_tables import OLD_CLOSED_SCHEMA, OLD_SCHEMAS, RUNS_SCHEMA
-from pychain.daemon.store.records import decode_end, decode_number_key, number_key
+from pychain.daemon.store.records import decode_end, decode_number_key
 from pychain.daemon.store.schema import (
     CLOSED,
     END,
@@ -43,6 +42,7 @@ from pychain.daemon.store.schema import (
     table_opener,
 )
 from pychain.ledger.store import DamagedBlockError, DamagedStoreError, IndexRecord, Status
+from pychain.ledger.stored_index import StoredIndex
 from pychain.system.layout import LMDB_DATA_FILE
 
 MAX_DAMAGED_BLOCKS = 20
@@ -136,30 +136,26 @@ def salvage_store(state: Path, *, locks: bool = True, headers: bool = True) -> S
     return stages[-1]
 
 
-def height_reader(environment: Environment) -> Callable[[], int | None]:
-    """Returns a function that reads the tip's height in `environment.pinned`, which is None before the first commit.
+def chain_reader(environment: Environment) -> Callable[[], bytes]:
+    """Returns a function that reads the concatenated hashes of the active chain in `environment.pinned`, genesis first.
 
-    Both raise DamagedStoreError if a row is damaged.
+    There are none before the first commit. Both functions raise DamagedStoreError if a row is damaged.
     """
     version = read_format(environment)
     if version is None:
-        return lambda: None
-    return partial(_read_height, environment.pinned, open_tables(environment, version), version)
+        return bytes
+    tables = open_tables(environment, version)
+    blocks = block_reader(environment, tables, version)
 
+    def read() -> bytes:
+        tip = environment.pinned.get(tables.meta, TIP)
+        if not tip:
+            return b""
+        index = StoredIndex(blocks.index())
+        _, hashes, _ = index.chain(index.path(tip))
+        return bytes(hashes)
 
-def _read_height(snapshot: Snapshot, tables: Tables, version: int) -> int | None:
-    decode = header_decoder(version)
-    tip = snapshot.get(tables.meta, TIP)
-    if not tip:
-        return None
-    # Search in a window that grows downwards, because the tip is among the highest headers after a sync.
-    count = snapshot.count(tables.headers)
-    for doubling in range(count.bit_length() + 1):
-        for rows in snapshot.slices(tables.headers, INDEX_SLICE, number_key(max(0, count - 2**doubling))):
-            for record in (decode(tables.headers, *row) for row in rows):
-                if record.hash == tip:
-                    return record.height
-    raise tables.headers.damaged("is missing: the tip")
+    return read
 
 
 # --- in the child

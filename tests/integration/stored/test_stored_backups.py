@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from pychain.daemon.backup.inventory import read_inventory
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
 from tests.integration.stored.make import PASSWORD
@@ -55,3 +56,20 @@ def test_stored_backup_is_restored_with_its_names_keys_and_roster(release, tmp_p
             roster.write("Late Comer,c,\n")
         cards = ("--from", "roster.csv", "--sheet", "late.html", "--url", "https://shop.example")
         assert [link["name"] for link in shell("network", "link", *cards).json["links"]] == ["late-comer"]
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("release", SINCE_0_6, ids=lambda release: release.name)
+def test_stored_backup_is_replaced_by_one_that_contains_it(release, tmp_path, capsys, monkeypatch):
+    ReleaseData(release, tmp_path)
+    monkeypatch.chdir(tmp_path / "backup")
+    shell = Shell(capsys, "--datadir", "node", "--json")
+    stored = read_inventory(Path("office.tar"))
+    hashes = [stored.read_hash(height) for height in range(stored.height + 1)]
+
+    shell.ok("restore", "office.tar")
+    assert "kept" not in shell.ok("backup", "office.tar").json
+
+    new = read_inventory(Path("office.tar"))
+    assert hashes == [new.read_hash(height) for height in range(new.height + 1)]
+    assert None not in hashes
