@@ -24,7 +24,7 @@ TIMEOUT_S = 30.0
 
 async def mine_one(client: Client) -> None:
     """Ask the node to mine a block. This works only on development networks."""
-    [block_hash] = await client.call("generatetoaddress", 1, await client.address(dev_key(0)), result=list[str])
+    [block_hash] = await client.call("generatetoaddress", 1, dev_key(0), result=list[str])
     print(f"mined {block_hash} at height {await client.call('getblockcount', result=int)}")
 
 

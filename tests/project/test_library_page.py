@@ -30,7 +30,9 @@ def saved_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         (tmp_path / name).write_text(block.text)
 
 
-@pytest.mark.parametrize("name", ["two_nodes.py", pytest.param("simulate.py", marks=pytest.mark.wide)])
+@pytest.mark.parametrize(
+    "name", ["two_nodes.py", *[pytest.param(name, marks=pytest.mark.wide) for name in ("request.py", "simulate.py")]]
+)
 def test_program_prints_what_the_page_shows(name: str) -> None:
     done = subprocess.run([sys.executable, name], capture_output=True, text=True, check=False, timeout=120)
 
