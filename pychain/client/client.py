@@ -15,7 +15,6 @@ from pychain.base.errors import ConfigError
 from pychain.client.answers import Call as Call
 from pychain.client.answers import decode_answers, decode_result, encode_calls, rest_error
 from pychain.client.arguments import (
-    HasPublicKey,
     address_of,
     check_seconds,
     check_type,
@@ -68,6 +67,7 @@ class Client:
     """An async client for one node. Use it as an async context manager, or call `close` when you are done.
 
     Calls may run concurrently, each on its own connection. All methods can raise the errors that `call` lists.
+    Wherever a method takes an address, it also takes a key or a wallet.
     """
 
     def __init__(self, endpoint: Endpoint) -> None:
@@ -224,13 +224,13 @@ class Client:
         """
         return await self._get(f"/api/v1/mempool?offset={offset}&limit={limit}", MempoolPage, CALL_TIMEOUT_S)
 
-    async def account(self, address: str | HasPublicKey) -> Account:
+    async def account(self, address: str) -> Account:
         """Returns an account's balance and the sequence (nonce) for its next transfer (`getaccount`)."""
         return await self.call("getaccount", await self._address_of("address", address), result=Account)
 
     async def account_history(
         self,
-        address: str | HasPublicKey,
+        address: str,
         count: int = 100,
         before: str | None = None,
         *,
@@ -248,7 +248,7 @@ class Client:
         address = await self._address_of("address", address)
         return await self.call("getaccounthistory", address, count, before, *flags, result=list[HistoryEntry])
 
-    async def account_pending(self, address: str | HasPublicKey) -> list[PendingPayment]:
+    async def account_pending(self, address: str) -> list[PendingPayment]:
         """Returns the pending transfers that an account has sent, in sequence order."""
         return await self.call(
             "getaccountpending", await self._address_of("address", address), result=list[PendingPayment]
@@ -296,7 +296,7 @@ class Client:
     async def pay(
         self,
         signer: Signer,
-        to: str | HasPublicKey,
+        to: str,
         amount: int,
         *,
         memo: str | bytes = b"",
@@ -309,7 +309,6 @@ class Client:
 
         Each call makes one payment of its own, also if calls are concurrent and identical, or if answers are lost.
 
-        to: an address, a key or a wallet.
         amount, fee: in base units. The default fee is the node's estimate, or 0 on a network with free transfers.
         memo: up to 512 bytes, which are public. Text is encoded as UTF-8.
         timeout_s: how long to wait for room in the mempool, or for a node that has gone away or is still syncing.
