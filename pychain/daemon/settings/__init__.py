@@ -1,0 +1,163 @@
+"""A node's settings. Flags take precedence over environment variables, then `pychain.toml`, then the defaults.
+
+`load_settings` is the entry point. An invalid value raises ConfigError with one line that says where it came from.
+
+`options` declares the settings, `sources` reads them, and `resolving` checks them with the help of `parsers`. The
+result is the `Settings` of `resolved`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from pychain.api.http.guard import Credential, parse_credential
+from pychain.base.errors import ConfigError, DecodeError
+from pychain.base.input import clean_pasted, explain_value_error, strip_invisible
+from pychain.base.text import did_you_mean
+from pychain.base.time import NS
+from pychain.chain.address import decode_address
+from pychain.chain.spec import PACKAGED_NETWORKS, ChainSpec, MineLoad, packaged_spec, parse_spec
+from pychain.consensus.rulebook import Rulebook
+from pychain.daemon.closed import holds_network_key, is_closed
+from pychain.daemon.settings.options import Options
+from pychain.daemon.settings.parsers import COOKIE_USER, parse_proxy, parse_spec_at
+from pychain.daemon.settings.resolved import Settings
+from pychain.daemon.settings.resolving import EVERYWHERE, LOOPBACK, refuse_libp2p_options, resolve
+from pychain.daemon.settings.sources import (
+    check_keyword_names,
+    errors_name_variables,
+    from_environment,
+    from_file,
+    from_flags,
+    from_keywords,
+    unknown_variables,
+)
+from pychain.daemon.web_settings import WebSettings, parse_web_settings
+from pychain.ledger.mempool import DEFAULT_MAX_BYTES, MempoolLimits, network_limits
+from pychain.ledger.mempool.pool import DEFAULT_MAX_IDEMPOTENCY_KEYS
+from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
+from pychain.p2p.limits import MAX_APPS, PING_INTERVAL_NS
+from pychain.p2p.netaddress import NO_PROXY, NO_WEBSOCKET, AddressError, NetAddress
+from pychain.system.layout import CONFIG_FILE
+from pychain.system.networks import (
+    Location,
+    UnnamedSpecError,
+    data_directory,
+    find_network,
+    is_spec_path,
+    locate,
+    read_config,
+    resolve_relative_path,
+)
+from pychain.system.reading import prefix_errors
+
+if TYPE_CHECKING:
+    from pychain.system.proxy import Proxy
+
+__all__ = [
+    "COOKIE_USER",
+    "DEFAULT_MAX_BYTES",
+    "DEFAULT_MAX_IDEMPOTENCY_KEYS",
+    "EVERYWHERE",
+    "LOOPBACK",
+    "MAX_APPS",
+    "NO_PROXY",
+    "NO_WEBSOCKET",
+    "NS",
+    "PING_INTERVAL_NS",
+    "AddressError",
+    "ConfigError",
+    "Credential",
+    "DecodeError",
+    "Endpoint",
+    "Location",
+    "MempoolLimits",
+    "MineLoad",
+    "NetAddress",
+    "Options",
+    "RelayedEndpoint",
+    "Rulebook",
+    "Settings",
+    "WebSettings",
+    "check_keyword_names",
+    "clean_pasted",
+    "decode_address",
+    "did_you_mean",
+    "explain_value_error",
+    "from_keywords",
+    "holds_network_key",
+    "is_closed",
+    "is_relayed",
+    "load_proxy",
+    "load_settings",
+    "load_spec",
+    "network_limits",
+    "parse_credential",
+    "parse_web_settings",
+    "read_config",
+    "refuse_libp2p_options",
+    "resolve",
+    "resolve_relative_path",
+    "strip_invisible",
+    "unknown_variables",
+]
+
+
+def load_settings(
+    flags: Mapping[str, object] | None = None, environ: Mapping[str, str] = os.environ, config: Path | None = None
+) -> Settings:
+    """Combine flags, environment variables and the configuration file into a node's settings.
+
+    flags: command-line values by option name. None means that the flag was not given.
+    config: the file to read. Default: PYCHAIN_CONFIG, or else `pychain.toml` in the data directory if it exists.
+
+    Raises ConfigError if a value is invalid.
+    """
+    given = from_flags(flags or {})
+    # A variable that a flag overrides is left out, so that an error in that flag is not blamed on the variable.
+    variables = {name: value for name, value in from_environment(environ).items() if name not in given}
+    chosen = {**variables, **given}
+    if config is None and environ.get("PYCHAIN_CONFIG"):
+        config = Path(environ["PYCHAIN_CONFIG"])
+    with errors_name_variables(variables), _explain_unnamed_spec():
+        location = locate(chosen.get("network"), chosen.get("datadir"), config, {})
+        written = from_file(config or location.datadir / CONFIG_FILE, required=config is not None)
+        settings = resolve(Options(**{"network": location.name, **written, **chosen}), location)
+    return replace(settings, given=frozenset(written | chosen))
+
+
+def load_proxy(datadir: str | None, config: str | None, environ: Mapping[str, str] = os.environ) -> Proxy | None:
+    """Returns the setting `proxy` without looking for a network, for a command that connects before it has one.
+
+    Returns None if no proxy is set.
+    """
+    config = config or environ.get("PYCHAIN_CONFIG")
+    written = {}
+    if config or datadir:
+        written = from_file(Path(config) if config else data_directory(datadir, "") / CONFIG_FILE, required=False)
+    url = (written | from_environment(environ)).get("proxy")
+    return None if url is None else parse_proxy(url)
+
+
+def load_spec(network: str) -> ChainSpec:
+    """Load the chain spec of a network, given by its name or by the path of a file."""
+    if network in PACKAGED_NETWORKS:  # these need no home directory
+        return packaged_spec(network)
+    with _explain_unnamed_spec():
+        return parse_spec_at(find_network(network, os.curdir if is_spec_path(network) else None))
+
+
+@contextmanager
+def _explain_unnamed_spec() -> Iterator[None]:
+    """Replace an UnnamedSpecError by the full parser's error, which lists all that is missing from the file."""
+    try:
+        yield
+    except UnnamedSpecError as error:
+        with prefix_errors(error.file):
+            parse_spec(error.text)
+        raise

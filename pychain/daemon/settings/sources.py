@@ -1,0 +1,127 @@
+"""Reads options from flags, environment variables, `pychain.toml` and a program's keywords, and checks their types."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Container, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from pychain.base.errors import ConfigError
+from pychain.base.input import explain_value_error
+from pychain.base.text import did_you_mean
+from pychain.daemon.settings.options import Accounts, AppFiles, Options, Texts
+from pychain.system.networks import (
+    read_config,
+    resolve_relative_path,
+)
+
+ENVIRONMENT_PREFIX = "PYCHAIN_"
+OTHER_VARIABLES = frozenset({"PYCHAIN_CONFIG", "PYCHAIN_KERNEL", "PYCHAIN_PASSWORD"})
+"""PYCHAIN_ variables that are valid, although they are not node settings."""
+_TYPES: dict[str, Any] = {each.name: each.type for each in msgspec.structs.fields(Options)}
+
+
+def unknown_variables(environ: Mapping[str, str] = os.environ) -> list[str]:
+    """Returns the PYCHAIN_ environment variables that are not known, and so are probably typos."""
+    known = OTHER_VARIABLES.union(_variable_name(name) for name in _TYPES)
+    return sorted(name for name in environ if name.startswith(ENVIRONMENT_PREFIX) and name not in known)
+
+
+def check_keyword_names(names: Iterable[str]) -> None:
+    """Raises TypeError if a keyword that a program has given is not a setting."""
+    for name in names:
+        if name not in _TYPES:
+            raise TypeError(f"'{name}' is not a setting{did_you_mean(name, _TYPES)}")
+
+
+def from_keywords(keywords: Mapping[str, object]) -> tuple[dict[str, Any], tuple[type, ...]]:
+    """Type-check the settings that a program has given. Paths become text, and None stands for the default.
+
+    Returns the values by option name, and the classes that were among the `plugins`.
+    Raises ConfigError for a bad value.
+    """
+    values: dict[str, Any] = {name: _without_paths(value) for name, value in keywords.items() if value is not None}
+    classes: tuple[type, ...] = ()
+    if isinstance(plugins := values.get("plugins"), list):
+        classes = tuple([each for each in plugins if isinstance(each, type)])
+        values["plugins"] = [each for each in plugins if not isinstance(each, type)]
+        for each in values["plugins"]:
+            if not isinstance(each, str):
+                raise ConfigError(f"plugins: expected a file or a class, not an instance of {type(each).__name__}")
+    return {name: _convert(name, value, name, strict=True) for name, value in values.items()}, classes
+
+
+def _without_paths(value: object) -> object:
+    if isinstance(value, list | tuple):
+        return [_without_paths(each) for each in value]
+    return os.fspath(value) if isinstance(value, os.PathLike) else value
+
+
+def from_flags(flags: Mapping[str, object]) -> dict[str, Any]:
+    """Type-check the flags that were given, and return them by option name."""
+    return {
+        name: _convert(name, value, "--" + name.replace("_", "-"), strict=True)
+        for name, value in flags.items()
+        if value is not None
+    }
+
+
+def from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
+    """Returns the options that are set in non-empty environment variables, converted to their types."""
+    values = {}
+    for name in _TYPES:
+        variable = _variable_name(name)
+        if text := environ.get(variable):
+            is_list = _TYPES[name] in (Texts, Texts | None, Accounts, AppFiles)
+            value: object = [each.strip() for each in text.split(",") if each.strip()] if is_list else text
+            values[name] = _convert(name, value, variable, strict=False)
+    return values
+
+
+@contextmanager
+def errors_name_variables(names: Container[str]) -> Iterator[None]:
+    """Rewrite a ConfigError about one of the options in `names`, so that it names the environment variable."""
+    try:
+        yield
+    except ConfigError as error:
+        # An error about one option begins with that option's name and a colon.
+        name, _, line = str(error).partition(": ")
+        if name not in names:
+            raise
+        raise ConfigError(f"{_variable_name(name)}: {line}") from None
+
+
+def from_file(path: Path, *, required: bool) -> dict[str, Any]:
+    """Read and type-check the options in a TOML file. A missing file is an error only if it is `required`."""
+    table = read_config(path, required=required)
+    values = {name: _convert(name, value, f"{path}: {name}", strict=True) for name, value in table.items()}
+    for name in values.keys() & ("network", "api_tls_cert", "api_tls_key"):
+        values[name] = resolve_relative_path(path, values[name])
+    if "web_dir" in values and not os.path.exists(values["web_dir"]) and (path.parent / values["web_dir"]).is_dir():
+        values["web_dir"] = str(path.parent / values["web_dir"])
+    for name in values.keys() & ("plugins", "apps"):
+        values[name] = [resolve_relative_path(path, each) for each in values[name]]
+    return values
+
+
+def _convert(name: str, value: object, label: str, *, strict: bool) -> Any:
+    """Convert a value to the type of option `name`. Raises ConfigError, starting with `label`, if that fails.
+
+    strict: if False, text is also parsed into numbers and booleans.
+    """
+    if name not in _TYPES:
+        raise ConfigError(f"{label} is not a setting")
+    try:
+        return msgspec.convert(value, _TYPES[name], strict=strict)
+    except msgspec.ValidationError as error:
+        advice = "; put the value in square brackets" if str(error).startswith("Expected `array") else ""
+        raise ConfigError(f"{label}: {explain_value_error(error, _TYPES[name])}{advice}") from None
+
+
+def _variable_name(name: str) -> str:
+    """Returns the name of the environment variable for an option."""
+    return ENVIRONMENT_PREFIX + name.upper()
