@@ -21,11 +21,12 @@ MODULES = MappingProxyType(
         "ledger/mempool": "account_queue arrivals changes disconnected eviction expiry held indexes intake local "
         "orphans pool signature_checks tip_follower",
         "node": "assembly block_requests node request_handlers tables",
-        "p2p": "ping protocol slots timers",
+        "p2p": "ping protocol timers",
         "p2p/blocks": "compact gossip header_sync outage relay serving sources sync",
         "p2p/connections": "buckets framing peer peers",
         "p2p/discovery": "address_table addresses",
         "p2p/health": "network_warnings",
+        "p2p/slots": "anchors eviction half_open manager seeds",
         "p2p/transfers": "announcement_log announcer fast_links fee_filter gossip inv_window local_announcer "
         "recovery requests",
         "sim": "access driven entropy events host network send_acks shared world",

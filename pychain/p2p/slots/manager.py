@@ -9,42 +9,28 @@ There are four kinds of outbound connection:
 
 Inbound connections are accepted up to a limit, and after that a new one evicts an existing one. An inbound peer's
 listening port is only a claim, so on an authenticated channel it never earns the privileges of a manual peer.
-
-Half-open connections, eviction, anchors and seeds follow in their own sections.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from hashlib import blake2b
-from typing import Annotated, Final
+from collections.abc import Iterable
 
-from msgspec import Meta, msgpack
-
-from pychain.base.deadlines import Deadlines
 from pychain.base.entropy import Random, jitter_duration
 from pychain.base.rolling import drop_oldest
-from pychain.base.time import NS, Now, earliest
-from pychain.ledger.outbox import Outbox
+from pychain.base.time import Now, earliest
 from pychain.libp2p.keys import PeerId
-from pychain.p2p import limits, saved
+from pychain.p2p import limits
 from pychain.p2p.connections.peer import Peer
-from pychain.p2p.connections.peers import Peers
 from pychain.p2p.connections.states import Role
-from pychain.p2p.connections.streams import Resolve
 from pychain.p2p.discovery.addresses import AddressManager
 from pychain.p2p.endpoint import Endpoint, LinkEndpoint
-from pychain.p2p.limits import (
-    EVICTION_PROTECTED,
-    EVICTION_PROTECTED_GROUPS,
-    MAX_ADDRESS_TEXT,
-    MAX_BLOCKS_ONLY,
-    MAX_HALF_OPEN,
-)
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.misbehaviour import Misbehaviour
 from pychain.p2p.netaddress import AddressError, NetAddress
+from pychain.p2p.slots.anchors import Anchors
+from pychain.p2p.slots.eviction import choose_victim
+from pychain.p2p.slots.half_open import HalfOpen
 from pychain.p2p.timers import Timers
 from pychain.p2p.wire import Wire
 
@@ -518,215 +504,3 @@ def _proved_address(peer: Peer) -> NetAddress | None:
 def _has_goodbye_code(peer: Peer, code: GoodbyeCode) -> bool:
     """Whether either side sent a goodbye with this code."""
     return any(goodbye is not None and goodbye.code == code for goodbye in (peer.goodbye_sent, peer.goodbye_received))
-
-
-# Half-open connections: inbound connections that have not sent hello yet. They hold no slot, but are limited in number.
-#
-# Each costs a few kilobytes and a timer. Over the limit, the oldest one of the largest network group is dropped. So a
-# flood from one network displaces only its own connections, and peers that have completed the handshake are safe.
-
-
-class HalfOpen(Manager):
-    """Tracks inbound connections from the open stream to the accepted hello."""
-
-    def __init__(self, wire: Wire, most: int = MAX_HALF_OPEN) -> None:
-        self._wire = wire
-        self._most = most
-        self._groups: dict[str, dict[int, Peer]] = {}
-        """The connections by network group, oldest first. Each private or loopback host is a group by itself."""
-        self._count = 0
-
-    def peer_opened(self, peer: Peer) -> None:
-        """Track a new inbound connection. Over the limit, drop the oldest one of the largest network group."""
-        if not peer.inbound:
-            return
-        self._groups.setdefault(peer.address.source_group, {})[peer.peer_id] = peer
-        self._count += 1
-        if self._count > self._most:
-            largest = max(self._groups.values(), key=len)
-            oldest = next(iter(largest.values()))
-            # Forget it now, or a burst would choose the same connection again until its close is reported.
-            self._forget(oldest)
-            self._wire.drop(oldest.peer_id, "too many connections without a handshake")
-
-    def peer_ready(self, peer: Peer, now: Now) -> None:
-        self._forget(peer)
-
-    def peer_closed(self, peer: Peer, now: Now) -> None:
-        self._forget(peer)
-
-    def _forget(self, peer: Peer) -> None:
-        group = self._groups.get(peer.address.source_group, {})
-        if peer.peer_id in group:
-            del group[peer.peer_id]
-            self._count -= 1
-            if not group:
-                del self._groups[peer.address.source_group]
-
-
-# Eviction: choosing the inbound peer that makes room for a new one, so that early peers cannot hold every slot.
-#
-# This follows Bitcoin Core's `node/eviction`. Peers are protected for qualities that an attacker cannot cheaply have on
-# all its connections: a network group that a secret order prefers, a low ping, and a recent new block or transaction.
-# Then the longest connected half of the rest is protected, with a share for private and loopback hosts. Of the
-# remaining peers, the youngest in the largest network group is evicted.
-
-
-def choose_victim(inbound: Iterable[Peer], is_discouraged: Callable[[Peer], bool], secret: int) -> Peer | None:
-    """Choose the inbound peer to evict. Returns None if all are protected.
-
-    Manual peers are never chosen, and discouraged peers are chosen first. `secret` orders the network groups.
-    """
-    candidates = [peer for peer in inbound if not peer.manual]
-    discouraged = [peer for peer in candidates if is_discouraged(peer)]
-    if discouraged:
-        return max(discouraged, key=_connection_order)
-    # Each step removes the peers that it protects from the candidates.
-    candidates = _without_groups(candidates, secret)
-    candidates = _without_best(candidates, lambda peer: peer.round_trip.least_ns, lowest=True)
-    candidates = _without_best(candidates, lambda peer: peer.last_transaction_ns, lowest=False)
-    candidates = _without_best(candidates, lambda peer: peer.last_block_ns, lowest=False)
-    candidates = _without_oldest(candidates)
-    if not candidates:
-        return None
-    groups: dict[str, list[Peer]] = {}
-    for peer in candidates:
-        groups.setdefault(peer.address.source_group, []).append(peer)
-    # Each group is sorted oldest first, so its last peer is its youngest.
-    largest = max(groups.values(), key=lambda group: (len(group), _connection_order(group[-1])))
-    return largest[-1]
-
-
-def _connection_order(peer: Peer) -> tuple[int, int]:
-    """Sort key: oldest connection first, ties broken by id."""
-    return (peer.opened_at.mono_ns, peer.peer_id)
-
-
-def _without_groups(peers: list[Peer], secret: int) -> list[Peer]:
-    """Returns the eviction candidates without the oldest peer of each of a few secretly chosen network groups."""
-
-    def order(group: str) -> bytes:
-        return blake2b(group.encode(), digest_size=8, key=secret.to_bytes(8, "big")).digest()
-
-    oldest: dict[str, Peer] = {}
-    for peer in sorted(peers, key=_connection_order):
-        oldest.setdefault(peer.address.source_group, peer)
-    protected = {oldest[group].peer_id: None for group in sorted(oldest, key=order)[:EVICTION_PROTECTED_GROUPS]}
-    return [peer for peer in peers if peer.peer_id not in protected]
-
-
-def _without_best(peers: list[Peer], merit: Callable[[Peer], int | None], *, lowest: bool) -> list[Peer]:
-    """Returns the eviction candidates without the `EVICTION_PROTECTED` best by `merit`. A merit of None never protects.
-
-    lowest: whether a lower value is better.
-    """
-    ranked: list[tuple[int, int]] = []
-    for peer in peers:
-        value = merit(peer)
-        if value is not None:
-            ranked.append((value if lowest else -value, peer.peer_id))
-    protected = {peer_id: None for _, peer_id in sorted(ranked)[:EVICTION_PROTECTED]}
-    return [peer for peer in peers if peer.peer_id not in protected]
-
-
-def _without_oldest(peers: list[Peer]) -> list[Peer]:
-    """Returns the eviction candidates without the longest connected half, oldest first.
-
-    Private and loopback hosts are protected first, and may take up to half of the protected slots.
-    """
-    by_age = sorted(peers, key=_connection_order)
-    local = [peer for peer in by_age if peer.address.is_local][: len(by_age) // 4]
-    others = [peer for peer in by_age if peer not in local]
-    # The protected local peers count towards the protected half.
-    return others[len(by_age) // 2 - len(local) :]
-
-
-# Anchors: the block-relay-only peers, which are saved and dialled first after a restart (as in Bitcoin Core).
-#
-# Otherwise an attacker who fills our address table before a restart could choose all our peers after it.
-
-_MAGIC: Final = b"pychain anchors 1\n"
-_Text = Annotated[str, Meta(max_length=MAX_ADDRESS_TEXT)]
-_DECODER: Final = msgpack.Decoder(Annotated[tuple[_Text, ...], Meta(max_length=MAX_BLOCKS_ONLY)])
-
-
-class Anchors:
-    """The anchors of the previous run that are still to be dialled, and the anchors that are connected now."""
-
-    def __init__(self) -> None:
-        self.to_dial: list[NetAddress] = []
-        self._connected: dict[int, NetAddress] = {}
-        """The addresses of the connected anchors, by peer id."""
-
-    def add(self, peer_id: int, address: NetAddress) -> None:
-        self._connected[peer_id] = address
-
-    def remove(self, peer_id: int) -> None:
-        self._connected.pop(peer_id, None)
-
-    def dump(self) -> bytes:
-        """Serialise the connected anchors, and those that are still to be dialled, for storage."""
-        anchors = [*self._connected.values(), *self.to_dial]
-        return saved.dump(_MAGIC, [str(address) for address in anchors[:MAX_BLOCKS_ONLY]])
-
-    def load(self, data: bytes) -> None:
-        """Queue the saved anchors for dialling. Raises `DecodeError`, and changes nothing, if the data is damaged."""
-        anchors = [NetAddress.parse(text) for text in saved.load(_MAGIC, data, _DECODER)]
-        self.to_dial = [*anchors, *self.to_dial][-MAX_BLOCKS_ONLY:]
-
-
-# Seeds: asking the network's seeds for addresses of nodes, while there is no peer.
-
-SEED_INTERVAL_NS = 60 * NS
-"""A node without a peer asks again after this time: the machine may have been offline, and old saved addresses may be
-dead. Core also waits this long for its address table before it asks the seeds."""
-
-
-class Seeds:
-    """Finds peers through the network's seeds: at startup if the address table is empty, and later while there is no
-    peer.
-
-    The seeds' names are resolved through the DNS. Behind a proxy the seeds are dialled instead, and asked for addresses
-    like any outbound peer.
-    """
-
-    def __init__(
-        self,
-        seeds: tuple[NetAddress, ...],
-        addresses: AddressManager,
-        slots: SlotManager,
-        peers: Peers,
-        outbox: Outbox,
-        deadlines: Deadlines,
-        *,
-        proxied: bool,
-    ) -> None:
-        self._seeds = seeds
-        self._proxied = proxied
-        self._addresses = addresses
-        self._slots = slots
-        self._peers = peers
-        self._outbox = outbox
-        self._next_ns: int | None = None
-        self._wake = deadlines.add(self)
-
-    def start(self, now: Now) -> None:
-        """Schedule the first lookup. Call this after the address table is loaded."""
-        if self._seeds:
-            self._next_ns = now.mono_ns + (SEED_INTERVAL_NS if len(self._addresses) else 0)
-            self._wake(self._next_ns)
-
-    def poll(self, now: Now) -> None:
-        """Ask the seeds if it is time and there is no peer."""
-        if self._next_ns is None or now.mono_ns < self._next_ns:
-            return
-        self._next_ns = now.mono_ns + SEED_INTERVAL_NS
-        if self._slots.is_active and not any(peer.hello is not None for peer in self._peers.all()):
-            for seed in self._seeds:
-                if self._proxied:
-                    self._slots.dial_once(Endpoint(seed))
-                else:
-                    self._outbox.emit(Resolve(seed.host, seed.port))
-
-    def deadline(self) -> int | None:
-        return self._next_ns

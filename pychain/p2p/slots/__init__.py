@@ -1,0 +1,12 @@
+"""Decides which connections a node has.
+
+`manager` dials and admits peers, with the help of `half_open`, `eviction` and `anchors`. `seeds` finds first addresses.
+"""
+
+from pychain.p2p.slots.anchors import Anchors
+from pychain.p2p.slots.eviction import choose_victim
+from pychain.p2p.slots.half_open import HalfOpen
+from pychain.p2p.slots.manager import SlotManager
+from pychain.p2p.slots.seeds import Seeds
+
+__all__ = ["Anchors", "HalfOpen", "Seeds", "SlotManager", "choose_victim"]
