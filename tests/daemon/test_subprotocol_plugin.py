@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -10,10 +12,12 @@ import pytest
 from msgspec import msgpack
 from nacl.signing import SigningKey
 
+from pychain import open_node
 from pychain.api.http.guard import credential
 from pychain.client import BlockingClient, ClientError, endpoint_of
+from pychain.node import Node
 from tests.cli.run import Shell
-from tests.daemon.process import Daemon, DaemonApi, DaemonProcess
+from tests.daemon.process import TIMEOUT_S, Daemon, DaemonApi, DaemonProcess
 from tests.daemon.test_closed_node import (
     ADMIN,
     GENESIS,
@@ -23,10 +27,10 @@ from tests.daemon.test_closed_node import (
     signed_manifest,
 )
 from tests.daemon.threaded import threaded_node
-from tests.node.test_subprotocols import CHAT_FILE
+from tests.node.test_subprotocols import CHAT_FILE, Note, Probe
 from tests.support import puppet
 from tests.support.membership import Credential
-from tests.support.waiting import wait_until
+from tests.support.waiting import async_wait_until, wait_until
 from tests.support.wire_client import WireClient
 
 pytestmark = pytest.mark.wide
@@ -71,6 +75,37 @@ def test_failing_init_ends_the_start_with_one_line(tmp_path: Path) -> None:
         assert daemon.wait() != 0
         assert f"subprotocol chat: {file}:" in daemon.log
         assert "Traceback" not in daemon.log
+
+
+def test_send_outside_a_hook_wakes_an_idle_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    instances: list[Probe] = []
+
+    class Reachable(Probe):
+        def __init__(self) -> None:
+            super().__init__()
+            self.started = self.now()
+            instances.append(self)
+
+        def on_message(self, peer: int, note: Note) -> None:
+            self.publish(note.text)
+
+    async def scenario() -> None:
+        began = time.time()
+        async with open_node(plugins=[Reachable]) as a, open_node(plugins=[Reachable], connect=[a.p2p]) as b:
+            sender = instances[0]
+            assert isinstance(sender, Reachable)
+            assert began <= sender.started <= sender.now() <= time.time()
+            await async_wait_until(lambda: sender.peers and instances[1].peers)
+            async with asyncio.timeout(TIMEOUT_S), b.client.events("subprotocol") as events:
+                # Without timers, only the calls themselves can wake the node.
+                monkeypatch.setattr(Node, "deadline", lambda self: None)
+
+                assert sender.send(sender.peers[0], Note("loop"))
+                assert (await anext(events)).data["data"] == "loop"
+                assert await asyncio.to_thread(sender.send, sender.peers[0], Note("thread"))
+                assert (await anext(events)).data["data"] == "thread"
+
+    asyncio.run(scenario())
 
 
 def greet(node: DaemonApi, member: str | None, protocols: list[str]) -> WireClient:

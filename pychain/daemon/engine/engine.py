@@ -19,7 +19,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -44,8 +44,9 @@ from pychain.ledger.store import REINDEX_ADVICE, DamagedStoreError, WritableStor
 from pychain.node.config import NodeConfig
 from pychain.node.effects import Commit, Effect, Publish, ReadBlocks, VerifyBlocks, VerifyTransfers
 from pychain.node.events import NewTip
-from pychain.node.inputs import Stop
+from pychain.node.inputs import Stop, Tick
 from pychain.node.node import Node
+from pychain.p2p.manager import Runtime
 from pychain.system.entropy import SystemEntropy
 from pychain.system.layout import STORE_INDEX
 
@@ -118,6 +119,8 @@ class Engine:
         self._pruner = Pruner(self.store, limits.prune_bytes)
         stack.push_async_callback(self._pruner.close)
         verified = SignatureCache()
+        self.clock = Clock()
+        config = replace(config, _runtime=Runtime(self.clock.unix_s, self._interrupt))
         self.node = Node(replace(config, verified=verified), self.store, SystemEntropy())
         self.warnings: tuple[NodeWarning, ...] = ()
         """The warnings about the store, which have been logged."""
@@ -126,7 +129,6 @@ class Engine:
         # Loading the node has read the whole header index. Those pages are not needed again.
         self.store.release_memory()
         native.release_memory()
-        self.clock = Clock()
         turns = meters.turns.observe
         self.driver = Driver(self.node, self.clock, self._execute_effect, self.store.advance, on_congestion, turns)
         self.workers = Workers(
@@ -170,6 +172,17 @@ class Engine:
         text = f"{STORE_INDEX} is damaged: the balances add up to {coins}. {REINDEX_ADVICE}"
         _log.warning("%s", text)  # here, because commands such as `chain import` also run an engine
         self.warnings = (NodeWarning(WarningCode.DAMAGED_STATE, text, is_logged=True),)
+
+    def _interrupt(self, action: Callable[[], None]) -> None:
+        """Soon call `action` on the event loop, and then let the node run. Any thread may call this."""
+
+        def run() -> None:
+            if not self.driver.ended.done():
+                action()
+                self.driver.feed(Tick())
+
+        with suppress(RuntimeError):  # the loop has closed, so the node has stopped
+            self._loop.call_soon_threadsafe(run)
 
     def _on_damage(self, error: DamagedStoreError) -> None:
         """Stop the node, whichever thread or request has found a damaged row."""
