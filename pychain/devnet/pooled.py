@@ -162,6 +162,10 @@ class PooledDevnet(Devnet):
         elif link.dialled in await _manual_peers(node):
             await node.client.call("addnode", link.dialled, "remove")
 
+    def log_start(self, index: int) -> int:
+        """Returns the position in a node's log at which the lines of the current test begin."""
+        return self._log_sizes[index]
+
     def node_addresses(self) -> dict[str, int]:
         """Returns a node's index for each address that leads to it, directly or through the relay."""
         relayed = {link.dialled: link.one for link in self._known.values()}

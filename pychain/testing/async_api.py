@@ -1,21 +1,27 @@
 """The asyncio API of the test kit: proxies of the usual objects, whose methods and properties are awaited.
 
 The blocking calls run one at a time in a worker thread, so the event loop keeps running while a node answers.
+`async_types` describes the proxies for type checkers.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+import inspect
+from collections.abc import Callable, Generator, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
+from queue import SimpleQueue
 from typing import Any, TypeVar
 
 from pychain.client import Event
+from pychain.testing.awaitables import Call, ReadyBytes, finish_within, in_thread
+from pychain.testing.conditions import check_wait, is_met
+from pychain.testing.errors import WaitError
 from pychain.testing.listening import Listener
 from pychain.testing.networks import Network
 from pychain.testing.node import Node
 from pychain.testing.rpc import Rpc
+from pychain.testing.runtime import WAIT_S
 from pychain.testing.wallet import Wallet
 
 T = TypeVar("T")
@@ -23,6 +29,8 @@ T = TypeVar("T")
 WRAPPED = (Network, Node, Rpc, Wallet)
 NON_BLOCKING = {"address", "index", "network", "nodes", "rpc", "seed", "spec", "wallet", "world"}
 """The attributes that need no call to a node. They are used without `await`."""
+CONDITION_GRACE_S = 5.0
+"""One check of an asynchronous condition may take this much longer than its wait's timeout, in real time."""
 
 
 class WorkerThread:
@@ -31,9 +39,9 @@ class WorkerThread:
     def __init__(self) -> None:
         self._thread = ThreadPoolExecutor(1, "pychain-waiting")
 
-    async def run(self, function: Callable[..., T], *arguments: Any, **named: Any) -> T:
+    async def run(self, function: Callable[..., T], /, *arguments: Any, **named: Any) -> T:
         """Call `function` on the worker thread and return its result."""
-        return await asyncio.get_running_loop().run_in_executor(self._thread, partial(function, *arguments, **named))
+        return await in_thread(partial(function, *arguments, **named), self._thread)
 
     def wrap(self, value: Any) -> Any:
         """Wrap an object of the test kit, or each such object in a list, in an `AsyncProxy`.
@@ -41,7 +49,7 @@ class WorkerThread:
         Other values are returned unchanged.
         """
         if isinstance(value, WRAPPED):
-            return AsyncProxy(self, value)
+            return (_WalletProxy if isinstance(value, Wallet) else AsyncProxy)(self, value)
         return [self.wrap(each) for each in value] if isinstance(value, list) else value
 
     def close(self) -> None:
@@ -60,8 +68,13 @@ class Events:
         self._listener: Listener | None = None
 
     async def __aenter__(self) -> Events:
-        self._listener = await self._worker.run(self._make)
+        if self._listener is None:
+            self._listener = await self._worker.run(self._make)
         return self
+
+    def __await__(self) -> Generator[Any, None, Events]:
+        """Subscribe now. Without `await` or `async with`, the first read subscribes."""
+        return self.__aenter__().__await__()
 
     async def __aexit__(self, *_: object) -> None:
         if self._listener is not None:
@@ -75,7 +88,7 @@ class Events:
         if self._listener is None:
             self._listener = await self._worker.run(self._make)
         # Wait on another thread than the worker, so that the test can still make the call that causes the event.
-        event: Event | None = await asyncio.to_thread(next, self._listener, None)
+        event: Event | None = await in_thread(partial(next, self._listener, None))
         if event is None:
             raise StopAsyncIteration
         return event
@@ -91,9 +104,10 @@ class AsyncProxy:
     def __getattr__(self, name: str) -> Any:
         """Returns an attribute of the wrapped object, in awaitable form if using it may block."""
         waiting, plain = self._worker, self._plain
+        title = f"{type(plain).__name__}.{name}"
         # Inspect the class, because reading a property from the instance would already make the blocking call.
         if isinstance(getattr(type(plain), name, None), property) and name not in NON_BLOCKING:
-            return self._call_in_thread(lambda: getattr(plain, name))
+            return Call(title, self._call_in_thread(lambda: getattr(plain, name)))
         value = getattr(plain, name)
         if name == "events":
             return lambda *arguments, **named: Events(waiting, partial(value, *arguments, **named))
@@ -102,9 +116,47 @@ class AsyncProxy:
             return waiting.wrap(value)
         if name in NON_BLOCKING:
             return lambda *arguments, **named: waiting.wrap(value(*arguments, **named))
-        return lambda *arguments, **named: self._call_in_thread(value, *arguments, **named)
+        start = self._wait if name == "wait" else partial(self._call_in_thread, value)
+        return lambda *arguments, **named: Call(f"{title}()", start(*arguments, **named))
 
-    async def _call_in_thread(self, function: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
+    async def _wait(self, condition: Callable[[], Any], timeout: float = WAIT_S, what: str = "") -> None:  # noqa: ASYNC109
+        """Run the plain wait, and check `condition` on its behalf.
+
+        The plain wait has a thread of its own, because the condition and other tasks need the worker. It moves only
+        while the worker runs `step`, so a simulation never advances during another call.
+        """
+        check_wait(condition, timeout)
+        answers: SimpleQueue[bool] = SimpleQueue()
+        stops: SimpleQueue[Future[None] | None] = SimpleQueue()  # None asks for a check, and the future ends the wait
+
+        def ask() -> bool:
+            stops.put(None)
+            return answers.get()
+
+        def step(answer: bool | None) -> Future[None] | None:
+            if answer is None:
+                thread = ThreadPoolExecutor(1, "pychain-wait")
+                thread.submit(self._plain.wait, ask, timeout, what).add_done_callback(stops.put)
+                thread.shutdown(wait=False)
+            else:
+                answers.put(answer)
+            return stops.get()
+
+        try:
+            answer = None
+            while (ended := await self._worker.run(step, answer)) is None:
+                result = await self._worker.run(condition)  # a plain condition may block
+                while inspect.isawaitable(result):
+                    stuck = WaitError(
+                        f"timed out after {timeout:g} s: the function for {what or 'the condition'} hangs"
+                    )
+                    result = await finish_within(timeout + CONDITION_GRACE_S, result, stuck)
+                answer = is_met(result)
+        finally:
+            answers.put(True)  # ends the plain wait after a cancellation or an exception
+        ended.result()
+
+    async def _call_in_thread(self, function: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
         """Call `function` on the worker thread, unwrapping proxies in its arguments and wrapping the result."""
         keywords = {name: self._unwrap(value) for name, value in named.items()}
         return self._worker.wrap(await self._worker.run(function, *map(self._unwrap, arguments), **keywords))
@@ -114,12 +166,17 @@ class AsyncProxy:
         """Returns the object behind a proxy, also for the items of a plain collection or an iterator."""
         if isinstance(value, AsyncProxy):
             return value._plain
+        if isinstance(value, Call):
+            value.refuse()
         if type(value) in (list, tuple, set, frozenset):
             return type(value)(map(cls._unwrap, value))
         return map(cls._unwrap, value) if isinstance(value, Iterator) else value
 
     def __getitem__(self, index: Any) -> Any:
         return self._worker.wrap(self._plain[index])
+
+    def __bool__(self) -> bool:
+        return True
 
     def __len__(self) -> int:
         return len(self._plain)
@@ -129,3 +186,16 @@ class AsyncProxy:
 
     def __repr__(self) -> str:
         return f"<{type(self._plain).__name__} whose methods are awaited>"  # the real repr may block on a node
+
+
+class _WalletProxy(AsyncProxy):
+    """A wallet's proxy, which is also a signer for `pychain.client` and for applications."""
+
+    @property
+    def public_key(self) -> ReadyBytes:
+        return ReadyBytes(self._plain.public_key)
+
+    def sign(self, *arguments: Any, **named: Any) -> Any:
+        if len(arguments) == 1 and isinstance(arguments[0], bytes) and not named:
+            return ReadyBytes(self._plain.sign(*arguments))
+        return self.__getattr__("sign")(*arguments, **named)

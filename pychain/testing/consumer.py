@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from pychain.testing.errors import RpcError
-from pychain.testing.node import Node
+from pychain.testing.node import Node, plain_node
 
 
 class Mistake(NamedTuple):
@@ -32,7 +32,7 @@ class Consumer:
     """
 
     def __init__(self, node: Node) -> None:
-        self._node = node
+        self._node = plain_node(node)
         self._wrong_since: dict[tuple[str, str], float] = {}
         """When each wrong value was first seen, in seconds, by (what was checked, the wrong value)."""
 

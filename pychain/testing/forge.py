@@ -21,7 +21,7 @@ from pychain.chain.header import HEADER_BYTES, decode_headers
 from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.template import template_on
 from pychain.ledger.tree import BlockTree, Entry
-from pychain.testing.node import Node
+from pychain.testing.node import Node, plain_node
 from pychain.wallet.keys import dev_key
 
 MAX_HASHES = 1 << 24
@@ -40,6 +40,7 @@ def forge(node: Node, diagram: str) -> dict[str, Block]:
     Returns the blocks by name, parents before children. Raises ConfigError if the diagram is invalid or the difficulty
     is too high.
     """
+    node = plain_node(node)
     tree = _download_headers(node)
     wall_s = int(node.call("getblocktemplate")["curtime"])
     genesis = tree.get(node.spec.genesis_hash)

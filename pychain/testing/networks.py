@@ -3,22 +3,28 @@
 from __future__ import annotations
 
 import os
+import warnings
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from numbers import Integral, Number
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, overload
 
 from pychain.chain.hashes import HASH_BYTES
 from pychain.chain.header import HEADER_BYTES, decode_header
 from pychain.chain.spec import ChainSpec
+from pychain.client.arguments import check_type
 from pychain.client.errors import METHOD_NOT_FOUND
 from pychain.daemon.chain_files.format import read_chain, write_chain
 from pychain.devnet.links import Groups, Quality, check_index, complete_groups
 from pychain.devnet.topology import links_of
 from pychain.system.files import open_input, open_output
+from pychain.testing.conditions import check_wait, is_met
+from pychain.testing.current_test import CURRENT_TEST
 from pychain.testing.divergence import explain_divergence, split
 from pychain.testing.errors import RpcError, UnansweredError, WaitError
 from pychain.testing.fork_tree import collect_tree, render_svg
-from pychain.testing.node import Node
+from pychain.testing.node import Node, as_list
 from pychain.testing.runtime import WAIT_S, Runtime, World
 from pychain.testing.settings import Values, change_settings
 from pychain.testing.wallet import FEE
@@ -29,6 +35,7 @@ if TYPE_CHECKING:
     from pychain.testing.closed import Administrator
 
 LOAD_AMOUNT = 1_000
+SHOWN_TXIDS = 3
 OTHER_IMAGE_SUFFIXES = {".png", ".jpg", ".jpeg", ".gif", ".pdf", ".webp"}
 
 
@@ -129,6 +136,7 @@ class Network:
     def _index_of(self, node: int | Node) -> int:
         """Returns the index of a node that a test has named, after checking that it is in this network."""
         if not isinstance(node, Node):
+            check_type("node", node, Integral, "a node or its index")
             check_index(node, len(self))
             return node
         if node.network is not self:
@@ -206,7 +214,8 @@ class Network:
         reset: close the connections between the groups, refuse new ones, and wait until the nodes have noticed. Real
             nodes always get a reset. Without it, simulated nodes are cut silently and keep their peers until a timeout.
         """
-        self._groups = complete_groups([map(self._index_of, group) for group in groups], len(self))
+        named = [map(self._index_of, as_list("group", group, "[0] or [1, 2]")) for group in groups]
+        self._groups = complete_groups(named, len(self))
         self._partition_resets = reset
         self._runtime.partition(self._groups, reset)
         if reset:
@@ -230,7 +239,7 @@ class Network:
         admin = self._admin
         if admin is None:
             raise ValueError("this network is open: create it with `closed=True` to revoke a node")
-        check_index(index, len(self))
+        index = self._index_of(index)
         if index == 0:
             raise ValueError("node 0 is the administrator, and cannot be revoked")
         admin.revoke(self.nodes[0], index)
@@ -257,13 +266,16 @@ class Network:
         between: affect only the link between these two nodes. Nothing happens if they have no link.
         to: affect only the traffic that this node receives.
         """
-        for index in (*(between or ()), *(() if to is None else (to,))):
-            check_index(index, len(self))
+        for name, value in (("ms", ms), ("jitter", jitter), ("loss", loss), ("bandwidth", bandwidth or 0)):
+            check_type(name, value, Number, "a number")
+        to = None if to is None else self._index_of(to)
         # `pairs` lists the affected directions as (sender, receiver). None stands for all of them.
         if between is None:
             pairs = None if to is None else [(node.index, to) for node in self.nodes if node.index != to]
         else:
-            one, other = between
+            if len(ends := as_list("between", between, "(0, 1)")) != 2:
+                raise ValueError(f"`between` must name the two nodes of a link, such as (0, 1), not {len(ends)}")
+            one, other = map(self._index_of, ends)
             pairs = [pair for pair in ((one, other), (other, one)) if to in (None, pair[1])]
         self._runtime.shape(Quality(ms, jitter, loss, bandwidth or 0), pairs)
 
@@ -287,10 +299,11 @@ class Network:
 
         Returns the hashes of the new blocks and the txids that were left out.
         """
-        node = self._first_awake if on is None else self.nodes[on]
+        node = self._first_awake if on is None else self.nodes[on if isinstance(on, int) else self._index_of(on)]
+        drop, replace = as_list("drop", drop, "[txid]"), as_list("replace", replace, "[txid]")
         # An item as long as a hash in hex is a txid. Anything else is a signed transfer already.
         instead = [text if len(text) != 2 * HASH_BYTES else self._sign_double_spend(node, text) for text in replace]
-        done = node.call("dev_reorg", depth, add, [*drop], instead)
+        done = node.call("dev_reorg", depth, add, drop, instead)
         return Reorg(done["blocks"], done["left_out"])
 
     def _sign_double_spend(self, node: Node, txid: str) -> str:
@@ -322,6 +335,7 @@ class Network:
         The clocks of real nodes jump, and keep any offset that `Node.clock` has set. A virtual network simulates
         the whole interval, with all its events. Raises ValueError if `seconds` is negative.
         """
+        check_type("seconds", seconds, Number, "a number")
         if seconds < 0:
             raise ValueError(f"cannot advance by {seconds} s: time only goes forward. `node.clock(offset)` can go back")
         self._runtime.advance(seconds)
@@ -331,6 +345,7 @@ class Network:
 
         Raises ValueError if `seconds` is negative.
         """
+        check_type("seconds", seconds, Number, "a number")
         if seconds < 0:
             raise ValueError(f"cannot sleep for {seconds} s: time only goes forward")
         self._runtime.sleep(seconds)
@@ -346,6 +361,7 @@ class Network:
 
         Raises ValueError if the snapshot was already used, or if a node has been restarted or added since it was taken.
         """
+        check_type("snapshot", snapshot, Snapshot, "a result of snapshot()")
         if len(snapshot.numbers) != len(self):
             raise ValueError("a node has been added since this snapshot: take the snapshot after add_node()")
         reverted = [node.call("dev_revert", number) for node, number in zip(self.nodes, snapshot.numbers, strict=True)]
@@ -373,7 +389,7 @@ class Network:
 
         Clocks that are behind the last block's timestamp are moved forward. Raises ValueError if a block is rejected.
         """
-        with open_input(Path(path)) as source:
+        with open_input(Path(CURRENT_TEST.locate(path))) as source:
             blocks = [*read_chain(source, self.spec.genesis_hash, self.spec.largest_block_bytes)]
         latest = decode_header(blocks[-1][:HEADER_BYTES]).time if blocks else 0
         # A node rejects blocks that are too far in its future. The template's `maxtime` is the node's clock plus
@@ -395,9 +411,11 @@ class Network:
         timeout: the limit in seconds. A virtual network counts virtual seconds.
         what: a description of the condition, for the error message.
 
-        Raises WaitError on timeout. Its message includes each node's tip and last log lines.
+        Raises WaitError on timeout. Its message includes each node's tip, mempool and last log lines. Raises TypeError
+        if the condition returns an awaitable, except in an `async with` network, whose `wait` awaits it.
         """
-        if not self._runtime.wait(lambda: bool(condition()), timeout):
+        check_wait(condition, timeout)
+        if not self._runtime.wait(lambda: is_met(condition()), timeout):
             raise self._timeout_error(timeout, what or "the condition")
 
     def wait_converged(
@@ -410,7 +428,8 @@ class Network:
 
         Raises WaitError after `timeout` seconds. The second line of its message gives the cause.
         """
-        named = None if nodes is None else [self.nodes[self._index_of(each)] for each in nodes]
+        check_type("timeout", timeout, Number, "a number of seconds (name nodes with `nodes=[0, 1]`)")
+        named = None if nodes is None else [self[self._index_of(each)] for each in as_list("nodes", nodes, "[0, 1]")]
 
         def chosen() -> list[Node]:
             return self._awake_members if named is None else named
@@ -432,6 +451,11 @@ class Network:
         if self._is_open:
             for node in self.nodes:
                 node._skip_log()
+
+    def _warn_of_failures(self) -> None:
+        """Issue a RuntimeWarning for each exception that a node has logged since the last call."""
+        for index, text in self._runtime.pop_failures() if self._is_open else ():
+            warnings.warn(f"exception in node {index}: {text}", RuntimeWarning, stacklevel=1)
 
     # --- checks and load
 
@@ -481,30 +505,39 @@ class Network:
         return render_svg(collect_tree(self.awake))
 
     def describe(self, log_lines: int = 3) -> str:
-        """Returns a text with each node's tip, peer count and last `log_lines` log lines, for a test's failure
-        message.
+        """Returns a text with each node's tip, peer count, mempool and last `log_lines` log lines of this test, for a
+        test's failure message.
         """
+        if not self._is_open and self.world == "real":
+            return "the network is closed"
         lines = [f"world: {self.world}" + (f", seed {self.seed}" if self.world == "virtual" else "")]
         for node in self.nodes:
             lines.append(f"node {node.index}: {self._describe_node(node)}")
-            lines += [f"    {line}" for line in self._runtime.log(node.index, log_lines)]
+            lines += [
+                f"    {line.text}" for line in deque(self._runtime.read_log(node.index, node._log_start), log_lines)
+            ]
         return "\n".join(lines)
 
     def _describe_node(self, node: Node) -> str:
-        """Describe the node's tip and peer count in one line, or why they are unavailable."""
+        """Describe the node's tip, peer count and mempool, or why they are unavailable."""
         if not node.is_awake:
             return "down or paused"
         try:
-            tip, peers = node.tip, node.call("getconnectioncount")
+            tip, peers, txids = node.tip, node.call("getconnectioncount"), node.call("getrawmempool")
         except (RpcError, UnansweredError) as error:
             return f"no answer: {error}"
-        return f"height {tip.height}, {tip.hash[:16]}, {peers} peers"
+        more = f" and {len(txids) - SHOWN_TXIDS:,} more" if len(txids) > SHOWN_TXIDS else ""
+        mempool = ", ".join(txids[:SHOWN_TXIDS]) + more or "empty"
+        return f"height {tip.height}, {tip.hash[:16]}, {peers} peers\n    mempool: {mempool}"
 
     def close(self) -> None:
         """Shut down the network. Real nodes are reset and kept for the next test. Calling it again does nothing."""
         if self._is_open:
-            self._is_open = False
-            self._runtime.close()
+            try:
+                self._warn_of_failures()
+            finally:
+                self._is_open = False
+                self._runtime.close()
 
     def __enter__(self) -> Network:
         return self

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from numbers import Integral
 from typing import TYPE_CHECKING, Any
 
 from pychain.chain.condition import Way, payable_condition
 from pychain.chain.spec import ChainSpec
+from pychain.client.arguments import check_type, replace_keys
 from pychain.devnet.keys import node_address
 from pychain.testing.listening import Listener
 from pychain.testing.rpc import Rpc
 from pychain.testing.runtime import CALL_TIMEOUT_S, WAIT_S, Runtime, Tip
 from pychain.testing.settings import Values, change_settings
-from pychain.testing.wallet import SharedWallet, Wallet
+from pychain.testing.wallet import SharedWallet, Wallet, recipient_address
 from pychain.wallet.keys import DEV_KEY_COUNT
 
 if TYPE_CHECKING:
@@ -35,9 +36,11 @@ class Node:
         self._settings = settings or {}
         self._log_position = 0
         """The position in the log from which `wait_log` searches."""
+        self._log_start = runtime.log_start(index)
+        """The position in the log at which the current test began."""
         self.index = index
         """The node's position in its network, from 0."""
-        self.rpc = Rpc(partial(runtime.call, index))
+        self.rpc = Rpc(self._call)
         """The JSON-RPC methods as Python methods with typed results: `node.rpc.getblock(block_hash).height`."""
         self.network: Network  # set by the network
         """The network that this node belongs to."""
@@ -86,7 +89,11 @@ class Node:
         Raises RpcError if the node returns an error, and UnansweredError if it is stopped, paused or exceeds
         `timeout_s`.
         """
-        return self._runtime.call(self.index, method, [*params], timeout_s)
+        return self._call(method, [*params], timeout_s)
+
+    def _call(self, method: str, params: list[Any] | dict[str, Any], timeout_s: float) -> Any:
+        check_type("method", method, str, "the name of a JSON-RPC method")
+        return self._runtime.call(self.index, method, replace_keys(params, self.spec.hrp), timeout_s)
 
     def mine(self, blocks: int = 1, to: Wallet | str | None = None, txs: Sequence[str] | None = None) -> list[str]:
         """Mine `blocks` blocks immediately and return their hashes.
@@ -94,8 +101,9 @@ class Node:
         to: the wallet or address that receives the rewards. The default is a key of this node that no wallet uses.
         txs: put exactly these transfers (txids or hex) in the first block, instead of those in the mempool.
         """
-        address = self._miner_address if to is None else to if isinstance(to, str) else to.address
-        first = [] if txs is None else [self.call("generateblock", address, [*txs])["hash"]]
+        check_type("blocks", blocks, (Integral, float), "a number of blocks")
+        address = self._miner_address if to is None else recipient_address(to, self.spec.hrp)
+        first = [] if txs is None else [self.call("generateblock", address, as_list("txs", txs, "[txid]"))["hash"]]
         return [*first, *self.call("generatetoaddress", blocks - len(first), address)]
 
     def find(self) -> list[str]:
@@ -129,6 +137,7 @@ class Node:
         needed: the number of members that must sign, or a list of spending paths (`Way`).
         members: the wallets that can sign for the account.
         """
+        members = as_list("members", members, "[alice, bob]")
         ways = [Way(needed, tuple(each.public_key for each in members))] if isinstance(needed, int) else needed
         return SharedWallet(self, payable_condition(ways), members)
 
@@ -158,6 +167,7 @@ class Node:
 
         Raises WaitError if there is none within `timeout` seconds. The wording of the log may change in any release.
         """
+        check_type("text", text, str, "a part of a log line")
         position, line = self._log_position, ""
 
         def search() -> bool:
@@ -172,9 +182,14 @@ class Node:
         self._log_position = position
         return line
 
+    def _begin_test(self) -> None:
+        """Leave the log lines so far out of the reports of failures."""
+        for line in self._runtime.read_log(self.index, self._log_start):
+            self._log_start = line.end
+
     def _skip_log(self) -> None:
-        for line in self._runtime.read_log(self.index, self._log_position):
-            self._log_position = line.end
+        self._begin_test()
+        self._log_position = self._log_start
 
     def dial(self, hear: Hear) -> Line:
         """Open a raw connection to the node's peer-to-peer port. Most tests use `puppet`, which is built on it.
@@ -269,3 +284,18 @@ class Node:
             return f"<Node {self.index}, down>"
         tip = self.tip
         return f"<Node {self.index} at height {tip.height}, {tip.hash[:16]}>"
+
+
+def as_list(name: str, items: Iterable[Any], example: str) -> list[Any]:
+    """Returns the items of the argument `name`. Raises TypeError, with `example`, if it is a single item."""
+    if not isinstance(items, Iterable) or (isinstance(items, (str, bytes)) and items):
+        raise TypeError(f"`{name}` must be a list such as {example}, not a single {type(items).__name__}")
+    return [*items]
+
+
+def plain_node(node: Any) -> Node:
+    """Returns a node itself, or the node behind its asynchronous proxy. Raises TypeError for a network or an index."""
+    plain: Node = getattr(node, "_plain", node)
+    if not hasattr(plain, "call"):
+        raise TypeError(f"`node` must be a node such as net[0], not {type(plain).__name__}")
+    return plain

@@ -3,7 +3,7 @@
     def test_a_deposit_survives_a_reorganisation(pychain_network):
         net = pychain_network(3)
 
-Pytest imports this module on every start, so it imports nothing else from pychain until a test uses a fixture.
+Pytest imports this module on every start, so it imports the rest of the kit only when a test uses a fixture.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import os
 import sys
 import zlib
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from importlib.machinery import ModuleSpec, PathFinder
 from typing import TYPE_CHECKING, Any, Literal, cast
 
@@ -126,8 +127,7 @@ def pychain_network(
         return net
 
     yield make
-    for net in networks:
-        net.close()
+    _close_all(networks)
 
 
 @pytest.fixture(scope="session")
@@ -168,8 +168,14 @@ def pychain_shared_network(
         return net
 
     yield make
-    for net in networks:
-        net.close()
+    _close_all(networks)
+
+
+def _close_all(networks: Sequence[Network]) -> None:
+    """Close every network, even if one raises because warnings are errors."""
+    with ExitStack() as stack:
+        for net in reversed(networks):
+            stack.callback(net.close)
 
 
 @pytest.fixture
@@ -206,9 +212,33 @@ def _marker_argument(item: pytest.Item, name: str) -> Any:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Hide from `Node.wait_log` what shared networks have logged in earlier tests."""
+    """Record the test's folder, and hide what shared networks have logged in earlier tests."""
+    from pychain.testing.current_test import CURRENT_TEST
+
+    CURRENT_TEST.folder, CURRENT_TEST.last_states = str(item.path.parent), []
     for net in item.config.stash.get(NETWORKS, []):
         net._skip_logs()
+    for node in [node for net in CURRENT_TEST.open_networks if net._is_open for node in net]:
+        node._begin_test()
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_call(item: pytest.Item) -> None:
+    """Warn of exceptions in nodes when the test has passed, so that the test itself fails if warnings are errors."""
+    _warn_of_failures(item)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_teardown(item: pytest.Item) -> None:
+    """Warn of the remaining exceptions in shared networks, so that they are not attributed to a later test."""
+    _warn_of_failures(item)
+
+
+def _warn_of_failures(item: pytest.Item) -> None:
+    from pychain.testing.current_test import CURRENT_TEST
+
+    for net in [*item.stash.get(NETWORKS, []), *item.config.stash.get(NETWORKS, []), *CURRENT_TEST.open_networks]:
+        net._warn_of_failures()
 
 
 @pytest.hookimpl(wrapper=True)
@@ -220,7 +250,12 @@ def pytest_runtest_makereport(
     """
     report = yield
     if report.when == "call" and report.failed:
+        from pychain.testing.current_test import CURRENT_TEST
+
         error = None if call.excinfo is None else call.excinfo.value
+        others = [net for net in CURRENT_TEST.open_networks if getattr(error, "network", None) is not net]
+        states = [*CURRENT_TEST.last_states, *[net.describe() for net in others]]
+        report.sections += [("pychain network", state) for state in states]
         for net in [*item.stash.get(NETWORKS, []), *_shared_networks(item)]:
             is_described = getattr(error, "network", None) is net  # a WaitError already includes the state
             lines = [] if is_described else [net.describe()]

@@ -19,8 +19,9 @@ from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
+from pychain.testing.conditions import check_wait, is_met
 from pychain.testing.errors import WaitError
-from pychain.testing.node import Node
+from pychain.testing.node import Node, plain_node
 
 TYPES = {
     "hello": 1,
@@ -324,7 +325,8 @@ class ConnectedPuppet(ChainPuppet):
 
         Raises WaitError on timeout.
         """
-        if not self._connection.wait(condition, timeout):
+        check_wait(condition, timeout)
+        if not self._connection.wait(lambda: is_met(condition()), timeout):
             heard = ", ".join(said.name for said in self.said) or "nothing"
             raise WaitError(f"{what} did not occur within {timeout:g} s; the node has sent {heard}")
 
@@ -343,7 +345,7 @@ def puppet(node: Node, *, greets: bool = True, nonce: int = 1) -> Iterator[Conne
     nonce: the nonce in the peer's `hello`. Give each puppet of a node a different one, because the node treats equal
         nonces as the same peer.
     """
-    peer = ConnectedPuppet(node, nonce)
+    peer = ConnectedPuppet(plain_node(node), nonce)
     try:
         if greets:
             peer.greet()

@@ -13,6 +13,7 @@ from pychain.client import Call, ClientError, Endpoint, Event, RefusedError
 from pychain.devnet.links import Quality
 from pychain.devnet.pooled import PooledDevnet
 from pychain.testing.errors import UnansweredError
+from pychain.testing.failures import FailureReader
 from pychain.testing.listening import listen
 from pychain.testing.loop import LoopThread, check_not_forked, steady_s
 from pychain.testing.runtime import CALL_TIMEOUT_S, LogLine, Runtime, Tip
@@ -54,6 +55,7 @@ class RealNetwork(Runtime):
         """How many seconds each node's clock is ahead, by node index."""
         self._saved_offsets_s: dict[tuple[int, int], int] = {}
         """The clock offsets that snapshots restore, by node index and snapshot id."""
+        self._failures = [FailureReader(node.process.datadir) for node in devnet.nodes[:count]]
 
     # --- calls
 
@@ -114,6 +116,12 @@ class RealNetwork(Runtime):
                     return
                 position += len(line)
                 yield LogLine(line[:-1].decode("utf-8", "replace"), position)
+
+    def log_start(self, node: int) -> int:
+        return self._devnet.log_start(node)
+
+    def pop_failures(self) -> list[tuple[int, str]]:
+        return [(node, text) for node, reader in enumerate(self._failures) for text in reader.read()]
 
     def peers(self, node: int) -> set[int]:
         connections = self.call(node, "getpeerinfo", [], CALL_TIMEOUT_S)
@@ -182,6 +190,7 @@ class RealNetwork(Runtime):
             self.has_changed_settings = True
             prepare = partial(self._directories.create, index=self.count, settings=settings)
         self._loop.run(self._devnet.add_node(self.count, prepare))
+        self._failures.append(FailureReader(self._devnet.nodes[self.count].process.datadir))
         self.count += 1
 
     def configure(self, node: int, settings: Values) -> None:

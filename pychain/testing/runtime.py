@@ -119,6 +119,14 @@ class Runtime(ABC):
     def read_log(self, node: int, position: int) -> Iterable[LogLine]:
         """Returns the lines of a node's log from `position`, which is 0 or the `end` of a line."""
 
+    def log_start(self, node: int) -> int:
+        """Returns the position in a node's log after the lines of its first start."""
+        return 0
+
+    @abstractmethod
+    def pop_failures(self) -> list[tuple[int, str]]:
+        """Returns the node and the traceback of each exception that nodes have logged since the last call."""
+
     @abstractmethod
     def peers(self, node: int) -> set[int]:
         """Returns the nodes with which a running node has a connection that has finished its handshake."""

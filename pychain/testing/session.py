@@ -8,20 +8,24 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from numbers import Integral
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from pychain.base.errors import ConfigError
 from pychain.chain.spec import PACKAGED_NETWORKS, ChainSpec, packaged_text
+from pychain.client.arguments import check_type
 from pychain.daemon.settings import load_spec
 from pychain.devnet.network import Plan
 from pychain.devnet.pooled import PooledDevnet
 from pychain.devnet.programs import PLAIN, detect_features, write_plain_spec
 from pychain.devnet.topology import Topology, links_of
 from pychain.system.files import make_directory
-from pychain.system.networks import find_network
+from pychain.system.networks import find_network, is_spec_path
+from pychain.testing.current_test import CURRENT_TEST
 from pychain.testing.loop import LoopThread, check_not_forked
 from pychain.testing.networks import Network
 from pychain.testing.real import RealNetwork
@@ -33,6 +37,7 @@ if TYPE_CHECKING:
     from pychain.base.registry import Plugin
     from pychain.sim.participants import Participant
     from pychain.testing.async_api import WorkerThread
+    from pychain.testing.async_types import AsyncNetwork
     from pychain.testing.closed import Administrator
     from pychain.testing.netview.recording import Recording
     from pychain.testing.report import Report
@@ -87,6 +92,7 @@ class Session:
 
         Raises ValueError if the world or topology is invalid, and RuntimeError for real nodes in a forked child.
         """
+        check_type("count", count, Integral, "the number of nodes")
         world = resolve_world(world)
         if world == "real":
             check_not_forked(self._owner_pid)
@@ -118,6 +124,7 @@ class Session:
 
     def _dev_spec(self, spec: str) -> tuple[str, ChainSpec]:
         """Returns the name or path of a development network with its rules: `spec` itself, or else a copy of it."""
+        spec = CURRENT_TEST.locate(spec) if is_spec_path(spec) else spec
         if spec not in PACKAGED_NETWORKS and os.path.exists(spec):
             spec = os.path.abspath(spec)  # a test may change the working directory
         if spec not in self._dev_specs:
@@ -139,11 +146,12 @@ class Session:
         for app in apps:
             match app:
                 case str() | os.PathLike():
-                    paths.append(os.path.abspath(app))
+                    paths.append(os.path.abspath(CURRENT_TEST.locate(app)))
                 case (path, Mapping() as constants):
                     from pychain.testing.constants import copy_with_constants
 
-                    paths.append(copy_with_constants(os.fspath(path), constants, hrp, self._own_directory() / "apps"))
+                    file = CURRENT_TEST.locate(path)
+                    paths.append(copy_with_constants(file, constants, hrp, self._own_directory() / "apps"))
                 case _:
                     raise ValueError('apps must be a list of files and pairs: apps=[("land.py", {"OWNER": key})]')
         return paths
@@ -261,34 +269,62 @@ class NetworkContext:
     asyncio.
     """
 
-    def __init__(self, make: Callable[[Session], Network]) -> None:
+    def __init__(self, make: Callable[[Session], Network], *, is_for_test: bool = False) -> None:
+        """is_for_test: warn of exceptions in nodes, and describe the nodes in pytest's report of a failure."""
         self._make = make
+        self._is_for_test = is_for_test
+        self._network: Network | None = None
         self._session: Session | None = None
         self._worker: WorkerThread | None = None
 
     def __enter__(self) -> Network:
         self._session = Session()
         try:
-            return self._make(self._session)
+            net = self._make(self._session)
         except BaseException:
-            self._session.close()
+            self.__exit__()
             raise
+        if self._is_for_test:
+            self._network = net
+            CURRENT_TEST.open_networks.append(net)
+        return net
 
-    def __exit__(self, *_: object) -> None:
-        assert self._session is not None
-        self._session.close()
+    def __exit__(self, kind: object = None, error: BaseException | None = None, traceback: object = None) -> None:
+        session, net, self._session, self._network = self._session, self._network, None, None
+        try:
+            if net is not None:
+                CURRENT_TEST.open_networks.remove(net)
+                is_described = getattr(error, "network", None) is net  # a WaitError already includes the state
+                if CURRENT_TEST.folder and net._is_open and isinstance(error, Exception) and not is_described:
+                    with suppress(RuntimeError):  # a forked child cannot call the nodes
+                        CURRENT_TEST.last_states.append(net.describe())
+                # Closing real nodes would reset them for another test, although the session ends.
+                if net.world == "virtual":
+                    net.close()
+                net._warn_of_failures()
+        finally:
+            if session is not None:
+                session.close()
 
-    async def __aenter__(self) -> Any:
+    async def __aenter__(self) -> AsyncNetwork:
         """Start the network and return a proxy whose methods and properties are awaited."""
         from pychain.testing.async_api import WorkerThread
 
         self._worker = WorkerThread()
-        return self._worker.wrap(await self._worker.run(self.__enter__))
+        try:
+            net: AsyncNetwork = self._worker.wrap(await self._worker.run(self.__enter__))
+        except BaseException:
+            await self.__aexit__()
+            raise
+        return net
 
-    async def __aexit__(self, *_: object) -> None:
+    async def __aexit__(self, *details: Any) -> None:
         assert self._worker is not None
-        await self._worker.run(self.__exit__)
-        self._worker.close()
+        try:
+            await self._worker.run(self.__exit__, *details)
+        finally:
+            self._worker.close()
+            self.__exit__()  # in case a cancellation has withdrawn the call above
 
 
 def network(
@@ -324,7 +360,8 @@ def network(
     return NetworkContext(
         lambda session: session.network(
             count, world=chosen, topology=topology, spec=spec, seed=seed, apps=apps, closed=closed, settings=settings
-        )
+        ),
+        is_for_test=True,
     )
 
 
@@ -339,7 +376,7 @@ def run_schedule(path: str | os.PathLike[str], *, world: World = "virtual", seed
     """
     from pychain.testing.schedule import read_schedule
 
-    return run(read_schedule(Path(path), world), world=world, seed=seed)
+    return run(read_schedule(Path(CURRENT_TEST.locate(path)), world), world=world, seed=seed)
 
 
 def run(

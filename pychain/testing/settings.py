@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -18,6 +18,7 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.daemon.settings import check_keyword_names, from_keywords, load_settings
 from pychain.system.files import make_directory
 from pychain.system.layout import CONFIG_FILE
+from pychain.testing.current_test import CURRENT_TEST
 
 if TYPE_CHECKING:
     from pychain.node.config import NodeConfig
@@ -68,24 +69,34 @@ def change_settings(old: Values, changes: Values, world: World) -> Values:
         if world == "virtual" and name not in SIMULATED:
             raise ValueError(f'simulated nodes have no {name}: use world="real", for example in @pytest.mark.pychain')
         if name == "plugins":
-            values[name] = [os.path.abspath(each) for each in value]
+            values[name] = [_locate_plugin(each) for each in value]
         elif name in _PATHS:
-            values[name] = os.path.abspath(os.path.expanduser(value))
+            values[name] = os.path.abspath(CURRENT_TEST.locate(os.path.expanduser(value)))
     return values
 
 
+def _locate_plugin(reference: str) -> str:
+    """Returns `FILE.py` or `FILE.py:NAME` with the file's absolute path."""
+    path, colon, name = reference.rpartition(":")
+    if not path.lower().endswith(".py"):
+        path, colon, name = reference, "", ""
+    return os.path.abspath(CURRENT_TEST.locate(os.path.expanduser(path))) + colon + name
+
+
 @_as_value_error()
-def load_plugins(spec: ChainSpec, settings: Values) -> NodeConfig:
-    """Returns a configuration that has only the rules and subprotocols of a node with these settings."""
+def load_plugins(spec: ChainSpec, settings: Values, *, tries_start: bool = True) -> NodeConfig:
+    """Returns a configuration that has only the rules and subprotocols of a node with these settings.
+
+    tries_start: also start a node, because only that shows whether the `__init__` of a subprotocol fails.
+    """
     from pychain.daemon.plugins import load_node_plugins  # imported late, because most tests have no settings
     from pychain.node.config import NodeConfig
 
     plugins = load_node_plugins(settings.get("plugins", ()))
     config = NodeConfig(Rulebook(spec, plugins.rules), subprotocols=plugins.subprotocols)
-    if config.subprotocols:
+    if config.subprotocols and tries_start:
         from pychain.sim.world import World as Simulation
 
-        # Only a start shows whether the `__init__` of a subprotocol fails.
         Simulation(config.rulebook, seed=0).add("trial", config=config).start()
     return config
 
@@ -106,13 +117,15 @@ class NodeDirectories(NamedTuple):
     def check(self, settings: Values) -> None:
         """Raises ValueError if the settings conflict with each other or with the network."""
         from pychain.daemon.closed_start import check_start
+        from pychain.system.plugins.neighbours import Copy
 
-        with TemporaryDirectory() as datadir:  # its files decide whether the checks of a closed network apply
+        # The directory's files decide whether the checks of a closed network apply.
+        with TemporaryDirectory() as datadir, closing(Copy()) as copy, copy.active():
             self.create(Path(datadir), 0, settings)
             resolved = load_settings({"network": self.network, "datadir": datadir, "apps": [*self.apps]}, environ={})
             if self.admin is not None:
                 check_start(resolved)
-        load_plugins(resolved.spec, settings)
+            load_plugins(resolved.spec, settings)
 
     def create(self, datadir: Path, index: int, settings: Values) -> None:
         """Write the files that node `index` needs for its first start."""

@@ -8,7 +8,7 @@ import os
 import secrets
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from functools import partial
 from itertools import combinations, permutations
@@ -28,6 +28,7 @@ from pychain.devnet.topology import Links
 from pychain.ledger.mempool import network_limits
 from pychain.node.config import NodeConfig
 from pychain.node.events import Event as NodeEvent
+from pychain.node.events import Notice
 from pychain.node.requests import AddPeer, RemovePeer, SetNetworking
 from pychain.p2p.connections.states import PeerState
 from pychain.p2p.endpoint import LinkEndpoint
@@ -38,7 +39,9 @@ from pychain.sim.host import Host, reconfigure
 from pychain.sim.network import LinkModel
 from pychain.sim.participants import Participant
 from pychain.sim.world import World, reset_between
+from pychain.system.plugins.neighbours import Copy
 from pychain.testing.errors import RpcError, UnansweredError
+from pychain.testing.failures import HOOK_FAILED, format_hook_failure
 from pychain.testing.loop import LoopThread
 from pychain.testing.runtime import CALL_TIMEOUT_S, LogLine, Runtime, Tip
 from pychain.testing.settings import Values, load_plugins
@@ -113,6 +116,10 @@ class VirtualNetwork(Runtime):
         self._admin: Administrator | None = None
         self._apps: Sequence[str] = ()
         self._logs = {host.name: VirtualLog(simulation.heap) for host in self._hosts}
+        self._settings: dict[str, Values] = {}
+        self._copies: list[Copy] = []
+        """The modules of the plug-ins. Each start of a node gets its own, as a process would."""
+        self._failures: list[tuple[int, str]] = []
         self.password = secrets.token_hex(PASSWORD_BYTES)
         """The API password for programs that use the nodes over real connections."""
         self._lock = WorldLock()
@@ -146,13 +153,14 @@ class VirtualNetwork(Runtime):
         admin: the administrator that makes the nodes members of a closed network, or None for an open network.
         settings: the settings of all nodes.
         """
-        plugins = load_plugins(spec, settings) if settings else NodeConfig(Rulebook(spec))
-        simulation = World(plugins.rulebook, seed, LinkModel(latency_ns=LATENCY_NS))
+        simulation = World(
+            _check_plugins(spec, settings) if settings else Rulebook(spec), seed, LinkModel(latency_ns=LATENCY_NS)
+        )
         network = cls(simulation)
         network.links, network._admin, network._apps = set(links), admin, apps
         for index in range(count):
             dialled = [one for one, other in links if other == index]
-            network._add_host(plugins, settings or {}, dialled, (participants or {}).get(index))
+            network._add_host(settings or {}, dialled, (participants or {}).get(index))
         degrees = [sum(index in link for link in links) for index in range(count)]
         simulation.start()
         simulation.run_until(lambda: all(map(_is_connected, network._hosts, degrees)), CONNECT_S)
@@ -160,12 +168,12 @@ class VirtualNetwork(Runtime):
 
     # --- nodes and links
 
-    def _add_host(
-        self, plugins: NodeConfig, settings: Values, dialled: Iterable[int] = (), participant: Participant | None = None
-    ) -> Host:
-        """Add a host that dials the nodes `dialled`, without starting it. `plugins` is from `load_plugins`."""
+    def _add_host(self, settings: Values, dialled: Iterable[int] = (), participant: Participant | None = None) -> Host:
+        """Add a host that dials the nodes `dialled`, without starting it."""
         index, is_driven = self.count, participant is not None
-        config = NodeConfig(plugins.rulebook, runs_apps=bool(self._apps), mine_interval_s=0 if is_driven else None)
+        config = NodeConfig(
+            self.simulation.rulebook, runs_apps=bool(self._apps), mine_interval_s=0 if is_driven else None
+        )
         host = self.simulation.add(
             _name(index),
             hash_rate=HASH_RATE if self.spec.dev and not is_driven else 0,
@@ -177,7 +185,8 @@ class VirtualNetwork(Runtime):
         self._hosts.append(host)
         self._logs[host.name] = VirtualLog(self.simulation.heap)
         self.count += 1
-        self._apply_settings(host, plugins, settings)
+        self._apply_settings(host, settings)
+        self._load_plugins(host)
         if self._apps:
             _install_apps(host, self._apps)
         return host
@@ -186,12 +195,20 @@ class VirtualNetwork(Runtime):
         """Set the nodes that a host dials from its next start."""
         reconfigure(host, connect=tuple([LinkEndpoint(self.simulation.address_of(_name(each))) for each in dialled]))
 
-    def _apply_settings(self, host: Host, plugins: NodeConfig, settings: Values) -> None:
+    def _load_plugins(self, host: Host) -> None:
+        """Execute a host's plug-in files anew for its next start."""
+        if settings := self._settings.get(host.name):
+            self._copies.append(Copy())
+            with self._copies[-1].active():
+                plugins = load_plugins(self.spec, settings, tries_start=False)
+            reconfigure(host, rulebook=plugins.rulebook, subprotocols=plugins.subprotocols)
+
+    def _apply_settings(self, host: Host, settings: Values) -> None:
+        self._settings[host.name] = settings
         usual = network_limits(self.spec, runs_apps=bool(self._apps))
         reconfigure(
             host,
-            rulebook=plugins.rulebook,
-            subprotocols=plugins.subprotocols,
+            subprotocols=(),
             ping_interval_s=settings.get("ping_interval_s", PING_S),
             mempool=structs.replace(
                 usual,
@@ -203,10 +220,12 @@ class VirtualNetwork(Runtime):
         self._logs[host.name].level = logging.getLevelNamesMapping()[settings.get("log_level", "info").upper()]
 
     def add_node(self, settings: Values) -> None:
-        self._lock.run(lambda: self._add_host(load_plugins(self.spec, settings), settings).start())
+        _check_plugins(self.spec, settings)
+        self._lock.run(lambda: self._add_host(settings).start())
 
     def configure(self, node: int, settings: Values) -> None:
-        self._lock.run(lambda: self._apply_settings(self._hosts[node], load_plugins(self.spec, settings), settings))
+        _check_plugins(self.spec, settings)
+        self._lock.run(lambda: self._apply_settings(self._hosts[node], settings))
 
     def set_link(self, pair: tuple[int, int], is_wanted: bool) -> None:
         self._lock.run(lambda: self._set_link(pair, is_wanted))
@@ -324,6 +343,10 @@ class VirtualNetwork(Runtime):
     def read_log(self, node: int, position: int) -> list[LogLine]:
         return self._lock.run(lambda: self._logs[self._hosts[node].name].read(position))
 
+    def pop_failures(self) -> list[tuple[int, str]]:
+        failures, self._failures = self._failures, []
+        return failures
+
     def is_awake(self, node: int) -> bool:
         host = self._hosts[node]
         return host.is_running and not host.is_paused
@@ -411,6 +434,7 @@ class VirtualNetwork(Runtime):
 
     def _start_again(self, host: Host) -> None:
         """Start a host, after resuming it and stopping it cleanly if it is still running."""
+        self._load_plugins(host)
         if host.is_running:
             host.resume()
             host.stop()
@@ -425,7 +449,9 @@ class VirtualNetwork(Runtime):
         self._lock.run(self._hosts[node].resume)
 
     def close(self) -> None:
-        """Stop the nodes' HTTP servers, if any were started."""
+        """Stop the nodes' HTTP servers, if any were started, and unload their plug-ins."""
+        for copy in self._copies:
+            copy.close()
         if self._loop is not None and self._loop.owner_pid == os.getpid():
             for site in self._sites.values():
                 self._loop.run(site.close())
@@ -441,9 +467,17 @@ class VirtualNetwork(Runtime):
         """Log an event that a node published."""
         if (log := self._logs.get(host.name)) is not None:
             log.on_event(event)
+            if type(event) is Notice and event.level == "error" and event.text.startswith(HOOK_FAILED):
+                self._failures.append((self._hosts.index(host), format_hook_failure(event.text)))
 
     def found(self, host: Host, block: object) -> None:
         """Ignore a mined block. The watcher interface requires this method."""
+
+
+def _check_plugins(spec: ChainSpec, settings: Values) -> Rulebook:
+    """Returns the rules of a node with these settings. Raises ValueError if one of its plug-ins is broken."""
+    with closing(Copy()) as copy, copy.active():
+        return load_plugins(spec, settings).rulebook
 
 
 def _install_apps(host: Host, paths: Sequence[str]) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from hashlib import sha256
+from numbers import Integral
 from typing import Any, Protocol, overload
 
 from pychain.base.units import COIN
@@ -11,6 +12,7 @@ from pychain.chain.address import decode_address, encode_address
 from pychain.chain.condition import Condition
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import Transfer
+from pychain.client.arguments import address_of, check_type
 from pychain.wallet.document import Draft, Spend
 from pychain.wallet.keys import DEV_KEY_COUNT, PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
@@ -140,7 +142,10 @@ class Wallet:
     def _payment(self, to: Wallet | str, amount: int, fee: int, memo: str | bytes) -> Payment:
         if not isinstance(amount, int):
             raise TypeError(f"amount {amount!r} must be an integer in base units ({COIN:,} per coin)")
-        recipient = decode_address(self._node.spec.hrp, to if isinstance(to, str) else to.address)
+        check_type("fee", fee, Integral, "an integer in base units")
+        check_type("memo", memo, (str, bytes, bytearray, memoryview), "text or bytes")
+        hrp = self._node.spec.hrp
+        recipient = decode_address(hrp, recipient_address(to, hrp))
         return Payment(recipient, amount, fee, memo.encode() if isinstance(memo, str) else memo)
 
     def __repr__(self) -> str:
@@ -192,6 +197,12 @@ class SharedWallet(Wallet):
         for signer in self._signers or able[: way.needed]:
             draft = signer.signed(draft)
         return draft.transfer(self._node.spec.genesis_hash)
+
+
+def recipient_address(to: object, hrp: str) -> str:
+    """Returns the address that the argument `to` stands for. Raises TypeError if it is no address, key or wallet."""
+    address = getattr(to, "address", None)
+    return address if isinstance(address, str) else address_of("to", to, hrp)
 
 
 def _key_of(name: int | str) -> PrivateKey:

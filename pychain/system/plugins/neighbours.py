@@ -40,7 +40,7 @@ class Copy:
         finally:
             _copy.reset(token)
 
-    def discard(self) -> None:
+    def close(self) -> None:
         """Remove the modules of this copy from `sys.modules`."""
         for name in [name for name in [*sys.modules] if name.startswith(_PREFIX + self._mark)]:
             del sys.modules[name]

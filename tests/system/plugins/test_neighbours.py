@@ -65,7 +65,7 @@ def test_copies_share_no_variables_even_if_the_folder_is_in_the_path(
     assert (other.OWN, other.SHARED) == ([], [])
 
     for copy in copies:
-        copy.discard()
+        copy.close()
     assert {*sys.modules} == before
 
 

@@ -1,0 +1,29 @@
+"""What the kit knows of the test that pytest is running. The plugin imports this for every test, so it stays small."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from pychain.testing.networks import Network
+
+
+class CurrentTest:
+    """The state that the plugin shares with `pychain.testing.network`, which gets no fixture."""
+
+    def __init__(self) -> None:
+        self.folder: str | None = None
+        """The folder of the test's file, or None outside pytest."""
+        self.open_networks: list[Network] = []
+        """The networks of `pychain.testing.network` whose blocks have not ended."""
+        self.last_states: list[str] = []
+        """The descriptions of the networks whose blocks this test has left with an exception."""
+
+    def locate(self, path: str | os.PathLike[str]) -> str:
+        """Returns `path`, or the same path beside the test's file if it exists only there."""
+        beside = os.path.join(self.folder or "", path)
+        return beside if os.path.exists(beside) and not os.path.exists(path) else os.fspath(path)
+
+
+CURRENT_TEST = CurrentTest()

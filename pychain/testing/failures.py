@@ -1,0 +1,51 @@
+"""Finds the exceptions that nodes have logged, so that the kit can report them as warnings."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from traceback import FrameSummary, StackSummary
+
+from pychain.system.layout import CONFIG_FILE, LOG_FILE
+
+HOOK_FAILED = "exception in subprotocol "
+"""The start of the line that `p2p/subprotocol_manager.py` logs for an exception in a hook or a timer."""
+_CALL = re.compile(r", in (\S+) at (.+?):(\d+)(?=, in |: )")
+_ENTRY = re.compile(rf"^\S+ (?:error +({HOOK_FAILED}.*)|critical (.*(?:\n    .*)+))", re.MULTILINE)
+"""A hook's exception in a real node's log, or an exception that stopped the node, with its indented traceback."""
+
+
+def format_hook_failure(line: str) -> str:
+    """Returns a log line that begins with `HOOK_FAILED` in the form of a traceback."""
+    name = re.split("[,:]", line.removeprefix(HOOK_FAILED))[0]
+    position, frames = len(HOOK_FAILED + name), []
+    while call := _CALL.match(line, position):
+        frames.append(FrameSummary(call[2], int(call[3]), call[1]))
+        position = call.end()
+    error, calls = line[position:].removeprefix(": "), "".join(StackSummary.from_list(frames).format())
+    return f"subprotocol {name}: {error}\nTraceback (most recent call last):\n{calls}{error}"
+
+
+class FailureReader:
+    """Reads the exceptions in a real node's log file. Unlike its output, that file is written without a delay."""
+
+    def __init__(self, datadir: Path) -> None:
+        self._path = datadir / LOG_FILE
+        # A node with settings is new. Any other may have served earlier tests.
+        is_reused = self._path.exists() and not (datadir / CONFIG_FILE).exists()
+        self._position = self._path.stat().st_size if is_reused else 0
+
+    def read(self) -> list[str]:
+        """Returns the exceptions that were logged since the last call, each with its traceback."""
+        older, data = self._path.with_name(f"{LOG_FILE}.1"), b""
+        if not self._path.exists():
+            return []
+        if self._path.stat().st_size < self._position:  # the log was rotated
+            data, self._position = older.read_bytes()[self._position :] if older.exists() else b"", 0
+        with self._path.open("rb") as file:
+            file.seek(self._position)
+            new = file.read()
+        new = new[: new.rfind(b"\n") + 1]  # the node may still be writing the last line
+        self._position += len(new)
+        entries = _ENTRY.findall((data + new).decode("utf-8", "replace"))
+        return [format_hook_failure(hook) if hook else fatal.replace("\n    ", "\n") for hook, fatal in entries]

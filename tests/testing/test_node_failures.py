@@ -1,0 +1,158 @@
+"""Plug-ins in tests: each node has its own copy, and their exceptions and the nodes' states reach pytest's report."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pychain.testing import Network, network
+from pychain.testing.current_test import CURRENT_TEST
+from pychain.testing.failures import FailureReader
+from tests.testing.runtimes import in_virtual_and_wide_real, run_pytest
+
+MakeNetwork = Callable[..., Network]
+
+PLUGIN = """
+from pychain.node import Subprotocol
+import shelf
+
+NOTES = []
+
+class Notes(Subprotocol):
+    name = "notes"
+
+    def rpc_add(self):
+        NOTES.append(1)
+        shelf.BOOKS.append(1)
+        return len(NOTES), len(shelf.BOOKS)
+
+    def rpc_fail(self):
+        self.call_later(0, self.remind)
+
+    def remind(self):
+        shelf.check()
+"""
+SHELF = """
+BOOKS = []
+
+def check():
+    assert BOOKS, "the shelf is empty"
+"""
+TRACEBACK = (
+    r'notes\.py", line 19, in remind\n\s+shelf\.check\(\)\n.*shelf\.py", line 5, in check\n.*\n\s*AssertionError: the'
+)
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Path:
+    (tmp_path / "tests").mkdir()
+    (tmp_path / "tests" / "notes.py").write_text(PLUGIN)
+    (tmp_path / "tests" / "shelf.py").write_text(SHELF)
+    return tmp_path / "tests"
+
+
+@in_virtual_and_wide_real
+@pytest.mark.usefixtures("_world")
+def test_each_start_of_a_node_has_its_own_variables(pychain_network: MakeNetwork, folder: Path) -> None:
+    CURRENT_TEST.folder = str(folder)
+    net = pychain_network(2, settings={"plugins": ["notes.py:Notes"]})
+    assert [node.call("notes.add") for node in (*net, net.add_node(), net[0])] == [[1, 1], [1, 1], [1, 1], [2, 2]]
+
+    net[0].restart()
+    assert net[0].call("notes.add") == [1, 1]
+
+    net.close()
+    assert not [name for name, module in [*sys.modules.items()] if str(folder) in str(vars(module).get("__file__"))]
+
+
+@pytest.mark.parametrize("world", ["virtual", pytest.param("real", marks=pytest.mark.wide)])
+def test_exception_in_a_timer_is_a_warning_even_if_the_node_is_killed(world: Any, folder: Path) -> None:
+    def run() -> None:
+        with network(2, world=world, settings={"plugins": [folder / "notes.py"], "log_level": "error"}) as net:
+            net[1].call("notes.fail")
+            net[1].wait_log("the shelf is empty")
+            net[1].kill()
+
+    with pytest.warns(RuntimeWarning, match=rf"(?s)^exception in node 1: subprotocol notes: .*{TRACEBACK}") as caught:
+        run()
+    assert len(caught) == 1
+
+
+def test_reader_finds_each_fatal_exception_once_across_a_rotation(tmp_path: Path) -> None:
+    log, reader = tmp_path / "node.log", FailureReader(tmp_path)
+    log.write_text("12:00 info    a peer says: critical trouble\n" * 3)
+    assert reader.read() == []
+
+    with log.open("a") as file:
+        file.write("12:01 critical the node stops\n    Traceback\n    KeyError: 7\n")
+    log.rename(tmp_path / "node.log.1")
+    log.write_text("12:02 info    stopped\n")
+    assert (reader.read(), reader.read()) == (["the node stops\nTraceback\nKeyError: 7"], [])
+
+
+PROJECT = """
+import asyncio, pytest
+from pychain.testing import network
+
+@pytest.fixture(scope="module")
+def shared(pychain_shared_network):
+    with pychain_shared_network(1, settings={"plugins": ["notes.py"]}) as net:
+        yield net
+
+def test_hook(shared):
+    shared[0].mine()
+    shared[0].call("notes.fail")
+    shared[0].wait_log("warning subprotocol notes")
+
+def test_shared(shared):
+    assert not shared[0].wallet(0).send(shared[0].wallet(1), 500)
+
+def test_async():
+    async def run():
+        async with network(1) as net:
+            assert not await net[0].wallet(0).send(net[0].wallet(1), 700)
+    asyncio.run(run())
+"""
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("world", ["virtual", "real"])
+def test_report_has_the_exception_the_mempool_and_only_lines_of_its_test(world: str, folder: Path) -> None:
+    (folder / "test_it.py").write_text(PROJECT)
+    output = run_pytest(folder.parent, "-rfE", "-Werror", f"--pychain-world={world}", "--tb=short").stdout
+    _, hook, shared, own = re.split(r"__ test_\w+ __", output)
+
+    assert "3 failed in" in output
+    assert re.search(TRACEBACK, hook.replace("\nE ", "\n"))
+    assert "new tip at height 1" not in shared
+    for report in (shared, own):
+        assert re.search(r"node 0: height \d, .*\n    mempool: [0-9a-f]{64}\n", report)
+        assert "listening" not in report
+
+
+@pytest.mark.parametrize(
+    ("mistake", "message"),
+    [
+        ("net.partition(0, [1, 2])", r"`group` must be a list such as \[0\] or \[1, 2\], not a single int"),
+        ("net.partition(['0'])", "`node` must be a node or its index, not str"),
+        ("net.wait_converged([0, 1])", r"name nodes with `nodes=\[0, 1\]`"),
+        ("net.wait_converged(nodes=net[0])", "`nodes` must be a list"),
+        ("net.lag('200ms')", "`ms` must be a number"),
+        ("net.lag(200, between=1)", "`between` must be a list"),
+        ("net.reorg(1, drop='ab')", "`drop` must be a list"),
+        ("net.sleep('1')", "`seconds` must be a number"),
+        ("net.revert(1)", "`snapshot` must be a result of snapshot"),
+        ("net[0].mine(net[0].wallet(1))", "`blocks` must be a number"),
+        ("net[0].mine(txs='ab')", "`txs` must be a list"),
+        ("net[0].wallet(0).send(net[0], 5)", "`to` must be an address, a key or a wallet, not Node"),
+        ("net[0].wallet(0).send(net[0].wallet(1), 5, memo={})", "`memo` must be text or bytes"),
+    ],
+)
+def test_argument_of_a_wrong_type_is_named(mistake: str, message: str) -> None:
+    with network(1, world="virtual") as net, pytest.raises(TypeError, match=message):
+        eval(mistake, {"net": net})
