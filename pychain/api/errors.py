@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Mapping
 from enum import IntEnum
 from types import MappingProxyType
 
 from pychain.base import errors
 from pychain.base.errors import PychainError
+from pychain.base.log import get_logger
 from pychain.node.requests import Answer, Refused
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 
 class Code(IntEnum):

@@ -10,7 +10,6 @@ by renaming, so a crash never leaves a part of a list.
 
 from __future__ import annotations
 
-import logging
 import os
 import shutil
 from collections.abc import Mapping
@@ -25,11 +24,12 @@ from pychain.apps.storage import Head
 from pychain.apps.version_lists import VersionList, read_versions, write_versions
 from pychain.base.errors import ConfigError, DecodeError, format_os_error
 from pychain.base.formats import decode_document, encode_document
+from pychain.base.log import get_logger
 from pychain.system.files import atomic_replace, make_directory, sync_directory
 from pychain.system.layout import APPS_DIRECTORY, PREVIOUS_APPS_DIRECTORY, SET_ASIDE_DIRECTORY
 from pychain.system.reading import expand_home, read_bytes
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 _ABOUT_FILE, _FORMAT = ".copy.json", "pychain-app-copy"
 _MAX_ABOUT_BYTES = 1_000_000

@@ -170,8 +170,9 @@ def back_up_spec(datadir: Path, new_text: str) -> None:
 
     Does nothing if the file is missing or has that text already.
     """
-    import logging  # imported late, because short commands load this module
-    import shutil
+    import shutil  # imported late, because short commands load this module
+
+    from pychain.base.log import get_logger
 
     file = datadir / SPEC_FILE
     if not file.is_file() or _has_spec(datadir, new_text):
@@ -181,7 +182,7 @@ def back_up_spec(datadir: Path, new_text: str) -> None:
     # Copy instead of renaming, so that a crash cannot leave the directory without a spec.
     with file.open("rb") as source, atomic_replace(backup) as target:
         shutil.copyfileobj(source, target)
-    logging.getLogger(__name__).warning("%s is replaced; its old content is kept in %s", file, backup)
+    get_logger(__name__).warning("%s is replaced; its old content is kept in %s", file, backup)
 
 
 def _has_spec(datadir: Path, text: str) -> bool:

@@ -2,22 +2,24 @@
 
 One private task starts, runs and stops the node. Callers only ask it to stop and wait for it, so a cancelled caller
 interrupts neither the start nor the stop. The task never cancels a caller, because notebooks and fixtures enter and
-leave a block in different tasks.
+leave a block in different tasks. Callers may be on any loop and thread, as long as the node's own loop runs.
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
+import shutil
 import tempfile
+import threading
+import time
 from collections.abc import Awaitable, Callable, Generator, Mapping
-from dataclasses import replace
-from functools import partial
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 from weakref import WeakSet
 
 from pychain.base.errors import ConfigError, PychainError
+from pychain.base.log import get_logger
 from pychain.client.client import Client
 from pychain.client.connection import Connection, Response
 from pychain.client.endpoint import Endpoint, endpoint_of
@@ -26,19 +28,23 @@ from pychain.daemon.closed import is_closed
 from pychain.daemon.daemon import Controls, running_daemon
 from pychain.daemon.datadir import DataDirectory, DirectoryInUseError
 from pychain.daemon.failures import describe_failure, require_core
-from pychain.daemon.settings import Settings, check_keyword_names, from_keywords, load_settings
-from pychain.daemon.stopping import CleanupStack, finish_despite_cancel
+from pychain.daemon.guest_task import POLL_S, GuestTask
+from pychain.daemon.keywords import check_names, name_keywords, to_settings
+from pychain.daemon.settings import Settings
+from pychain.daemon.stopping import INTERRUPTS, CleanupStack, describe_interrupt, finish_despite_cancel
 from pychain.daemon.web.server import check_web_files
-from pychain.system.layout import CONFIG_FILE, SPEC_FILE
-from pychain.system.networks import data_directory, is_spec_path, read_config
+from pychain.system.networks import is_spec_path
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
-_DEFAULTS = {"network": "dev", "listen": ["127.0.0.1"], "p2p_port": 0, "api_port": 0}
-_COMMAND_SETTINGS = ("live", "log_level", "log_format")
+PAUSE_S = 0.5
+"""How long a caller on another loop waits for the node's loop to run, which a new thread may be about to do."""
 _NOT_STARTED = "this node has not started; use `async with open_node() as node` or `node = await open_node()`"
-_tasks: set[asyncio.Task[None]] = set()
-"""The tasks of the open nodes, because the loop itself does not keep tasks alive."""
+_LOOP_PAUSED = (
+    "this node belongs to another event loop, which is not running; use the node on the loop that has opened it "
+    "(with pytest-asyncio, give the fixture and the test the same `loop_scope`), or run that loop in a thread"
+)
+_CANCELLED = "the node has stopped, because its event loop has cancelled it, as the end of `asyncio.run` does"
 
 
 class NodeError(PychainError):
@@ -48,15 +54,13 @@ class NodeError(PychainError):
 def open_node(**settings: Any) -> RunningNode:
     """Run a node in the current event loop: `async with open_node() as node`, or `node = await open_node()`.
 
-    settings: those of `pychain.toml`. They may be paths, and `plugins` may also list classes. They take precedence
-        over the file in `datadir`. The defaults are the network `dev`, loopback, free ports and a temporary directory.
+    settings: those of `pychain.toml`. They may be paths, an address may be a key or a wallet, and `plugins` may also
+        list classes. They take precedence over the file in `datadir`. The defaults are the network `dev`, loopback,
+        free ports and a temporary directory.
 
     Raises TypeError for an unknown setting. The start raises NodeError if it fails.
     """
-    check_keyword_names(settings)
-    for name in _COMMAND_SETTINGS:
-        if name in settings:
-            raise TypeError(f"'{name}' is only for `pychain node`; configure the logger 'pychain' instead")
+    check_names(settings)
     return RunningNode(settings)
 
 
@@ -70,14 +74,17 @@ class _Started(NamedTuple):
 
 
 class RunningNode:
-    """A node in this process, which `open_node` returns. Use it only on the event loop that has started it."""
+    """A node in this process, which `open_node` returns. Other event loops can use it while its own loop runs."""
 
     def __init__(self, keywords: Mapping[str, Any]) -> None:
         self._keywords = keywords
         self._controls = Controls(is_embedded=True)
-        self._task: asyncio.Task[None] | None = None
+        self._stack = CleanupStack()
+        """The cleanups that follow the daemon's own."""
+        self._task: GuestTask | None = None
         self._started: _Started | None = None
-        self._start_ended = asyncio.Event()
+        self._has_started: asyncio.Future[None]
+        self._is_closed = False
         self._error: NodeError | None = None
         self._has_raised = False
 
@@ -105,27 +112,33 @@ class RunningNode:
         return self.__aenter__().__await__()
 
     async def __aenter__(self) -> Self:
-        if self._controls.stop_wanted.is_set():
+        if self._is_closed or self._controls.stop_wanted.is_set() or (self._task is not None and self._task.is_over):
             raise NodeError("this node has been closed; call `open_node` again")
-        if self._task is None:
-            self._task = asyncio.create_task(self._run(), name="pychain node")
-            _tasks.add(self._task)
-            self._task.add_done_callback(_tasks.discard)
-            self._task.add_done_callback(lambda _: self._start_ended.set())
         try:
-            await self._start_ended.wait()
-        except asyncio.CancelledError:
-            await self._stop()
+            if self._task is None:
+                # An unstarted node may have come through a fork, and cleanups run only in the process that made them.
+                self._controls, self._stack = Controls(is_embedded=True), CleanupStack()
+                self._has_started = asyncio.get_running_loop().create_future()
+                self._task = GuestTask(self._run, self._controls, self._stack)
+            await self._wait(for_start=True)
+        except (asyncio.CancelledError, *INTERRUPTS):
+            with suppress(NodeError):
+                await self._stop()
             raise
         self._raise_error()
+        if self._started is None:
+            raise NodeError("this node was stopped while it was starting")
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if self._task is not None and self._task.is_inherited:  # the parent has its own copy of this block
+            return
         # A fault must not replace a cancellation or Ctrl-C. It is in the log in any case.
         if isinstance(error, Exception | None):
             await self.close()
         else:
-            await self._stop()
+            with suppress(NodeError):
+                await self._stop()
 
     async def close(self) -> None:
         """Stop the node cleanly, and wait for that even if this task is cancelled. It may be called again.
@@ -140,7 +153,7 @@ class RunningNode:
         """Wait until the node has stopped. Raises NodeError if a fault has stopped it."""
         if self._task is None:
             raise NodeError(_NOT_STARTED)
-        await asyncio.wait([self._task])
+        await self._wait()
         self._raise_error()
 
     def _require_started(self) -> _Started:
@@ -154,29 +167,60 @@ class RunningNode:
             raise self._error
 
     async def _stop(self) -> None:
-        self._controls.stop_wanted.set()
-        if self._task is not None and not self._task.done():
-            await finish_despite_cancel(partial(asyncio.wait, [self._task]))
+        self._is_closed = True
+        if self._task is not None and not self._task.is_over:
+            if not self._task.is_inherited:
+                self._task.request_stop()
+            await finish_despite_cancel(self._wait)
+
+    async def _wait(self, *, for_start: bool = False) -> None:
+        """Wait on any loop until the node is over, or `for_start` until it has started. Never waits without need."""
+        task = self._task
+        assert task is not None
+        if task.is_inherited:
+            raise NodeError("this node belongs to the parent process; a forked child can only use its `client`")
+        is_own_loop = task.get_loop() is asyncio.get_running_loop()
+        while not task.is_over and not (for_start and self._started is not None):
+            if not is_own_loop:
+                await asyncio.sleep(POLL_S)
+                await _require_running_loop(task)
+            elif task.done():
+                task.finish()
+            else:
+                ends = [task, self._has_started] if for_start else [task]
+                await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
 
     async def _run(self) -> None:
         """The private task. It keeps its failure for the callers."""
         try:
-            async with CleanupStack() as stack:
-                await self._serve(stack)
+            async with self._stack:
+                await self._serve()
+        except asyncio.CancelledError:
+            if self._started is not None and not self._is_closed:
+                self._started.client.stop_text = _CANCELLED
+            raise
+        except INTERRUPTS as interrupt:
+            self._error = NodeError(describe_interrupt(interrupt))
+            raise
         except Exception as error:
             text = describe_failure(error)
-            self._error = NodeError(_one_line(text or f"internal error: {error!r}"))
+            self._error = NodeError(name_keywords(text or f"internal error: {error!r}"))
             self._error.__cause__ = None if text else error
             if self._started is not None:  # the program may not look at the node for a long time
                 _log.error("%s: %s", self.p2p or self.api, self._error)
 
-    async def _serve(self, stack: CleanupStack) -> None:
-        """Run the node until it must stop. `stack` gets the cleanups that follow the daemon's own."""
-        keywords = dict(self._keywords)
+    async def _serve(self) -> None:
+        """Run the node until it must stop."""
+        keywords, stack, task = dict(self._keywords), self._stack, asyncio.current_task()
+        assert isinstance(task, GuestTask)
+        if task.is_inherited:  # the fork came before the task's first step
+            return
         is_temporary = keywords.get("datadir") is None
         if is_temporary:
-            keywords["datadir"] = stack.enter_context(tempfile.TemporaryDirectory(prefix="pychain-node-"))
-        settings = _load_settings(keywords)
+            # A `TemporaryDirectory` would also be deleted when a forked child exits.
+            keywords["datadir"] = tempfile.mkdtemp(prefix="pychain-node-")
+            stack.callback(shutil.rmtree, keywords["datadir"], ignore_errors=True)
+        settings = to_settings(keywords)
         if is_temporary:
             _refuse_closed_network(settings)
         require_core(settings)
@@ -186,24 +230,23 @@ class RunningNode:
         except DirectoryInUseError as error:
             raise NodeError(f"{error}, or with `await node.close()` if this program has opened it") from None
         stack.callback(directory.close)
+        stack.push_async_callback(self._controls.cleanups.aclose)  # an interrupt can skip the exit of the next block
         async with running_daemon(settings, directory, self._controls) as daemon:
-            client = _OwnClient(endpoint_of(directory.path), daemon.ended)
+            client = _OwnClient(endpoint_of(directory.path), daemon.ended, task)
             stack.push_async_callback(client.close_all)
             ready = daemon.ready_info()
             self._started = _Started(client, ready.p2p, ready.api.rstrip("/"), directory.path)
-            self._start_ended.set()
+            self._has_started.set_result(None)
             await daemon.wait_for_stop()
 
 
-def _load_settings(keywords: Mapping[str, object]) -> Settings:
-    """Combine the keywords, the directory's `pychain.toml` and the defaults. Raises ConfigError for a bad value."""
-    given, classes = from_keywords(keywords)
-    datadir = data_directory(given["datadir"], "")
-    written = set(read_config(datadir / CONFIG_FILE, required=False))
-    if (datadir / SPEC_FILE).is_file():
-        written.add("network")
-    defaults = {name: value for name, value in _DEFAULTS.items() if name not in written}
-    return replace(load_settings(defaults | given, environ={}), plugin_classes=classes)
+async def _require_running_loop(task: GuestTask) -> None:
+    """Raises NodeError if the node is open, but cannot work because its loop stands still."""
+    loop, end_s = task.get_loop(), time.monotonic() + PAUSE_S
+    while not (loop.is_running() or task.is_over or task.is_inherited):
+        if time.monotonic() > end_s:
+            raise NodeError(_LOOP_PAUSED)
+        await asyncio.sleep(POLL_S)
 
 
 def _refuse_closed_network(settings: Settings) -> None:
@@ -213,34 +256,43 @@ def _refuse_closed_network(settings: Settings) -> None:
         raise ConfigError(f"'{name}' is a closed network, so it needs a member's keys; add datadir='{file.parent}'")
 
 
-def _one_line(text: str) -> str:
-    return " ".join(line.strip() for line in text.splitlines())
-
-
 class _OwnClient(Client):
     """A client that raises NodeError instead of waiting for a restart, because its node never restarts."""
 
-    def __init__(self, endpoint: Endpoint, ended: asyncio.Future[str | None]) -> None:
+    def __init__(self, endpoint: Endpoint, ended: asyncio.Future[str | None], task: GuestTask) -> None:
         super().__init__(endpoint)
-        self._ended = ended
+        self._ended, self._task = ended, task
+        self.stop_text = "the node has stopped"
         self._connections: WeakSet[Connection] = WeakSet()
+        self._connections_lock = threading.Lock()
 
     async def close_all(self) -> None:
         """Close every connection, also that of an event stream which the program has stopped reading."""
-        await asyncio.gather(*[each.close() for each in self._connections], return_exceptions=True)
+        with self._connections_lock:
+            connections = list(self._connections)
+        for connection in connections:
+            with suppress(TimeoutError):  # an interrupt has cut off the callback that would end the wait
+                async with asyncio.timeout(PAUSE_S):
+                    await connection.close()
 
     def _raise_if_ended(self) -> None:
         if self._ended.done():
-            raise NodeError(_one_line(self._ended.result() or "the node has stopped")) from None
+            raise NodeError(name_keywords(self._ended.result() or self.stop_text)) from None
+
+    async def _require_running(self) -> None:
+        await _require_running_loop(self._task)
+        self._raise_if_ended()
 
     async def _open_connection(self) -> Connection:
-        self._raise_if_ended()
+        await self._require_running()
         connection = await super()._open_connection()
-        self._connections.add(connection)
+        if not self._task.is_inherited:  # another thread may have held the lock at the fork
+            with self._connections_lock:
+                self._connections.add(connection)
         return connection
 
     async def _request(self, ask: Callable[[Connection], Awaitable[Response]], timeout_s: float | None) -> Response:
-        self._raise_if_ended()
+        await self._require_running()
         try:
             response = await super()._request(ask, timeout_s)
         except UnreachableError:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import logging
+import os
+import signal
 from collections import deque
 from collections.abc import Collection
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
 from pychain.api.backend import Backend
+from pychain.base.log import get_logger
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import Transaction, Transfer
@@ -34,7 +37,7 @@ RETRY_S = 1.0
 GRACE_S = 2.0
 """Seconds that `end_commands` gives a command to finish by itself."""
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 
 class _Command(NamedTuple):
@@ -102,6 +105,14 @@ class Notifier:
     async def end_commands(self) -> None:
         """Wait for the running commands, and stop those that take longer than `GRACE_S`. Call `close` first."""
         await asyncio.gather(*[_end_process(process, command) for process, command in self._processes.items()])
+
+    def kill_commands(self) -> None:
+        """Kill the commands that `end_commands` could not wait for, because the event loop has ended."""
+        for process in self._processes:
+            if process.poll() is None:
+                with suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)
+                process.wait()
 
     def _on_event(self, event: Event) -> None:
         """Queue the commands that a new tip or an accepted transfer calls for."""

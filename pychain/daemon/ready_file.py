@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 from contextlib import suppress
 
 from pychain import __version__
+from pychain.base.log import get_logger
 from pychain.chain.hashes import hash_hex
 from pychain.daemon.datadir import DataDirectory, Ready
 from pychain.daemon.net.addresses import dialable_addresses, wildcard_to_loopback
@@ -17,7 +17,7 @@ from pychain.daemon.web.api_ports import ApiPorts
 from pychain.libp2p.keys import PeerId
 from pychain.p2p.endpoint import Endpoint
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 ADDRESS_CHECK_S = 2.0
 """How often a node that serves its API to other machines checks whether its URL for them has changed."""

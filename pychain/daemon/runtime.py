@@ -6,7 +6,6 @@ The engine executes the effects for the store and the verifiers, and passes the 
 from __future__ import annotations
 
 import asyncio
-import logging
 import time
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
@@ -14,6 +13,7 @@ from contextlib import AsyncExitStack
 from pychain.api.hub import EventHub
 from pychain.api.meters import Meters
 from pychain.base.errors import format_os_error
+from pychain.base.log import get_logger
 from pychain.chain.block import Block
 from pychain.daemon.backend import DaemonBackend, DaemonProcess, LoopSignal, prune_height_getter
 from pychain.daemon.engine.engine import Engine, disk_limits
@@ -44,7 +44,7 @@ from pychain.p2p.netaddress import NetAddress
 from pychain.system.layout import BLOCKS_DIRECTORY
 from pychain.system.proxy import ProxyClient
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 MAX_ACCEPTED = MAX_INBOUND + MAX_HALF_OPEN
 """The most inbound connections: the peer slots, plus connections that are still in their handshake."""

@@ -11,7 +11,6 @@ At a load below 1, a thread rests after each slice, in proportion to the CPU tim
 
 from __future__ import annotations
 
-import logging
 import threading
 import time
 from collections import deque
@@ -19,11 +18,12 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from pychain import native
+from pychain.base.log import get_logger
 from pychain.base.time import NS
 from pychain.native.mining import search_slice
 from pychain.system.threads import set_os_thread_name
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 NONCES = 2**32
 SLICE_NS = NS // 4

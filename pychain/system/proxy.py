@@ -7,7 +7,6 @@ byte belongs to the protocol inside the tunnel.
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import re
 import socket
@@ -19,8 +18,9 @@ from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from pychain.base.errors import ConfigError
+from pychain.base.log import get_logger
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 PROXY_TIMEOUT_S: Final = 20.0
 """The timeout of a whole dial, as in Bitcoin Core. Tor may have to build a circuit first."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from typing import Literal
 
 from pychain.api.backend import Backend
@@ -10,11 +9,12 @@ from pychain.api.errors import raise_if_refused
 from pychain.api.runtime import Task
 from pychain.api.services.generate import search_block
 from pychain.base.errors import PychainError
+from pychain.base.log import get_logger
 from pychain.ledger.template import BlockTemplate
 from pychain.node.events import TransferAccepted
 from pychain.node.requests import GetTemplate, SubmitBlock
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 Mode = Literal["off", "transaction"] | float
 """"off", "transaction" for a block whenever a transfer arrives, or the seconds between blocks."""

@@ -7,7 +7,6 @@ memory beyond its connection's write buffer.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from typing import Protocol
 
@@ -15,10 +14,11 @@ from pychain.api.backend import Backend
 from pychain.api.events.ring import Ring
 from pychain.api.events.views import to_api_events
 from pychain.api.runtime import Task
+from pychain.base.log import get_logger
 from pychain.base.time import NS, seconds
 from pychain.node.events import Event, Published
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 MAX_LISTENERS = 8_192
 GATHER_S = 0.005

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import heapq
-import logging
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable
@@ -13,9 +12,10 @@ from typing import NamedTuple
 import msgspec
 
 from pychain.api.events.views import KINDS, EventView, Kind, ResetEvent
+from pychain.base.log import get_logger
 from pychain.base.rolling import drop_oldest
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 RESET = "reset"
 

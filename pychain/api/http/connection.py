@@ -12,7 +12,6 @@ that closes only its sending side (`nc -N`) still gets its responses.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Awaitable
 from http import HTTPStatus
@@ -26,9 +25,10 @@ from pychain.api.http.message import App, Outcome, Request, Response, Route, Str
 from pychain.api.http.render import CLOSE, KEEP_ALIVE, LAST_CHUNK, render, render_chunk, render_stream_head
 from pychain.api.http.routes import too_large
 from pychain.base.hosts import subscriber_network
+from pychain.base.log import get_logger
 from pychain.system.descriptors import hold
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 MAX_HEAD_BYTES = 64 * 1024
 """The limit for the request line and headers, which one read can overshoot. Real clients send less than 8 KiB."""

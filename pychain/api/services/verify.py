@@ -7,13 +7,13 @@ store. The in-memory changes are layered on the store's state, so the check has 
 
 from __future__ import annotations
 
-import logging
 from contextlib import suppress
 from typing import NamedTuple
 
 from pychain.api.backend import Backend
 from pychain.api.errors import Code, RpcError
 from pychain.base.errors import PychainError
+from pychain.base.log import get_logger
 from pychain.base.warnings import NodeWarning, WarningCode, warn_privately
 from pychain.chain.block import Block
 from pychain.chain.hashes import hash_hex
@@ -25,7 +25,7 @@ from pychain.ledger.overlay import AccountLayer
 from pychain.ledger.store import REINDEX_ADVICE
 from pychain.ledger.tree import Entry
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 MAX_LEVEL = 4
 MAX_ATTEMPTS = 10

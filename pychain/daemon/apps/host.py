@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import mmap
 import os
 import signal
@@ -26,6 +25,7 @@ from pychain.apps.executor import first_head
 from pychain.apps.jobs import Connect, Description, Failure, Found, Message, Moved, Read, Rewind, WorkerEndedError
 from pychain.apps.version_lists import VersionList
 from pychain.base.errors import ConfigError, format_os_error
+from pychain.base.log import get_logger
 from pychain.base.rate import Rate, TokenBucket
 from pychain.base.text import escape_controls
 from pychain.base.time import NS
@@ -50,7 +50,7 @@ from pychain.p2p.messages import printable
 from pychain.system.descriptors import hold
 from pychain.system.plugins.settings import FIXED_VARIABLES
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 STOP_S = 1.0
 """How long a child may take for its last commit, which usually needs a millisecond. It is then killed."""

@@ -5,7 +5,6 @@ The files are JSON documents with a format name and a version. Some hold secrets
 
 from __future__ import annotations
 
-import logging
 import os
 import pwd
 from collections.abc import Iterable, Mapping
@@ -18,6 +17,7 @@ from msgspec import Meta, Struct, structs
 
 from pychain.base.errors import ConfigError, DecodeError, PychainError, format_os_error
 from pychain.base.formats import NewerFormatError, decode_document, encode_document
+from pychain.base.log import get_logger
 from pychain.base.text import shell_path
 from pychain.chain.spec import parse_spec
 from pychain.daemon.closed import REPAIR_ADVICE
@@ -40,7 +40,7 @@ from pychain.system.files import atomic_replace
 from pychain.system.layout import INVITED_FILE, MANIFEST_FILE, MEMBER_FILE, NETWORK_KEY_FILE, SPEC_FILE
 from pychain.system.reading import NoFileError, read_bytes
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 MAX_FILE_BYTES: Final = 4_000_000
 """A larger file counts as damaged. The most manifests that a node holds need three quarters of this."""

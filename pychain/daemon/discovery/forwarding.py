@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, Protocol
 
+from pychain.base.log import get_logger
 from pychain.daemon.discovery.mapping import LIFETIME_S, Mapping, MappingError
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 RENEWAL_S: Final = 60.0
 """Seconds between renewals, whatever lifetime the router grants.

@@ -7,7 +7,6 @@ See https://github.com/libp2p/specs/blob/master/discovery/mdns.md.
 from __future__ import annotations
 
 import asyncio
-import logging
 import secrets
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -19,10 +18,11 @@ import ifaddr
 from zeroconf import ServiceStateChange, Zeroconf
 from zeroconf.asyncio import AsyncServiceBrowser, AsyncServiceInfo, AsyncZeroconf
 
+from pychain.base.log import get_logger
 from pychain.base.rate import Rate, TokenBucket
 from pychain.base.time import NS
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 SERVICE: Final = "_p2p._udp.local."
 ANSWER_MS: Final = 3000

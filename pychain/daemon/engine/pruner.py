@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 
+from pychain.base.log import get_logger
 from pychain.daemon.stopping import Pool, join_pools
 from pychain.ledger.store import WritableStore
 from pychain.system.threads import set_os_thread_name
@@ -17,7 +17,7 @@ A pruned node may be unable to follow a deeper reorganisation.
 EVERY_BLOCKS = 16
 """The number of blocks between two automatic prunes."""
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 
 class Pruner:

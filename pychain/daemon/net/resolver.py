@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import socket
 
+from pychain.base.log import get_logger
 from pychain.daemon.net.connection import describe_network_error
 from pychain.node.inputs import NameResolved
 from pychain.p2p.netaddress import AddressError, NetAddress
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 RESOLVE_TIMEOUT_S = 10.0
 """The timeout of a lookup. It allows two attempts with the resolver's usual five seconds."""

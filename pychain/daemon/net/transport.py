@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import errno
 import itertools
-import logging
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from pychain.api.http.server import close_servers
+from pychain.base.log import get_logger
 from pychain.base.time import NS
 from pychain.daemon.net.connection import GRACE_S, Connection, describe_network_error
 from pychain.daemon.net.dial import connect
@@ -21,7 +21,7 @@ from pychain.p2p.limits import DIAL_TIMEOUT_NS
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.proxy import ProxyClient
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 RECEIVE_BYTES = 256 * 1024
 """The size of the shared receive buffer.

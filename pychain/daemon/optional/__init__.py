@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterator
 
 from pychain.base.errors import ConfigError
+from pychain.base.log import get_logger
 from pychain.daemon.closed import is_closed
 from pychain.daemon.service import Service
 from pychain.daemon.settings import Settings
 from pychain.system.networks import is_spec_path
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 
 def services_of(settings: Settings) -> Iterator[type[Service]]:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
 from pychain.base.errors import ConfigError
+from pychain.base.log import get_logger
 from pychain.base.text import printable
 from pychain.daemon.discovery.service import ADDRESS_POLL_S
 from pychain.daemon.service import Service
@@ -20,7 +20,7 @@ from pychain.p2p.netaddress import AddressError, NetAddress
 if TYPE_CHECKING:
     from pychain.daemon.daemon import Daemon
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 
 class MdnsService(Service):

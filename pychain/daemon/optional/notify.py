@@ -20,5 +20,6 @@ class NotifyService(Service):
             daemon.runtime.backend, options.blocknotify, options.walletnotify, watched, options.notify_timeout_s
         )
         if daemon.controls.is_embedded:
+            self.stack.callback(notifier.kill_commands)
             self.stack.push_async_callback(notifier.end_commands)
         self.stack.callback(notifier.close)

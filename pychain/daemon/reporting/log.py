@@ -17,6 +17,7 @@ from io import TextIOWrapper
 from pathlib import Path
 from typing import Literal, TextIO, cast
 
+from pychain.base.log import get_logger
 from pychain.base.rate import Rate, TokenBucket
 from pychain.base.text import counted, printable
 from pychain.base.time import NS
@@ -35,7 +36,7 @@ LOG_FILES_KEPT = 3
 STATEMENT_RATE = Rate(tokens=1, period_ns=NS, burst=1_000)
 """How often one logging statement may write. Only a flood reaches this."""
 
-_log = logging.getLogger("pychain.node")
+_log = get_logger("pychain.node")
 
 
 class _Formatter(logging.Formatter):

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from pychain.base.log import get_logger
 from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.libp2p.keys import PeerId
 from pychain.node.events import PeerUp
 from pychain.p2p.connections.peer import Peer
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 SHARED_IDENTITY: Final = (
     "another node has the same peer id as this one, so their peers cannot tell them apart. One is a copy or a restored "

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 
+from pychain.base.log import get_logger
 from pychain.base.warnings import WarningBoard
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 CHECK_S = 2.0
 """How often the sources are polled. Some warnings begin without any event, as when a certificate expires."""

@@ -34,7 +34,6 @@ be consistent with each other, belong to the event loop's thread.
 
 from __future__ import annotations
 
-import logging
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -43,6 +42,7 @@ from itertools import chain
 from math import inf
 from pathlib import Path
 
+from pychain.base.log import get_logger
 from pychain.consensus.accounts import decode_accounts
 from pychain.consensus.state import Account, Reward
 from pychain.daemon.store import schema
@@ -68,7 +68,7 @@ from pychain.ledger.store import Batch, DamagedBlockError, DamagedStoreError, In
 from pychain.system.files import make_directory, sync_directory
 from pychain.system.layout import BLOCKS_DIRECTORY, LMDB_DATA_FILE, STATE_DIRECTORY
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 CACHE_BYTES = 256 << 20
 """The default memory budget. Half is for the memtable, and half for the account cache."""

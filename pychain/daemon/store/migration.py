@@ -10,7 +10,6 @@ hashes of the headers, and the end of the block files. It sets `UNCHECKED`, so t
 from __future__ import annotations
 
 import heapq
-import logging
 import shutil
 import time
 from collections.abc import Callable, Iterator
@@ -20,6 +19,7 @@ from operator import itemgetter
 
 from msgspec import structs
 
+from pychain.base.log import get_logger
 from pychain.chain.transaction import KEY_BYTES
 from pychain.consensus.accounts import ROW
 from pychain.daemon.store.block_files import START, BlockFiles, BodyLocation, Position
@@ -50,7 +50,7 @@ from pychain.system.files import make_directory, sync_directory
 from pychain.system.layout import CONVERSION_DIRECTORY, LMDB_DATA_FILE, LMDB_LOCK_FILE
 from pychain.system.owners import create_for_owner, give_to_owner
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 STEP_ROWS = 16_384
 """The small rows that one transaction copies. They usually become a few megabytes, and at most 84 MB."""

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import logging
 import socket
 from collections.abc import Awaitable, Callable, Collection, Coroutine
 from contextlib import suppress
@@ -15,6 +14,7 @@ from contextlib import suppress
 from pychain.api.backend import NodeEndedError
 from pychain.api.http.server import close_servers
 from pychain.api.hub import EventHub
+from pychain.base.log import get_logger
 from pychain.base.rate import TokenBucket
 from pychain.base.time import NS, Now
 from pychain.chain.block import Block
@@ -45,7 +45,7 @@ from pychain.node.requests import INCONCLUSIVE, Answer, GetTemplate, Request, Su
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.entropy import SystemEntropy
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 _EXTRANONCES = 1 << 8 * EXTRANONCE1_BYTES
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterator
 from importlib.util import find_spec
 from pathlib import Path
@@ -19,6 +18,7 @@ from pychain.api.http.message import App, Audience, Files, Route, RouteDef
 from pychain.api.http.router import Router
 from pychain.api.http.server import MAX_CONNECTIONS, HttpServer
 from pychain.api.route_table import EXPLORER, FILES, routes
+from pychain.base.log import get_logger
 from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.daemon.net.connection import Connection
 from pychain.daemon.settings import COOKIE_USER, Settings
@@ -28,7 +28,7 @@ from pychain.daemon.web_settings import CHOOSE_READS, WebSettings
 if TYPE_CHECKING:
     from pychain.api.web.login import Logins
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 CLIENT = Files(EXPLORER.package, "web", "/web/")
 """The JavaScript client."""

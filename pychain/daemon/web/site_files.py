@@ -8,7 +8,6 @@ at a time, so a client that does not read costs one piece of memory and no file 
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import stat
 from collections.abc import Iterator
@@ -20,9 +19,10 @@ from urllib.parse import unquote_to_bytes
 from pychain.api.http.assets import INDEX, SITE_POLICY, Asset, file_headers, is_served_type
 from pychain.api.http.message import Audience, Header, Outcome, Request, Response, RouteDef, Sink, text_response
 from pychain.base.errors import ConfigError
+from pychain.base.log import get_logger
 from pychain.base.rolling import drop_oldest
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 PREFIX = "/site/"
 MAX_FILE_BYTES = 16 * 1024 * 1024

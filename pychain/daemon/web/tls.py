@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import ssl
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -17,11 +16,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from pychain.base.errors import ConfigError, format_os_error
+from pychain.base.log import get_logger
 from pychain.base.warnings import NodeWarning, WarningCode, warn_privately
 from pychain.system.files import atomic_replace
 from pychain.system.layout import REPLACED_SUFFIX, TLS_CERTIFICATE_FILE, TLS_KEY_FILE
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 LIFETIME = timedelta(days=825)
 """The longest lifetime that Apple's systems accept."""

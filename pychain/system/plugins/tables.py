@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import logging
 import re
 import unicodedata
 from collections.abc import Iterable, Iterator, Sequence
@@ -14,12 +13,13 @@ from typing import Any, NamedTuple
 
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import decode_utf8, normalise_name
+from pychain.base.log import get_logger
 from pychain.base.registry import MAX_NAME, NAME_PATTERN, Origin, Plugin, Registry, Table, name_of
 from pychain.base.spreadsheets import SplitError, split_rows
 from pychain.system.plugins.files import Source, read_source
 from pychain.system.plugins.numbers import Numbers, clean_cell
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 TABLE_ENDING = ".csv"
 MAX_TABLE_BYTES = 64_000_000
