@@ -32,6 +32,8 @@ sys.path.insert(0, os.environ["PYTHONPATH"])  # before the working directory
 settings = json.loads(sys.argv[1])
 del settings["allow_slow"]  # 0.1 does not know this setting, and no release needs it on this network
 sys.argv[1] = json.dumps(settings)
+import pychain.daemon.daemon
+sys.modules["pychain.daemon.process"] = pychain.daemon.daemon  # these releases have `run` there
 """
 
 Start = Callable[..., DaemonProcess]
@@ -192,3 +194,41 @@ def test_release_0_6_stays_a_full_peer_of_nodes_with_a_subprotocol(start: Start)
         assert node.rpc("chat.history") == [node.p2p]
         (peer,) = node.rpc("getpeerinfo")
         assert "custom" not in peer["messagessent"]
+
+
+AUCTION = """
+from pychain.node import Fields, Subprotocol
+
+class Bid(Fields, frozen=True):
+    {first}: int
+    {second}: int
+
+class Auction(Subprotocol):
+    name, messages, got = "auction", [Bid], None
+
+    def on_connect(self, peer):
+        self.send(peer, Bid(7, 500))
+
+    def on_message(self, peer, bid):
+        self.got = bid
+
+    def rpc_got(self):
+        return self.got
+"""
+
+
+@pytest.mark.wide
+def test_release_0_7_stays_a_full_peer_with_other_fields_in_its_messages(start: Start, tmp_path: Path) -> None:
+    (tmp_path / "old.py").write_text(AUCTION.format(first="item", second="price"))
+    (tmp_path / "new.py").write_text(AUCTION.format(first="lot", second="price"))
+    old = start("old", "0.7", plugins=[str(tmp_path / "old.py")], connect_only=True)
+    new = start("new", plugins=[str(tmp_path / "new.py")], connect=[old.p2p], connect_only=True)
+
+    (mined,) = new.rpc("generatetoaddress", 1, encode_address(packaged_spec("dev").hrp, dev_key(1).public_key))
+
+    old.wait_until(lambda: old.rpc("getbestblockhash") == mined)
+    for node in (old, new):
+        node.wait_until(lambda node=node: node.rpc("auction.got") == [7, 500])  # type: ignore[misc]
+        (peer,) = node.rpc("getpeerinfo")
+        assert (peer["misbehaviour"], peer["messagessent"]["custom"]) == (0, 1)
+        assert "subprotocol" not in node.rpc("getblockchaininfo")["warnings"]
