@@ -31,8 +31,9 @@ from pychain.daemon.failures import describe_failure, require_core
 from pychain.daemon.guest_task import POLL_S, GuestTask
 from pychain.daemon.keywords import check_names, name_keywords, to_settings
 from pychain.daemon.settings import Settings
-from pychain.daemon.stopping import INTERRUPTS, CleanupStack, describe_interrupt, finish_despite_cancel
+from pychain.daemon.stopping import CleanupStack, describe_interrupt, finish_despite_cancel
 from pychain.daemon.web.server import check_web_files
+from pychain.system.interrupts import INTERRUPTS
 from pychain.system.networks import is_spec_path
 
 _log = get_logger(__name__)

@@ -16,10 +16,11 @@ from contextlib import AbstractContextManager, AsyncExitStack, suppress
 from functools import partial
 from typing import Any, Literal, NamedTuple, ParamSpec, TypeVar
 
+from pychain.system.interrupts import INTERRUPTS
+
 P = ParamSpec("P")
 T = TypeVar("T")
 
-INTERRUPTS = (KeyboardInterrupt, SystemExit)
 MAX_ATTEMPTS = 3
 """How often an interrupted cleanup is started. The limit is for a cleanup that raises the interrupt itself."""
 

@@ -39,7 +39,8 @@ def report_fault(subject: str) -> None:
     )
     _Faults.count += 1
     if _Faults.count.bit_count() == 1:  # a core that always fails must not flood the log
-        _log.warning("%s (fault %d)", _Faults.warning, _Faults.count)
+        with suppress(Exception):  # the logging may be another program's, and the node's warnings have the text too
+            _log.warning("%s (fault %d)", _Faults.warning, _Faults.count)
 
 
 class CoreFaults:

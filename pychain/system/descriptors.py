@@ -30,6 +30,10 @@ _held: dict[int, tuple[HasDescriptor, object]] = {}
 """The latest socket or lock with each descriptor, and its owner. It may have been closed since."""
 
 
+class _Process:
+    has_forked = False
+
+
 def hold(resource: HasDescriptor | None) -> None:
     """Keep a socket or lock from forked children. A transport without a socket has something else in its place."""
     if resource is not None and hasattr(resource, "fileno"):
@@ -38,7 +42,7 @@ def hold(resource: HasDescriptor | None) -> None:
 
 def release(resource: HasDescriptor | None) -> None:
     """Unlock a file or shut a socket down, for all processes that have it. The descriptor stays open."""
-    if resource is None or not _is_open(resource):
+    if resource is None or not hasattr(resource, "fileno") or not _is_open(resource):
         return
     with suppress(OSError):  # the connection has ended already, or macOS refuses this for a listener
         if isinstance(resource, io.FileIO):
@@ -46,6 +50,12 @@ def release(resource: HasDescriptor | None) -> None:
         else:
             with socket.socket(fileno=os.dup(resource.fileno())) as copy:  # uvloop's sockets have no `shutdown`
                 copy.shutdown(socket.SHUT_RDWR)
+
+
+def release_if_forked(resource: HasDescriptor | None) -> None:
+    """Release a connection that is about to be closed. A child may have it from before it was held."""
+    if _Process.has_forked:
+        release(resource)
 
 
 def release_all(owner: object) -> None:
@@ -69,4 +79,4 @@ def _drop_inherited() -> None:
                 os.dup2(dead.fileno(), descriptor, inheritable=False)
 
 
-os.register_at_fork(after_in_child=_drop_inherited)
+os.register_at_fork(before=lambda: setattr(_Process, "has_forked", True), after_in_child=_drop_inherited)

@@ -123,10 +123,10 @@ def atomic_replace(path: Path, *, private: bool = True, mode: int | None = None)
     try:
         sync_directory(path.parent)
     except OSError as error:
-        import logging  # imported late, to keep commands quick to start
+        from pychain.base.log import get_logger  # imported late, to keep commands quick to start
 
         text = f"{path} is written, but may not survive a power cut: {error.strerror}"
-        logging.getLogger(__name__).warning("%s", printable(text))
+        get_logger(__name__).warning("%s", printable(text))
 
 
 def write_whole(path: Path, data: bytes, *, private: bool = True, update: bool = False) -> None:

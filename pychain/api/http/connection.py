@@ -26,7 +26,8 @@ from pychain.api.http.render import CLOSE, KEEP_ALIVE, LAST_CHUNK, render, rende
 from pychain.api.http.routes import too_large
 from pychain.base.hosts import subscriber_network
 from pychain.base.log import get_logger
-from pychain.system.descriptors import hold
+from pychain.system.descriptors import HasDescriptor, hold, release_if_forked
+from pychain.system.interrupts import INTERRUPTS, pass_on_interrupt
 
 _log = get_logger(__name__)
 
@@ -38,7 +39,6 @@ WRITE_BUFFER_BYTES = 64 * 1024
 """The size of the write buffer above which a stream is paused."""
 JOINED_BYTES = 1024 * 1024
 """A larger body is written separately from its head, because copying it would block the event loop."""
-_INTERRUPTS = (KeyboardInterrupt, SystemExit)
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 
 
@@ -77,6 +77,7 @@ class Connection(asyncio.Protocol):
         # Ignore data after a request with `Connection: close`, and accept headers that end in a bare LF.
         self._parser.set_dangerous_leniencies(lenient_data_after_close=True, lenient_optional_cr_before_lf=True)
         self._transport: asyncio.Transport = cast(asyncio.Transport, None)
+        self._socket: HasDescriptor | None = None
         self._source = ""
         self._remote = ""
         self._local = ""
@@ -128,7 +129,8 @@ class Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start the request timeout for a new connection. Refuse the connection with 503 if no slot is free."""
         self._transport = cast(asyncio.Transport, transport)
-        hold(transport.get_extra_info("socket"))
+        self._socket = transport.get_extra_info("socket")
+        hold(self._socket)
         self.set_source(str((transport.get_extra_info("peername") or ("",))[0]))
         self._local = str((transport.get_extra_info("sockname") or ("",))[0])
         self._transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
@@ -170,7 +172,7 @@ class Connection(asyncio.Protocol):
                     return True
             except httptools.HttpParserError as error:
                 # The parser wraps whatever a callback has raised, but Ctrl-C must reach the program.
-                if isinstance(error, httptools.HttpParserCallbackError) and isinstance(error.__context__, _INTERRUPTS):
+                if isinstance(error, httptools.HttpParserCallbackError) and isinstance(error.__context__, INTERRUPTS):
                     self._transport.abort()
                     raise error.__context__ from None
                 return False
@@ -202,6 +204,8 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         """Release the connection's slot, cancel its long poll and close its stream."""
+        pass_on_interrupt(error)
+        release_if_forked(self._socket)
         self._owner.release_slot(self)
         self._closing = True
         self._queue.clear()
@@ -364,7 +368,7 @@ class Connection(asyncio.Protocol):
             if not self._transport.is_closing():
                 self._write_response(request, outcome)
                 self._serve_queue()
-        except _INTERRUPTS:  # the client would wait for a response that never comes
+        except INTERRUPTS:  # the client would wait for a response that never comes
             self._transport.abort()
             raise
 

@@ -48,6 +48,7 @@ from pychain.daemon.apps.link import (
 )
 from pychain.p2p.messages import printable
 from pychain.system.descriptors import hold
+from pychain.system.interrupts import pass_on_interrupt
 from pychain.system.plugins.settings import FIXED_VARIABLES
 
 _log = get_logger(__name__)
@@ -253,6 +254,7 @@ class _Child(asyncio.Protocol):
             asked[1].set_result(result)
 
     def connection_lost(self, error: Exception | None) -> None:
+        pass_on_interrupt(error)
         if self._is_killed:
             return
         # A child that has already ended keeps its own exit status.

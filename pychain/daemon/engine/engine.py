@@ -17,7 +17,6 @@ The node's state is only ever changed on the event loop's thread.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
@@ -27,6 +26,7 @@ from msgspec import Struct
 
 from pychain import native
 from pychain.api.meters import Meters
+from pychain.base.log import get_logger
 from pychain.base.units import format_coins
 from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.consensus.subsidy import supply_at
@@ -50,7 +50,7 @@ from pychain.p2p.manager import Runtime
 from pychain.system.entropy import SystemEntropy
 from pychain.system.layout import STORE_INDEX
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 MIN_ROLL_BYTES = 1 << 20
 """The smallest size limit of a block file.

@@ -23,6 +23,8 @@ from typing import Protocol, cast
 from pychain.node.inputs import BytesDrained, BytesReceived, Input, PeerClosed, PeerOpened
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
+from pychain.system.descriptors import HasDescriptor, hold, release_if_forked
+from pychain.system.interrupts import pass_on_interrupt
 from pychain.system.sockets import disable_delay, limit_unsent
 
 PIECE_BYTES = 128 * 1024
@@ -74,6 +76,7 @@ class Connection(asyncio.BufferedProtocol):
         self._dialled = dialled
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
+        self._socket: HasDescriptor | None = None
         self._outbox: deque[bytes | memoryview] = deque()
         self._in_transport = 0  # bytes given to the loop's transport and not yet reported as drained
         self._write_blocked = False  # asyncio holds bytes that the kernel has not accepted yet
@@ -120,6 +123,8 @@ class Connection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Ask the owner to admit the new socket, and report `PeerOpened`. Aborts the socket if it is refused."""
         tcp = cast(asyncio.Transport, transport)
+        self._socket = tcp.get_extra_info("socket")
+        hold(self._socket)
         endpoint = self._dialled or _remote_endpoint(tcp)
         peer = None if endpoint is None else self._owner.admit(self)
         if endpoint is None or peer is None:
@@ -170,6 +175,8 @@ class Connection(asyncio.BufferedProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Unregister the connection and report `PeerClosed`, if it had been admitted."""
+        pass_on_interrupt(exc)
+        release_if_forked(self._socket)
         if self._abort_timer is not None:
             self._abort_timer.cancel()
         if self.peer is None or self._transport is None:

@@ -31,6 +31,7 @@ from pychain.daemon.net.connection import Connection
 from pychain.libp2p.limits import OVERHEAD_RATE
 from pychain.node.config import AGENT
 from pychain.p2p.netaddress import UNKNOWN_HOST, NetAddress
+from pychain.system.interrupts import pass_on_interrupt
 
 MAX_MESSAGE_BYTES: Final = 512 * 1024
 """A frame is buffered whole, even before the peer has proved anything. Our own messages have at most 128 KiB."""
@@ -162,6 +163,8 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
             # This frees an unfinished frame, which a reference cycle would keep until a full garbage collection.
             self._frames.fail(CloseCode.ABNORMAL_CLOSURE)
             self._inner.connection_lost(self._error or exc)
+        if not self._is_open or self._error is not None:  # otherwise `inner` has done this
+            pass_on_interrupt(exc)
 
     # --- receiving
 

@@ -14,6 +14,7 @@ from pychain.mining.stratum.lines import LineFramer
 from pychain.mining.stratum.server.limits import KEEPALIVE_S, MAX_LINE_BYTES, MAX_UNSENT_BYTES
 from pychain.mining.stratum.server.session import Effect, End, SendLine, Session, Solved
 from pychain.system.descriptors import hold
+from pychain.system.interrupts import pass_on_interrupt
 from pychain.system.sockets import disable_delay, set_option
 
 GRACE_S = 2.0
@@ -111,6 +112,7 @@ class MinerConnection(asyncio.BufferedProtocol):
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
+        pass_on_interrupt(exc)
         if self._timer is not None:
             self._timer.cancel()
         if self.session is not None:
