@@ -64,7 +64,7 @@ def command(context: Context, file: Path) -> None:
             about = reader.description
             _require_network(context, about)
             datadir = data_directory(chosen, about.network)
-            restore_backup(reader.members(), datadir)
+            restore_backup(reader.members(), datadir, about.height)
         except NoBackupError as error:
             raise PychainError(f"{name} cannot be restored: {_describe_other_file(error.start) or error}") from None
         except ArchiveError as error:

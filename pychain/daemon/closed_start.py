@@ -7,6 +7,8 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from msgspec import structs
+
 from pychain.api.hub import EventHub
 from pychain.base.errors import ConfigError
 from pychain.base.networks import MAX_SPEC_BYTES
@@ -14,11 +16,10 @@ from pychain.base.warnings import NodeWarning, WarningCode, warn_privately
 from pychain.chain.spec import parse_spec
 from pychain.daemon.closed import is_closed
 from pychain.daemon.closed.files import Member, read_manifest, read_membership
-from pychain.daemon.closed.restored import must_catch_up, unmark_restored
+from pychain.daemon.closed.restored import must_catch_up, read_backup, record_behind, unmark_restored
 from pychain.daemon.settings import Settings, refuse_libp2p_options
 from pychain.daemon.web_settings import CHOOSE_READS, is_loopback
-from pychain.ledger.events import Notice
-from pychain.ledger.mining import CAUGHT_UP
+from pychain.node.events import CaughtUp, MemberBehind
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.roster import Membership
@@ -55,19 +56,19 @@ def load_membership(settings: Settings, identity_key: bytes) -> Membership:
     """Returns the membership of the node whose public identity key is `identity_key`. Raises like `check_start`."""
     member, manifest = check_start(settings)
     joined_at = None if member.joined_at is None else Endpoint(member.joined_at)
-    waits = not settings.options.mine_alone and must_catch_up(settings.datadir)
-    return Membership(member.credentials, identity_key, manifest, joined_at, must_catch_up=waits)
+    backup = read_backup(settings.datadir)
+    waits = backup is not None and not settings.options.mine_alone
+    if backup is not None and not waits:
+        # The operator has decided that no member has later blocks, so a member may have learned them from this node.
+        backup = structs.replace(backup, behind=())
+    return Membership(member.credentials, identity_key, manifest, joined_at, must_catch_up=waits, backup=backup)
 
 
 def record_catch_up(datadir: Path, events: EventHub) -> None:
-    """Remove the marker of a restore when the node reports that it has caught up, or at once if no member is left."""
-
-    def on_notice(notice: Notice) -> None:
-        if notice.text == CAUGHT_UP:
-            unmark_restored(datadir)
-
+    """Keep the marker of a restore up to date. Remove it when the node has caught up, or now if no member is left."""
     if must_catch_up(datadir):
-        events.listen(on_notice, Notice)
+        events.listen(lambda event: record_behind(datadir, event.member), MemberBehind)
+        events.listen(lambda event: unmark_restored(datadir), CaughtUp)
     else:
         unmark_restored(datadir)
 

@@ -34,13 +34,11 @@ LATE_S = 60
 """A warning is logged if mining must wait longer than this for the clock. Fast dev chains often wait for seconds."""
 WAITS_FOR_PEER = "mining is paused until a peer is connected; use --mine-alone to mine without peers"
 WAITS_FOR_MEMBER = (
-    "this node was restored from a backup, and does not mine until it has caught up with a member, because its blocks "
-    "could replace theirs. Do not pay until then, because their blocks may conflict with the transfer. Start a "
-    "member's node, or connect to one with `pychain peers add HOST:PORT`. If no member has later blocks, use "
-    "--mine-alone"
+    "this node was restored from a backup, and does not mine until it has caught up with a member that knows at least "
+    "as much as the backup, because its blocks could replace theirs. Do not pay until then, because their blocks may "
+    "conflict with the transfer. Start such a member's node, or connect to one with `pychain peers add HOST:PORT`. If "
+    "no member has later blocks, use --mine-alone"
 )
-CAUGHT_UP = "this restored node has caught up with a member, and may mine again"
-"""At this notice the daemon records that later starts need not wait."""
 TRANSFERS_PER_TURN = 2_500
 """Transfers considered for a template in one turn, a few ms of Python."""
 
@@ -123,9 +121,8 @@ class Mining:
         return [NodeWarning(WarningCode.MINING_WAITS, WAITS_FOR_MEMBER)] if self.effort.must_catch_up else []
 
     def on_first_catch_up(self) -> None:
-        """End the wait of a restored node, because it now has all blocks of a peer."""
+        """End the wait of a restored node, because it now has all blocks of an informed member."""
         self.effort.must_catch_up = False
-        self._outbox.publish(Notice("info", CAUGHT_UP))
         self._wake(0)
 
     def set_has_peer(self, has_peer: bool) -> None:

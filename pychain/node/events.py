@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from pychain.ledger.events import BlockRefused, NewTip, Notice, TransferAccepted, TransferDropped
-from pychain.p2p.connections.streams import PeerDown, PeerUp, Published
+from pychain.p2p.connections.streams import CaughtUp, MemberBehind, PeerDown, PeerUp, Published
 
 __all__ = [
     "BlockRefused",
+    "CaughtUp",
     "Event",
+    "MemberBehind",
     "NewTip",
     "Notice",
     "PeerDown",
@@ -18,5 +20,16 @@ __all__ = [
 ]
 
 
-Event = NewTip | BlockRefused | TransferAccepted | TransferDropped | PeerUp | PeerDown | Published | Notice
+Event = (
+    NewTip
+    | BlockRefused
+    | TransferAccepted
+    | TransferDropped
+    | PeerUp
+    | PeerDown
+    | Published
+    | Notice
+    | CaughtUp
+    | MemberBehind
+)
 """Any event that a node delivers to its listeners with `Publish`."""

@@ -33,8 +33,10 @@ _RESERVED: Final = (LOCK_FILE, LOST_AND_FOUND, RESTORE_MARKER, RESTORE_STAGE)
 """The entries that a directory may have before a restore, and that no backup has."""
 
 
-def restore_backup(members: Iterable[Member], datadir: Path) -> None:
+def restore_backup(members: Iterable[Member], datadir: Path, height: int | None = None) -> None:
     """Write the members of a backup into a missing or empty data directory. After an error, nothing of them is left.
+
+    height: the height of the backup's chain, if it is known.
 
     Raises ArchiveError if the archive is wrong, PychainError if the directory is unsuitable, and OSError.
     """
@@ -53,7 +55,7 @@ def restore_backup(members: Iterable[Member], datadir: Path) -> None:
             _remove_restored(datadir)
             _write_marker(datadir, [])
             directories = _unpack(members, datadir)
-            mark_restored(datadir / RESTORE_STAGE)
+            mark_restored(datadir / RESTORE_STAGE, height)
             _move_into_place(datadir, directories)
         except BaseException:
             with suppress(OSError):

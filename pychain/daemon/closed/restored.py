@@ -2,32 +2,69 @@
 
 The administrator's node normally mines alone. After a restore its chain is older than that of the members, so its new
 blocks would compete with theirs, and could replace them. The marker is a file, because the wait must outlast a restart.
+It holds a `Backup` as JSON. Earlier releases wrote an empty file, and only check that it exists.
 """
 
 from __future__ import annotations
 
 import logging
-import os
+from contextlib import suppress
 from os.path import lexists
 from pathlib import Path
 
+import msgspec
+
 from pychain.base.errors import PychainError, format_os_error
 from pychain.daemon.closed import holds_network_key
-from pychain.daemon.closed.files import read_invited, read_manifest, read_member
-from pychain.system.files import open_internal, sync_directory
+from pychain.daemon.closed.files import MAX_FILE_BYTES, read_invited, read_manifest, read_member
+from pychain.p2p.membership.roster import Backup
+from pychain.system.files import atomic_replace
 from pychain.system.layout import CATCH_UP_MARKER, INVITED_FILE
 from pychain.system.owners import give_to_owner
+from pychain.system.reading import read_bytes
 
 _log = logging.getLogger(__name__)
 
 
-def mark_restored(directory: Path) -> None:
-    """Write the marker, if the directory is that of an administrator who may have members. Raises OSError."""
+def mark_restored(directory: Path, height: int | None = None) -> None:
+    """Write the marker, if the directory is that of an administrator who may have members. Raises OSError.
+
+    height: the height of the backup's chain, if it is known.
+    """
     if not _may_have_members(directory):
         return
-    with os.fdopen(open_internal(directory / CATCH_UP_MARKER, os.O_RDONLY), "rb") as marker:
+    serial = None
+    with suppress(PychainError):  # the node then uses the manifest with which it starts
+        serial = read_manifest(directory).serial
+    # A backup of a node that was still waiting has the names of the members that were behind.
+    _write_marker(directory, Backup(height, serial, _read_marker(directory).behind))
+
+
+def read_backup(datadir: Path) -> Backup | None:
+    """Returns what the node knew when it was restored, or None unless it `must_catch_up`."""
+    return _read_marker(datadir) if must_catch_up(datadir) else None
+
+
+def record_behind(datadir: Path, name: str) -> None:
+    """Add a member that knows less than the backup. A failure is only logged, because the running node remembers it."""
+    backup = _read_marker(datadir)
+    try:
+        _write_marker(datadir, msgspec.structs.replace(backup, behind=tuple(sorted({*backup.behind, name}))))
+    except OSError as error:
+        _log.warning("after a restart, the member %s may end the wait for a member: %s", name, format_os_error(error))
+
+
+def _read_marker(datadir: Path) -> Backup:
+    """A marker that is empty or unreadable still makes the node wait, for all that it knows at its start."""
+    with suppress(PychainError, msgspec.MsgspecError, UnicodeError, RecursionError):
+        return msgspec.json.decode(read_bytes(datadir / CATCH_UP_MARKER, MAX_FILE_BYTES), type=Backup)
+    return Backup()
+
+
+def _write_marker(directory: Path, backup: Backup) -> None:
+    with atomic_replace(directory / CATCH_UP_MARKER) as marker:
         give_to_owner(marker.fileno(), directory)
-    sync_directory(directory)
+        marker.write(msgspec.json.encode(backup) + b"\n")
 
 
 def must_catch_up(datadir: Path) -> bool:

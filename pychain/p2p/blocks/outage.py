@@ -23,16 +23,20 @@ from pychain.p2p.transfers.mempool_download import MempoolDownload
 class PeerOutage:
     """Tracks whether this node has caught up with its peers since it last had none."""
 
-    def __init__(self, ledger: Ledger, sources: Collection[Source]) -> None:
-        """`sources` is a live view of the peers that sync knows."""
+    def __init__(
+        self, ledger: Ledger, sources: Collection[Source], download: MempoolDownload, expects_peers: Callable[[], bool]
+    ) -> None:
+        """Begin without a peer.
+
+        sources: a live view of the peers that sync knows.
+        download: the second step.
+        expects_peers: returns False if this node runs alone, for example because it has no address to dial.
+        """
         self._ledger = ledger
         self._sources = sources
-        self.expects_peers: Callable[[], bool] = lambda: False
-        """Returns whether this node has an address to dial. The node's assembly sets it."""
-        self.download: MempoolDownload | None = None
-        """The second step. The node's assembly sets it."""
-        self.on_first_catch_up: Callable[[], None] | None = None
-        """Called once, when all blocks of a peer are on the disk. The node's assembly sets it for a restored node."""
+        self._download = download
+        self._expects_peers = expects_peers
+        download.on_done = self.update
         self._has_had_peer = False
         self._count = 0
         """The number of outages since the start."""
@@ -41,8 +45,7 @@ class PeerOutage:
     @property
     def name(self) -> str | None:
         """A text that is different for each outage. It is None outside an outage, and on a node that runs alone."""
-        is_restored = self.on_first_catch_up is not None
-        return self._name if self._has_had_peer or is_restored or self.expects_peers() else None
+        return self._name if self._has_had_peer or self._expects_peers() else None
 
     def forget_peers(self) -> None:
         """Count as a node that never had a peer. A revert calls this, because it discards their blocks."""
@@ -54,16 +57,13 @@ class PeerOutage:
             if self._name is None:
                 self._count += 1
                 self._name = f"{now.wall_s}-{self._count}"
-            self._reset_download()
+            self._download.reset()
             return
         self._has_had_peer = True
-        if self.on_first_catch_up is not None and self._has_all_blocks_of_a_peer():
-            self.on_first_catch_up()
-            self.on_first_catch_up = None
         if self._name is None:
             return
         if self._ledger.is_behind():
-            self._reset_download()  # transfers are ignored during a sync
+            self._download.reset()  # transfers are ignored during a sync
         elif self._has_current_chain():
             self._ledger.transfers.expiry.on_caught_up()
             if self._download_mempool(now):
@@ -71,32 +71,22 @@ class PeerOutage:
 
     def _download_mempool(self, now: Now) -> bool:
         """Request the mempools of the peers that have a chain. Returns True if the wait for one of them is over."""
-        if self.download is None:
-            return True
-        self.download.request([source.peer.peer_id for source in self._sources if _has_chain(source)], now)
-        return self.download.is_done
-
-    def _reset_download(self) -> None:
-        if self.download is not None:
-            self.download.reset()
+        self._download.request([source.peer.peer_id for source in self._sources if _has_chain(source)], now)
+        return self._download.is_done
 
     def _has_current_chain(self) -> bool:
         tree = self._ledger.tree
         weight = tree.best_weight if self._ledger.is_withheld else tree.weight(self._ledger.commits.durable)
         return all(source.claimed_weight <= weight for source in self._sources)
 
-    def _has_all_blocks_of_a_peer(self) -> bool:
-        """Like `_has_current_chain`, but blocks or headers that a peer is slow to deliver still count as missing."""
-        ledger = self._ledger
-        weight = ledger.tree.weight(ledger.commits.durable)
-        if weight < ledger.tree.best_weight or not self._has_current_chain():
-            return False
-        # Sync lowers a claim that is not proved in time, so the claim is read from the peer's hello.
-        return any(
-            ledger.claimed_weight(int.from_bytes(hello.tip_work, "big"), hello.tip_height) <= weight
-            for source in self._sources
-            if _has_chain(source) and (hello := source.peer.hello) is not None
-        )
+    def has_all_blocks(self, claimed_weight: int) -> bool:
+        """Whether the durable chain has a weight that a peer has claimed, and no heavier chain is known or claimed.
+
+        Unlike at the end of an outage, blocks or headers that a peer is slow to deliver still count as missing.
+        """
+        tree = self._ledger.tree
+        weight = tree.weight(self._ledger.commits.durable)
+        return weight >= max(claimed_weight, tree.best_weight) and self._has_current_chain()
 
 
 def _has_chain(source: Source) -> bool:

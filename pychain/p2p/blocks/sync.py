@@ -40,6 +40,7 @@ from pychain.p2p.connections.peer import Peer
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode, Kind, MessageType, Want
 from pychain.p2p.timers import Timers
+from pychain.p2p.transfers.mempool_download import MempoolDownload
 from pychain.p2p.wire import Wire
 
 _WINDOW = 2 * limits.SYNC_BLOCKS_MAX
@@ -84,12 +85,20 @@ class SyncManager(Manager):
     """Decides which headers and blocks to request from which peer."""
 
     def __init__(
-        self, wire: Wire, view: Ledger, spacing_s: int, max_block_bytes: int, on_synced: Callable[[Now], None]
+        self,
+        wire: Wire,
+        view: Ledger,
+        spacing_s: int,
+        max_block_bytes: int,
+        on_synced: Callable[[Now], None],
+        download: MempoolDownload,
+        expects_peers: Callable[[], bool],
     ) -> None:
         """Create a sync manager without peers.
 
         spacing_s: the target time between blocks, from which the download timeouts are derived.
         on_synced: called when the node is no longer behind, which can happen without a new tip.
+        download, expects_peers: as `PeerOutage` takes them.
         """
         self._on_synced = on_synced
         self._was_behind = False
@@ -105,7 +114,7 @@ class SyncManager(Manager):
         """The peers that have reported a block as missing, or sent a wrong body for it."""
         self._headers = HeaderSync(wire, view, self._peers, self._busy)
         self.targets = Targets(view, self._peers, self._timeout_ns)
-        self.outage = PeerOutage(view, self._peers.values())
+        self.outage = PeerOutage(view, self._peers.values(), download, expects_peers)
         view.transfers.expiry.on_wake = self._on_wake
         self._hashes_allowed = TokenBucket(limits.WANT_BLOCKS_PACE, 0)
         self._rounds_allowed = TokenBucket(limits.WANT_MESSAGES_PACE, 0)

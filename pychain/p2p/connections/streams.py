@@ -137,6 +137,18 @@ class PeerDown(Struct, frozen=True, gc=False, omit_defaults=True):
     member: str | None = None
 
 
+class CaughtUp(Struct, frozen=True, gc=False):
+    """Event: a restored administrator's node has caught up with a member that knew at least as much as the backup."""
+
+    member: str
+
+
+class MemberBehind(Struct, frozen=True, gc=False):
+    """Event: a restored administrator's node has met a member that knows less than the backup."""
+
+    member: str
+
+
 class Published(Struct, frozen=True, gc=False):
     """Event: the sub-protocol `name` has published `data`, which is JSON on one line."""
 

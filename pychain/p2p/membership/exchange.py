@@ -42,6 +42,8 @@ class Exchange:
         self._offered = dict.fromkeys(ids)
         """The manifests that the peer has listed, or that we have sent."""
         self._awaited = [each for each in ids if each not in ours.by_id]
+        self.first_serial = max([each.serial for each in self._held.values() if each is not None], default=0)
+        """The highest serial that the peer had when it connected, as far as those manifests have arrived."""
 
     @property
     def is_waiting(self) -> bool:
@@ -57,6 +59,8 @@ class Exchange:
 
     def on_manifest(self, manifest: VerifiedManifest, ours: ManifestSet) -> None:
         """Record that the peer has sent a manifest. `ours` includes its effect."""
+        if manifest.id in self._awaited:
+            self.first_serial = max(self.first_serial, manifest.serial)
         self._awaited = [each for each in self._awaited if each != manifest.id]
         held: dict[bytes, VerifiedManifest | None] = {}
         for key, old in self._held.items():

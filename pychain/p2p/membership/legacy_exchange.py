@@ -14,7 +14,7 @@ class SerialExchange:
     """The exchange with a peer of version 0.4. It has the same methods as `Exchange`."""
 
     def __init__(self, serial: int, ours: ManifestSet) -> None:
-        self._serial = serial
+        self.first_serial = serial
         self._theirs = next((each for each in ours.all if each.serial == serial), None)
         """The peer's manifest, or None while it is unknown."""
         self.is_waiting = serial != 0 and self._theirs is None
@@ -33,7 +33,7 @@ class SerialExchange:
             self._theirs = ours.by_id.get(manifest.id, manifest)
 
     def pop_due(self, ours: ManifestSet) -> list[VerifiedManifest]:
-        if self.is_waiting and self._serial < ours.serial:
+        if self.is_waiting and self.first_serial < ours.serial:
             return []
         for manifest in ours.all:
             if manifest.id not in self._offered and (self._theirs is None or ours.replaces(manifest, self._theirs)):

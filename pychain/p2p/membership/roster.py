@@ -31,7 +31,7 @@ from pychain.p2p.membership.exchange import Exchange, decode_ids, encode_ids
 from pychain.p2p.membership.legacy_exchange import SerialExchange
 from pychain.p2p.membership.manifest import ManifestError, VerifiedManifest, verify_manifest
 from pychain.p2p.membership.manifest_set import CONFLICT, ManifestSet
-from pychain.p2p.messages import Fields, GoodbyeCode, Manifest
+from pychain.p2p.messages import U64, Fields, GoodbyeCode, Manifest
 from pychain.p2p.timers import Timers
 
 NOT_MEMBER: Final = (GoodbyeCode.NOT_MEMBER, "this network is closed, and accepts only its members")
@@ -44,6 +44,18 @@ EXCHANGE_TIMEOUT_NS: Final = seconds(5)
 _MAX_LOGGED_NAMES: Final = 20
 
 
+class Backup(Struct, frozen=True):
+    """What a node knew when it was restored (see `catch_up`). None stands for what it knows at its start.
+
+    serial: the serial of its newest manifest.
+    behind: the members that it has met since then, and that knew less.
+    """
+
+    height: U64 | None = None
+    serial: int | None = None
+    behind: tuple[str, ...] = ()
+
+
 class Membership(Struct, frozen=True):
     """The settings of a node on a closed network.
 
@@ -51,6 +63,7 @@ class Membership(Struct, frozen=True):
     manifest: the stored manifests, whose spec the node runs.
     joined_at: the node from which this member fetched its first manifest, or None.
     must_catch_up: whether the node was restored, and must not mine until it has caught up with a member.
+    backup: set from a restore until the node has caught up, even if the operator lets it mine meanwhile.
     """
 
     credentials: Credentials
@@ -58,6 +71,7 @@ class Membership(Struct, frozen=True):
     manifest: ManifestSet
     joined_at: Endpoint | None = None
     must_catch_up: bool = False
+    backup: Backup | None = None
 
 
 class Roster(Manager):
@@ -122,6 +136,11 @@ class Roster(Manager):
     def manifests_of(self, peer_id: int) -> list[bytes]:
         """Returns the ids of those of our manifests that a peer has too, in the order in which it got them."""
         return self._exchanges[peer_id].held(self.manifest) if peer_id in self._exchanges else []
+
+    def first_serial_of(self, peer_id: int) -> int | None:
+        """Returns the highest serial that a peer had when it connected, or None until its manifests have arrived."""
+        exchange = self._exchanges.get(peer_id)
+        return None if exchange is None or exchange.is_waiting else exchange.first_serial
 
     def hang_up_after_exchange(self, peer_id: int, code: GoodbyeCode, text: str) -> None:
         """Disconnect a member as soon as both sides have the other's manifests."""

@@ -1,0 +1,82 @@
+"""Decides when a node that was restored from a backup has caught up with its network.
+
+Only an *informed* member can show what happened after the backup. That is one whose chain was at least as heavy as the
+backup's when it connected, and whose newest manifest was not older. Any other member is *behind*.
+
+A member that is behind then downloads the backup's blocks from this node, and looks informed at its next connection.
+So its name is remembered, and it counts only if it returns with a heavier chain than this node has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from pychain.base.time import Now
+from pychain.ledger.events import Notice
+from pychain.ledger.ledger import Ledger
+from pychain.p2p.blocks.outage import PeerOutage
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.streams import CaughtUp, MemberBehind
+from pychain.p2p.manager import Manager
+from pychain.p2p.membership.roster import Backup, Roster
+
+
+class CatchUp(Manager):
+    """Publishes `CaughtUp` once all blocks and manifests of an informed member are stored."""
+
+    def __init__(
+        self, backup: Backup, ledger: Ledger, outage: PeerOutage, roster: Roster, on_done: Callable[[], None]
+    ) -> None:
+        self._ledger = ledger
+        self._outage = outage
+        self._roster = roster
+        self._on_done = on_done
+        self._height = backup.height
+        self._serial = roster.manifest.serial if backup.serial is None else backup.serial
+        self._behind = dict.fromkeys(backup.behind)
+        self._backup_weight: int | None = None
+        self._candidates: dict[int, tuple[str, int]] = {}
+        """The name and the claimed weight of each peer whose chain is that of an informed member."""
+        self._is_done = False
+
+    def peer_ready(self, peer: Peer, now: Now) -> None:
+        """Judge a member's chain by its hello, because later claims may repeat what this node has sent."""
+        hello, name = peer.hello, peer.member
+        if self._is_done or hello is None or name is None or not any(hello.tip_work):  # `network join` has no chain
+            return
+        tree, durable = self._ledger.tree, self._ledger.commits.durable
+        if self._backup_weight is None:
+            height = durable.height if self._height is None else min(self._height, durable.height)
+            self._backup_weight = tree.weight(durable.ancestor(height))
+        weight = self._ledger.claimed_weight(int.from_bytes(hello.tip_work, "big"), hello.tip_height)
+        if weight < self._backup_weight:
+            self._record_behind(name)
+        elif name not in self._behind or weight > tree.weight(durable):
+            self._candidates[peer.peer_id] = name, weight
+
+    def peer_closed(self, peer: Peer, now: Now) -> None:
+        self._candidates.pop(peer.peer_id, None)
+
+    def update(self) -> None:
+        """Judge the manifests that have arrived, and end the wait if it is over. Call this in each turn."""
+        for peer_id, (name, weight) in list(self._candidates.items()):
+            serial = self._roster.first_serial_of(peer_id)
+            if serial is None:
+                continue
+            if serial < self._serial:
+                del self._candidates[peer_id]
+                self._record_behind(name)
+            elif self._outage.has_all_blocks(weight):
+                self._is_done = True
+                self._candidates.clear()
+                self._on_done()
+                self._ledger.outbox.publish(CaughtUp(name))
+                self._ledger.outbox.publish(Notice("info", f"this restored node has caught up with the member {name}"))
+                return
+
+    def _record_behind(self, name: str) -> None:
+        if name not in self._behind:
+            self._behind[name] = None
+            self._ledger.outbox.publish(MemberBehind(name))
+            text = f"the member {name} knows less than the backup, so this restored node cannot catch up with it"
+            self._ledger.outbox.publish(Notice("info", text))
