@@ -28,7 +28,7 @@ def test_first_part_of_the_page_prints_what_it_shows(world: str, tmp_path: Path)
     for name, text in BLOCK.findall(page)[:3]:
         (tmp_path / name).write_text(text)
     shutil.copy(PAGE.parents[1] / "examples" / "chat.py", tmp_path)
-    payment, fork, everything = [block.shown for block in read_blocks(page) if block.shown]
+    payment, fork, everything = [block.shown for block in read_blocks(page) if block.shown][:3]
 
     def run(*files: str) -> str:
         return run_pytest(tmp_path, "-q", f"--pychain-world={world}", *files).stdout
@@ -39,6 +39,18 @@ def test_first_part_of_the_page_prints_what_it_shows(world: str, tmp_path: Path)
     file = tmp_path / "test_fork.py"
     file.write_text(file.read_text().replace("net[1].mine(2)", "net[1].mine(3)"))
     assert everything.find_difference(run()) is None
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(("marker", "module"), [("asyncio", "pytest_asyncio.plugin"), ("anyio", "anyio.pytest_plugin")])
+def test_asyncio_example_prints_what_the_page_shows(marker: str, module: str, tmp_path: Path) -> None:
+    pytest.importorskip(module)
+    section = PAGE.read_text("utf-8").partition("## Test with asyncio")[2]
+    name, text = BLOCK.findall(section)[0]
+    (tmp_path / name).write_text(text.replace("mark.asyncio", f"mark.{marker}"))
+    (tmp_path / "conftest.py").write_text("import pytest\n@pytest.fixture\ndef anyio_backend(): return 'asyncio'")
+    shown = next(block.shown for block in read_blocks(section) if block.shown)
+    assert shown.find_difference(run_pytest(tmp_path, "-q", "-p", module, name).stdout) is None
 
 
 @pytest.mark.wide
