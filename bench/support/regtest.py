@@ -12,7 +12,7 @@ from pathlib import Path
 from chains import BITS, FEE, Shape
 
 from pychain.base.codec import compact_size
-from pychain.chain import new_header, parse_hash_hex, target_from_bits
+from pychain.chain import Header, new_header, parse_hash_hex, target_from_bits
 from pychain.daemon.chain_files.format import write_chain
 from pychain.native import merkle_root, sha256d
 
@@ -73,6 +73,25 @@ class Holder:
         return txid, raw
 
 
+def mine_block(
+    parent: bytes, height: int, time_s: int, transfers: list[Transaction], funded: list[Holder]
+) -> tuple[Header, bytes]:
+    """Returns the header and the coinbase of a block with these transfers. The coinbase pays the `funded` holders."""
+    witnesses = merkle_root(bytes(32) + b"".join([sha256d(raw) for _, raw in transfers]))
+    commitment = bytes(8) + with_length(
+        b"\x6a" + with_length(bytes.fromhex("aa21a9ed") + sha256d(witnesses + bytes(32)))
+    )
+    number = with_length(height.to_bytes(height.bit_length() // 8 + 1, "little"))  # BIP 34
+    script = (number if height > 16 else bytes((0x50 + height,))) + b"\0"
+    outputs = [*map(Holder.output, funded), commitment]
+    coinbase_id, coinbase = transaction(bytes(32) + FINAL_SEQUENCE, script, outputs, [bytes(32)])
+    for index, holder in enumerate(funded):
+        holder.outpoint = coinbase_id + struct.pack("<I", index)
+    root = merkle_root(coinbase_id + b"".join([txid for txid, _ in transfers]))
+    candidates = (new_header(4, parent, root, time_s, BITS, nonce) for nonce in count())
+    return next(each for each in candidates if int.from_bytes(each.hash, "little") <= target_from_bits(BITS)), coinbase
+
+
 def blocks(holders: list[Holder], shape: Shape) -> Iterator[bytes]:
     """Yields a block that funds the holders, empty blocks until their coins mature, and the full blocks of `shape`.
 
@@ -82,25 +101,9 @@ def blocks(holders: list[Holder], shape: Shape) -> Iterator[bytes]:
     tip, payers, begin = GENESIS, cycle(holders), int(time.time()) - last
     for height in range(1, last + 1):
         transfers = [holder.pay() for holder in islice(payers, shape.per_block if height > MATURITY else 0)]
-        witnesses = merkle_root(bytes(32) + b"".join([sha256d(raw) for _, raw in transfers]))
-        commitment = bytes(8) + with_length(
-            b"\x6a" + with_length(bytes.fromhex("aa21a9ed") + sha256d(witnesses + bytes(32)))
-        )
-        number = with_length(height.to_bytes(height.bit_length() // 8 + 1, "little"))  # BIP 34
-        script = (number if height > 16 else bytes((0x50 + height,))) + b"\0"
-        funded = holders if height == 1 else []
-        coinbase = transaction(
-            bytes(32) + FINAL_SEQUENCE, script, [*map(Holder.output, funded), commitment], [bytes(32)]
-        )
-        for index, holder in enumerate(funded):
-            holder.outpoint = coinbase[0] + struct.pack("<I", index)
-        txids, raws = zip(coinbase, *transfers, strict=True)
-        candidates = (
-            new_header(4, tip, merkle_root(b"".join(txids)), begin + height, BITS, nonce) for nonce in count()
-        )
-        header = next(each for each in candidates if int.from_bytes(each.hash, "little") <= target_from_bits(BITS))
+        header, coinbase = mine_block(tip, height, begin + height, transfers, holders if height == 1 else [])
         tip = header.hash
-        yield b"".join((header.raw, compact_size(len(raws)), *raws))
+        yield b"".join((header.raw, compact_size(1 + len(transfers)), coinbase, *[raw for _, raw in transfers]))
 
 
 def write(directory: Path, shape: Shape, spare_transfers: int) -> list[bytes]:
