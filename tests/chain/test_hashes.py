@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain.base.errors import DecodeError
-from pychain.chain.hashes import hash_hex, parse_hash_hex
+from pychain.chain.hashes import hash_hex, parse_hash_hex, split_hashes
 from tests.support.strategies import bytes32
 
 
@@ -35,3 +35,9 @@ def test_hash_text_is_refused_only_if_it_has_whitespace(text: str) -> None:
         assert set(text) & set(" \n\t")
     else:
         assert hash_hex(digest) == text.lower()
+
+
+@pytest.mark.parametrize("count", [0, 1, 31, 32, 33, 64, 100])
+def test_split_hashes_returns_each_hash_in_order(count: int) -> None:
+    hashes = [bytes((number,)) * 32 for number in range(count)]
+    assert split_hashes(b"".join(hashes)) == hashes

@@ -479,9 +479,8 @@ class Mempool:
         """
         self.losses += 1
         # With an empty mempool there is no need to iterate over `touched`, which is large during a sync.
-        for sender in touched if self._queues else ():
-            if sender in self._queues:
-                self._stale.setdefault(sender, {})
+        for sender in filter(self._queues.__contains__, touched if self._queues else ()):
+            self._stale.setdefault(sender, {})
         for transfer in returned:
             # The transfer's block has left the chain, so the transfer no longer counts as mined.
             self._mined.pop(transfer.txid, None)
@@ -533,7 +532,14 @@ class Mempool:
         used: list[Pending] = []
         to_mend: list[tuple[bytes, Account]] = []
         for (sender, returning), account in zip(stale.items(), accounts, strict=True):
-            queue = self._queue_of(sender, account)
+            queue = self._queues.get(sender) or AccountQueue(account.sequence)
+            # Usually the block has used the whole queue, whose totals then need no update.
+            if not returning and 0 < len(queue.items) <= budget and len(queue.items) <= account.sequence - queue.start:
+                used += queue.items
+                queue.items = []  # a selection for a template may still hold the queue
+                del self._queues[sender]
+                self._ends.forget(sender)
+                continue
             if queue.start < account.sequence:
                 used += queue.pop_first(min(account.sequence - queue.start, budget))
                 self._on_shortened(sender, queue)
