@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable
+from itertools import filterfalse
 from typing import Any, Generic, TypeVar
 
 T = TypeVar("T", bound=Hashable)
@@ -33,6 +34,9 @@ class RollingSet(Generic[T]):
 
     def __len__(self) -> int:
         return len(self._young) + len(self._old)
+
+    def has_all(self, items: Iterable[T]) -> bool:
+        return all(map(self._old.__contains__, filterfalse(self._young.__contains__, items)))
 
     def update(self, items: Iterable[T]) -> None:
         """Add the items in order, as the most recent ones. This may evict the oldest generation."""

@@ -68,6 +68,8 @@ class Bodies:
         self._queued: list[tuple[Verification, bytes]] = []
         """The blocks for the next verification job, each with its raw bytes."""
         self._queued_bytes = 0
+        self._decoded: Block | None = None
+        """The queued block, if it is the only one and is decoded already."""
         self._verifying: dict[int, list[Verification]] = {}
         """The blocks of each running verification job, by job id."""
         self._under_verification: dict[bytes, int] = {}
@@ -86,11 +88,12 @@ class Bodies:
         self._in_repair: dict[bytes, None] = {}
         """The set of hashes of stored blocks that are being downloaded again."""
 
-    def verify(self, entry: Entry, raw: bytes, peer: int | None, asked: bool) -> None:
+    def verify(self, entry: Entry, raw: bytes, peer: int | None, asked: bool, decoded: Block | None = None) -> None:
         """Queue a body for verification, unless it is stored or already being verified.
 
         peer: the peer that sent it, or None for a block that was mined or submitted here.
         asked: whether this node requested the block.
+        decoded: the block, if the caller has decoded `raw` already.
         """
         # A local body is verified even while a peer's copy is being verified, because the peer's copy may be wrong.
         if self._is_stored(entry) or (peer is not None and entry.hash in self._under_verification):
@@ -98,6 +101,7 @@ class Bodies:
         self._under_verification[entry.hash] = self._under_verification.get(entry.hash, 0) + 1
         self._queued.append((Verification(entry, peer, asked), raw))
         self._queued_bytes += len(raw)
+        self._decoded = decoded if len(self._queued) == 1 else None
         if len(self._queued) >= BATCH_BLOCKS or self._queued_bytes >= BATCH_BYTES:
             self.flush()
 
@@ -107,8 +111,8 @@ class Bodies:
             job = self._outbox.new_job()
             self._verifying[job] = [verification for verification, _ in self._queued]
             heights = tuple([verification.entry.height for verification, _ in self._queued])
-            self._outbox.emit(VerifyBlocks(job, tuple([raw for _, raw in self._queued]), heights))
-            self._queued = []
+            self._outbox.emit(VerifyBlocks(job, tuple([raw for _, raw in self._queued]), heights, self._decoded))
+            self._queued, self._decoded = [], None
             self._queued_bytes = 0
 
     def verify_at_once(self, entries: Sequence[Entry], raws: Sequence[bytes]) -> None:

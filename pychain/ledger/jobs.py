@@ -25,11 +25,13 @@ class VerifyBlocks(Struct, frozen=True):
     job: the id to put into the result.
     raws: the serialised blocks.
     heights: the height of each block.
+    decoded: the job's only block, if the node has decoded it already. The runtime may ignore it.
     """
 
     job: int
     raws: tuple[bytes, ...]
     heights: tuple[int, ...] = ()
+    decoded: Block | None = None
 
 
 class BlocksVerified(Struct, frozen=True):

@@ -16,7 +16,8 @@ from pychain import native
 from pychain.base.errors import DecodeError
 from pychain.chain.block import Block, new_block
 from pychain.chain.header import new_header
-from pychain.chain.transaction import new_coinbase
+from pychain.chain.transaction import Transfer, new_coinbase
+from pychain.ledger.mempool.pending import Pending
 from pychain.libp2p.identity import Identity
 from pychain.p2p import messages
 from pychain.p2p.blocks.compact import PartialBlock, compact_block
@@ -197,10 +198,10 @@ def compact(data: bytes) -> None:
         partial = PartialBlock(message)
     except DecodeError:
         return
-    available = dict(zip(known.txid_list(), (transaction.raw for transaction in known.transactions), strict=True))
-    for txid in known.txid_list()[: data[0] & 7]:
-        del available[txid]
-    partial.fill(b"".join(available), available.get)
+    transfers = [each for each in known.transactions[data[0] & 7 :] if isinstance(each, Transfer)]
+    available = {transfer.txid: Pending(transfer, since=0) for transfer in transfers}
+    if not partial.fill(b"".join(available), available):
+        return
     missing = partial.missing
     partial.complete([known.transactions[position % known.count].raw for position in missing])
     assert not partial.missing
@@ -208,6 +209,12 @@ def compact(data: bytes) -> None:
     if block is not None:
         assert block.header.raw == message.header
         assert native.merkle_root_checked(block.txids) == (block.header.merkle_root, False)
+    # A proof from the txids accepts only what decoding and hashing the whole block accepts.
+    if partial.prove() is not None:
+        proven = partial.block()
+        assert block is not None
+        assert proven is not None
+        assert (proven.raw, proven.offsets, proven.txids) == (block.raw, block.offsets, block.txids)
 
 
 def compact_examples() -> Iterator[bytes]:

@@ -14,13 +14,16 @@ from hashlib import sha256
 
 import pytest
 
+from pychain.chain.block import Block
 from pychain.native.reference.short_ids import siphash
-from pychain.node.effects import VerifyBlocks
+from pychain.node.effects import Send, VerifyBlocks
+from pychain.node.requests import DropTransfer
+from pychain.p2p.blocks.compact import PartialBlock
 from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.forge import Forged, forge, genesis
 from pychain.testing.chainspec.network import Network
 from tests.support.puppet import BLOCK, COMPACT_BLOCK, Puppet
-from tests.support.vocabulary import ALICE, NETWORK, SHOP, Account, Blocks, NodeWithChain, with_bad_signature
+from tests.support.vocabulary import ALICE, NETWORK, SHOP, Account, Blocks, NodeWithChain, txid, with_bad_signature
 
 NONCE = 77
 ACCOUNTS = [Account(f"payer {number}") for number in range(12)]
@@ -37,15 +40,15 @@ def first_block(transfers: Sequence[bytes]) -> Forged:
     return Blocks(network=PAYERS_NETWORK).add("a1", on="genesis", transfers=transfers)
 
 
-def compact_block_fields(block: Forged, *, prefilled: Sequence[int] = (0,)) -> tuple[object, ...]:
+def compact_block_fields(block: Forged, *, prefilled: Sequence[int] = (0,), nonce: int = NONCE) -> tuple[object, ...]:
     """Returns the fields of a compact block, as docs/wire.md defines them."""
-    key = sha256(block.header + NONCE.to_bytes(8, "little")).digest()[:16]
+    key = sha256(block.header + nonce.to_bytes(8, "little")).digest()[:16]
     ids = [
         siphash(key, wire.sha256d(raw)).to_bytes(8, "little")[:6]
         for position, raw in enumerate(block.transactions)
         if position not in prefilled
     ]
-    return block.header, NONCE, b"".join(ids), [[position, block.transactions[position]] for position in prefilled]
+    return block.header, nonce, b"".join(ids), [[position, block.transactions[position]] for position in prefilled]
 
 
 def push_compact_block(peer: Puppet, block: Forged, *, prefilled: Sequence[int] = (0,)) -> None:
@@ -265,6 +268,140 @@ def test_blocks_are_pushed_before_they_are_verified() -> None:
     node.release()
     assert other.all("headers") == [[[block.header]]]
     assert listener.all("headers") == []
+
+
+def node_with_listener(
+    transfers: Sequence[bytes], network: Network = PAYERS_NETWORK
+) -> tuple[NodeWithChain, Puppet, Puppet]:
+    """Returns a node with these transfers in its mempool, the peer that sent them, and a peer that wants pushes."""
+    node = NodeWithChain(network)
+    source, listener = node.connect_peer(), node.connect_peer()
+    listener.say("push_blocks", True)
+    source.send_transfers(*transfers)
+    return node, source, listener
+
+
+def test_push_leaves_before_the_block_is_assembled(monkeypatch: pytest.MonkeyPatch) -> None:
+    transfers = independent_transfers(count=12)
+    block = first_block(transfers)
+    node, source, listener = node_with_listener(transfers[1:])
+    pushes_at_assembly, assemble = [], PartialBlock.block
+
+    def record_pushes(partial: PartialBlock) -> Block | None:
+        pushes_at_assembly.append(pushed_headers(listener))
+        return assemble(partial)
+
+    monkeypatch.setattr(PartialBlock, "block", record_pushes)
+    push_compact_block(source, block, prefilled=(0, 1, 5))
+    assert pushes_at_assembly == [[block.header]]
+    assert node.tip == block.hash
+
+    # The push is complete. Of the transfers that came prefilled, only the one that the mempool lacks stays so.
+    ((_, nonce, ids, prefilled),) = listener.all("compact_block")
+    assert (ids, prefilled) == compact_block_fields(block, prefilled=(0, 1), nonce=nonce)[2:]
+
+
+def test_turn_that_has_paused_for_a_push_ends_before_the_next_input() -> None:
+    transfers = independent_transfers(count=2)
+    node, source, listener = node_with_listener(transfers)
+    node.hold(Send, VerifyBlocks)
+
+    with node.simultaneous_inputs():
+        push_compact_block(source, first_block(transfers))
+        source.say("ping", 1)
+    push, verification, pong = node.held
+    assert isinstance(verification, VerifyBlocks)
+    assert [send.peer for send in (push, pong) if isinstance(send, Send)] == [listener.peer, source.peer]
+
+
+def test_peer_gets_the_transactions_of_a_push_even_if_they_leave_the_mempool_at_once() -> None:
+    transfers = independent_transfers(count=12)
+    block = first_block(transfers)
+    node, source, listener = node_with_listener(transfers)
+    node.hold(VerifyBlocks)
+
+    # These inputs are handled one after the other, without the `Tick` that the node asks for after the push.
+    with node.simultaneous_inputs():
+        push_compact_block(source, block)
+        node.start_request(DropTransfer(txid(transfers[2])))
+        listener.say("get_block_txs", block.hash, [3])
+        listener.say("want", BLOCK, [block.hash])
+    assert transfers[2] not in node.mempool()
+    assert listener.all("block_txs") == [[block.hash, [transfers[2]]]]
+    assert listener.received_blocks() == [block.raw]
+
+
+@pytest.mark.parametrize(
+    ("positions", "prefilled"),
+    [
+        ([0, 1, 2, 3, 4, 6], (0,)),
+        ([0, 1, 2, 3, 5, 4], (0,)),
+        ([0, 1, 2, 3, 4], (0,)),
+        ([0, 1, 2, 3, 4, 5, 4, 5], (0, 6, 7)),
+        ([0, 1, 2, 3, 4, 5, 4, 5], (0,)),
+        ([1, 2, 3, 4, 5], ()),
+    ],
+    ids=["collision", "swapped", "cut", "mutated with the same root", "repeated short ids", "no coinbase"],
+)
+def test_compact_block_that_does_not_match_its_header_is_not_pushed(
+    positions: list[int], prefilled: tuple[int, ...]
+) -> None:
+    """The block has the positions 0 to 5. Position 6 is another pending transfer, which a short id can collide with."""
+    transfers = independent_transfers(count=6)
+    block = first_block(transfers[:5])
+    node, source, listener = node_with_listener(transfers)
+    known = [block.transactions[0], *transfers]
+
+    wrong = replace(block, transactions=tuple([known[position] for position in positions]))
+    push_compact_block(source, wrong, prefilled=prefilled)
+    assert pushed_headers(listener) == []
+    assert node.height == 0
+
+    # The wrong body has neither made the block invalid nor used up the one push of its height.
+    push_compact_block(node.connect_peer(), block)
+    assert pushed_headers(listener) == [block.header]
+    assert node.tip == block.hash
+
+
+def test_prefilled_transactions_that_are_cut_at_the_wrong_place_are_not_pushed() -> None:
+    transfers = independent_transfers(count=2)
+    block = first_block(transfers)
+    node, source, listener = node_with_listener(transfers[:1])
+    coinbase, known, unknown = block.transactions
+
+    # Joined, the two prefilled pieces are the right transactions. With the known transfer between them, they are not.
+    header, nonce, ids, _ = compact_block_fields(block, prefilled=(0, 2))
+    source.say("compact_block", header, nonce, ids, [[0, coinbase + unknown[:1]], [2, unknown[1:]]])
+    assert pushed_headers(listener) == []
+    assert node.mempool() == [known]
+
+
+def test_block_with_a_transfer_that_has_left_the_mempool_is_pushed_only_when_it_is_complete() -> None:
+    transfers = independent_transfers(count=12)
+    block = first_block(transfers)
+    node, source, listener = node_with_listener(transfers)
+    node.drop(transfers[2])  # its txid still matches the short id
+
+    push_compact_block(source, block)
+    assert pushed_headers(listener) == []
+
+    answer_get_block_txs(source, block)
+    assert pushed_headers(listener) == [block.header]
+
+
+def test_oversized_block_is_not_pushed_after_its_transfers_have_left_the_mempool() -> None:
+    network = replace(PAYERS_NETWORK, max_block_bytes=1_000)
+    transfers = independent_transfers(count=12, network=network)
+    oversized = Blocks(network=network).add("a1", on="genesis", transfers=transfers)
+    node, source, listener = node_with_listener(transfers[1:], network)
+    push_compact_block(source, oversized)
+
+    # The size of the mempool now says nothing about the size of the block.
+    for transfer in transfers[1:]:
+        node.drop(transfer)
+    answer_get_block_txs(source, oversized)
+    assert pushed_headers(listener) == []
+    assert source.goodbye_code == "misbehaviour"
 
 
 def test_oversized_block_is_not_pushed() -> None:

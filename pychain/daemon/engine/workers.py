@@ -38,6 +38,7 @@ from pychain.consensus.semantic import (
     verify_block_signatures,
     verify_blocks,
 )
+from pychain.consensus.upgrades import rules_at
 from pychain.daemon.engine.committer import Committer
 from pychain.daemon.interpreter import ThreadTuning
 from pychain.daemon.stopping import Pool, join_pools
@@ -199,6 +200,13 @@ class Workers:
 
     def _run_block_checks(self, effect: VerifyBlocks) -> Input:
         """Parse raw blocks and run all checks that need no chain state. Returns `BlocksVerified`."""
+        block = effect.decoded
+        if block is not None and self._is_known(block, effect.heights[0]):
+            (result,) = check_blocks(self._spec, [block], effect.heights)
+            # No signature is left to check, so a prefetch on another thread would have nothing to overlap with.
+            if result is block:
+                self._store.prefetch([block.columns.keys])
+            return BlocksVerified(effect.job, (result,))
         # Two threads in this Python stage would only take turns on the GIL, and slow the event loop down.
         with self._python_stage_lock:
             results = parse_blocks(self._spec, effect.raws, effect.heights)
@@ -213,6 +221,11 @@ class Workers:
         if prefetch is not None:
             prefetch.result()
         return BlocksVerified(effect.job, tuple(results))
+
+    def _is_known(self, block: Block, height: int) -> bool:
+        """Whether a decoded block is within the size limit, and all its signatures have been verified before."""
+        fits = len(block.raw) <= rules_at(self._spec, height).max_block_bytes
+        return fits and self._signature_cache.has_all(block.txid_list()[1:])
 
     def _begin_prefetch(self, blocks: Sequence[Block]) -> Future[None] | None:
         """Start loading the accounts that the blocks use, so that the disk reads happen off the event loop.

@@ -27,5 +27,8 @@ class SignatureCache:
     def __len__(self) -> int:
         return len(self._txids)
 
+    def has_all(self, txids: Iterable[bytes]) -> bool:
+        return self._txids.has_all(txids)
+
     def add(self, txids: Iterable[bytes]) -> None:
         self._txids.update(txids)

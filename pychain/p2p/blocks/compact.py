@@ -15,6 +15,8 @@ Invariants:
 - Each peer's compact block is rebuilt by itself. One that fails does not affect those of other peers.
 - A block is pushed after its header and body commitment are checked, but before its signatures are. So a peer is not
   penalised for pushing a block that later proves invalid.
+- A txid covers the whole transaction, so the txids can prove that commitment before the body is assembled. Such a block
+  is pushed first. Its transactions are held until then, so a peer that requests them always gets them.
 - At most one block is pushed for each height. Other blocks are announced by their headers.
 
 See https://github.com/bitcoin/bips/blob/master/bip-0152.mediawiki. Unlike there, short ids are computed from this
@@ -23,8 +25,10 @@ chain's txids, and positions are absolute instead of differential.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from array import array
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from hashlib import sha256
+from itertools import accumulate, compress
 
 from pychain import native
 from pychain.base.codec import compact_size
@@ -34,13 +38,16 @@ from pychain.base.rate import TokenBucket
 from pychain.base.rolling import drop_oldest
 from pychain.base.time import Now
 from pychain.chain.block import Block, decode_block
-from pychain.chain.hashes import HASH_BYTES
-from pychain.chain.header import Header, decode_header
+from pychain.chain.hashes import HASH_BYTES, split_hashes
+from pychain.chain.header import HEADER_BYTES, Header, decode_header
+from pychain.chain.transaction import SHARED_TYPE
 from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import check_body
 from pychain.consensus.structure import find_unknown_rule
 from pychain.consensus.upgrades import rules_at
 from pychain.ledger.ledger import Ledger
+from pychain.ledger.mempool.pending import Pending
+from pychain.ledger.mempool.pool import LARGEST_TRANSFER_BYTES
 from pychain.ledger.outcomes import HeaderList
 from pychain.ledger.tree import Entry
 from pychain.p2p import limits
@@ -80,29 +87,38 @@ def compact_block(block: Block, nonce: int, unknown: Iterable[int] = ()) -> Comp
     unknown: the ascending positions (above 0) of transactions that the receiver probably lacks. They are prefilled as
         long as they fit in `PREFILLED_BYTES`. The coinbase is always prefilled.
     """
+    return _compact_form(block.header, block.txids, nonce, _transactions_at(block, (0, *unknown)))
+
+
+def _transactions_at(block: Block, positions: Iterable[int]) -> Iterator[Prefilled]:
+    for at in positions:
+        yield Prefilled(at, block.raw[block.offsets[at] : block.offsets[at + 1]])
+
+
+def _compact_form(header: Header, txids: bytes, nonce: int, offered: Iterable[Prefilled]) -> CompactBlock:
+    """Build a compact block from its concatenated txids, prefilling as many of the `offered` transactions as fit."""
     prefilled: list[Prefilled] = []
     size = 0
-    for position in (0, *unknown):
-        raw = block.raw[block.offsets[position] : block.offsets[position + 1]]
-        size += len(raw)
+    for each in offered:
+        size += len(each.raw)
         # The first transaction, the coinbase, is included whatever its size, because no mempool has it.
         if prefilled and size > PREFILLED_BYTES:
             break
-        prefilled.append(Prefilled(position, raw))
+        prefilled.append(each)
     # Collect the runs of txids between the prefilled transactions. Only these get short ids.
-    others = []
+    runs = []
     start = 0
     for each in prefilled:
-        others.append(block.txids[start : HASH_BYTES * each.position])
+        runs.append(txids[start : HASH_BYTES * each.position])
         start = HASH_BYTES * (each.position + 1)
-    others.append(block.txids[start:])
-    txids = b"".join(others)
-    short_ids = txids and native.short_ids(sip_key(block.header.raw, nonce), txids)
-    return CompactBlock(block.header.raw, nonce, short_ids, tuple(prefilled))
+    runs.append(txids[start:])
+    others = b"".join(runs)
+    short_ids = others and native.short_ids(sip_key(header.raw, nonce), others)
+    return CompactBlock(header.raw, nonce, short_ids, tuple(prefilled))
 
 
 class PartialBlock:
-    """A block that is being rebuilt from its compact form."""
+    """A block that is being rebuilt from its compact form. Call `fill`, and `complete` if transactions are missing."""
 
     def __init__(self, compact: CompactBlock, likely: Header | None = None) -> None:
         """Place the prefilled transactions. Raises `DecodeError` if the compact block is malformed.
@@ -115,69 +131,143 @@ class PartialBlock:
         count, rest = divmod(len(compact.short_ids), SHORT_ID_BYTES)
         if rest:
             raise DecodeError("the last short id of a compact block is cut off")
-        self._transactions: list[bytes | None] = [None] * (count + len(compact.prefilled))
+        self.count = count + len(compact.prefilled)
+        """The number of transactions in the block."""
+        self.received: dict[int, bytes] = {}
+        """The transactions that the peer has sent, by their ascending positions."""
         last = -1
         for prefilled in compact.prefilled:
-            if not last < prefilled.position < len(self._transactions):
+            if not last < prefilled.position < self.count:
                 raise DecodeError("the transactions of a compact block are out of order or out of place")
             last = prefilled.position
-            self._transactions[last] = prefilled.raw
+            self.received[last] = prefilled.raw
+        self._pooled: list[Pending | None] = []
+        """The mempool's transfer for each other position, or None. They stay here even if they leave the mempool."""
+        self._pooled_txids: list[bytes] = []
+        self.has_waited = False
+        """Whether `complete` was needed, so that the mempool may have changed since `fill`."""
+        self.txids = b""
+        """The block's concatenated txids, once `prove` has succeeded."""
+        self._excerpt: Block | None = None
 
-    def fill(self, txids: bytes | bytearray, raw_of: Callable[[bytes], bytes | None]) -> bool:
-        """Fill in the block's transactions from the mempool, by matching short ids.
+    def fill(self, txids: bytes | bytearray, pending: Mapping[bytes, Pending]) -> bool:
+        """Find the block's transactions in the mempool, by matching short ids.
 
-        txids: the mempool's txids, concatenated, with the newest last.
-        raw_of: returns the bytes of the transaction with a given txid, or None.
+        txids: the mempool's txids, concatenated, with the newest last. Some may have left the mempool.
+        pending: the mempool's transfers by txid.
 
         Returns False if the block has two equal short ids, in which case the full block must be downloaded. Otherwise
         returns True, even if transactions are still `missing`.
         """
         if not self._short_ids:
             return True
-        wanted, short_ids, key = self.missing, self._short_ids, sip_key(self.header.raw, self._nonce)
-        # Search from the newest transaction backwards, and stop once all are found. A block mostly holds recent
-        # transactions, so a backlog of old, cheap ones adds no time. The search can miss a collision with an older
-        # transaction, as in Bitcoin Core. A wrong match is caught by the body check in `block`.
-        end, length = len(txids), HASH_BYTES * (len(wanted) + _FIRST_PASS_EXTRA)
-        while True:
-            start = max(0, end - length)
-            with memoryview(txids)[start:end] as latest:
-                found = native.match_short_ids(short_ids, key, latest)
-            if found is None:
-                return False
-            for position, index in zip(wanted, found, strict=True):
-                # A negative index means no match or several matches.
-                if index >= 0:
-                    at = start + HASH_BYTES * index
-                    self._transactions[position] = raw_of(bytes(txids[at : at + HASH_BYTES]))
-            # A short id that matched several transactions is not searched for again. It stays missing.
-            left = [number for number, index in enumerate(found) if index == _NOT_FOUND]
-            if start == 0 or not left:
-                return True
-            wanted = [wanted[number] for number in left]
-            short_ids = b"".join([short_ids[SHORT_ID_BYTES * at : SHORT_ID_BYTES * (at + 1)] for at in left])
-            end, length = start, 2 * length
+        matches = _match_short_ids(self._short_ids, sip_key(self.header.raw, self._nonce), txids)
+        if matches is None:
+            return False
+        self._pooled_txids, self._pooled = matches, list(map(pending.get, matches))
+        return True
 
     @property
     def missing(self) -> list[int]:
-        """The positions in the block of the transactions that are still missing."""
-        return [position for position, raw in enumerate(self._transactions) if raw is None]
+        """The positions in the block of the transactions that `fill` has not found."""
+        if all(self._pooled):
+            return []
+        positions = [position for position in range(self.count) if position not in self.received]
+        return [position for position, pending in zip(positions, self._pooled, strict=True) if pending is None]
 
     def complete(self, transactions: Sequence[bytes]) -> None:
         """Fill in the missing transactions, given in block order. Raises `DecodeError` if their number is wrong."""
         missing = self.missing
         if len(transactions) != len(missing):
             raise DecodeError(f"{len(transactions)} transactions of a block came, {len(missing)} were requested")
-        for position, raw in zip(missing, transactions, strict=True):
-            self._transactions[position] = raw
+        self.has_waited = True
+        self.received = dict(sorted([*self.received.items(), *zip(missing, transactions, strict=True)]))
+        self._pooled_txids = list(compress(self._pooled_txids, self._pooled))
+        self._pooled = [pending for pending in self._pooled if pending is not None]
+
+    def prove(self) -> Block | None:
+        """Prove from the txids that the body matches the header. Call this only when no transaction is missing.
+
+        Returns a block of only the `received` transactions, or None if the proof has failed. `block` then decides.
+        """
+        raws = list(self.received.values())
+        try:
+            excerpt = decode_block(self._encode(raws), self.header)
+        except DecodeError:
+            return None
+        # The peer may have cut the bytes elsewhere than between transactions, and the txids would be of other bytes.
+        if 0 not in self.received or excerpt.offsets != _offsets_of(raws, excerpt.offsets[0]):
+            return None
+        txids = b"".join(self._merge(self._pooled_txids, excerpt.txid_list())) if self._pooled else excerpt.txids
+        root, is_mutated = (txids, False) if self.count == 1 else native.merkle_root_checked(txids)
+        if root != self.header.merkle_root or is_mutated:
+            return None
+        self.txids, self._excerpt = txids, excerpt
+        return excerpt
 
     def block(self) -> Block | None:
         """Assemble the block. Call this only when no transaction is missing.
 
         Returns None if the body does not match the header, because of a short id collision or a dishonest sender.
         """
-        raws = [raw for raw in self._transactions if raw is not None]
-        return matching_block(self.header.raw + compact_size(len(raws)) + b"".join(raws), self.header)
+        if self._excerpt is not None and not self._pooled:
+            return self._excerpt
+        pooled = [pending.transfer.raw for pending in self._pooled if pending is not None]
+        raws = self._merge(pooled, list(self.received.values()))
+        raw = self._encode(raws)
+        if self._excerpt is None:
+            return matching_block(raw, self.header)
+        return Block(raw, self.header, _offsets_of(raws, HEADER_BYTES + len(compact_size(self.count))), self.txids)
+
+    def _encode(self, raws: list[bytes]) -> bytes:
+        return b"".join([self.header.raw, compact_size(len(raws)), *raws])
+
+    def _merge(self, pooled: list[bytes], received: list[bytes]) -> list[bytes]:
+        """Put the txids or the bytes of the mempool's transactions and of the received ones into block order."""
+        merged: list[bytes] = []
+        for earlier, position in enumerate(self.received):
+            merged += pooled[len(merged) - earlier : position - earlier]
+            merged.append(received[earlier])
+        return merged + pooled[len(merged) - len(received) :]
+
+
+def _offsets_of(raws: list[bytes], start: int) -> array[int]:
+    """Returns where each of these transactions begins in a block, followed by the end of the last one."""
+    return array("I", accumulate(map(len, raws), initial=start))
+
+
+def _match_short_ids(short_ids: bytes, key: bytes, txids: bytes | bytearray) -> list[bytes] | None:
+    """Returns the txid for each short id, or b"" if none or several match. Returns None if two short ids are equal.
+
+    The search runs from the newest txid backwards, and stops once all are found. A block mostly holds recent
+    transactions, so a backlog of old, cheap ones adds no time. The search can miss a collision with an older
+    transaction, as in Bitcoin Core. A wrong match is caught by the merkle root.
+    """
+    length = HASH_BYTES * (len(short_ids) // SHORT_ID_BYTES + _FIRST_PASS_EXTRA)
+    newest = bytes(txids[-length:])
+    found = native.match_short_ids(short_ids, key, newest)
+    if found is None:
+        return None
+    # The results for no match and for several matches are -1 and -2, which select the two empty items.
+    candidates = [*split_hashes(newest), b"", b""]
+    matches = [candidates[index] for index in found]
+    end = len(txids) - len(newest)
+    wanted: Sequence[int] = range(len(matches))
+    # A short id that matched several transactions is not searched for again. It stays missing.
+    while end and _NOT_FOUND in found:
+        wanted = [number for number, index in zip(wanted, found, strict=True) if index == _NOT_FOUND]
+        left = b"".join([short_ids[SHORT_ID_BYTES * number : SHORT_ID_BYTES * (number + 1)] for number in wanted])
+        length *= 2
+        start = max(0, end - length)
+        with memoryview(txids)[start:end] as older:
+            found = native.match_short_ids(left, key, older)
+        assert found is not None, "the first pass has found no equal short ids"
+        for number, index in zip(wanted, found, strict=True):
+            if index >= 0:
+                at = start + HASH_BYTES * index
+                matches[number] = bytes(txids[at : at + HASH_BYTES])
+        end = start
+    return matches
 
 
 def matching_block(raw: bytes, header: Header | None = None) -> Block | None:
@@ -242,6 +332,10 @@ class CompactBlocks(Manager):
         self._pushed: dict[bytes, Block] = {}
         """The blocks that were recently pushed to peers, by hash."""
         self._pushed_height = 0
+        self._unassembled: tuple[Entry, PartialBlock, Peer] | None = None
+        """The block that was pushed by its txids and is not assembled yet, with the peer that sent it."""
+        self.has_pushed = False
+        """Whether a block was pushed since the last `on_push_sent`. The node then lets the push leave first."""
 
     def handlers(self) -> Mapping[type[Fields], Handler]:
         return {
@@ -295,14 +389,13 @@ class CompactBlocks(Manager):
         """
         if not (self._lacks_body(entry) and self._could_be_tip(entry)):
             return True
-        if not partial.fill(self._mempool.packed_txids, self._mempool_bytes) or partial.missing:
+        if not partial.fill(self._mempool.packed_txids, self._mempool.by_txid) or partial.missing:
             return True
-        block = partial.block()
-        if block is not None:
-            self._accept_rebuilt(entry, block, peer, now)
-        return block is not None
+        return self._accept_if_matching(entry, partial, peer, now)
 
     def _lacks_body(self, entry: Entry) -> bool:
+        if self._unassembled is not None and self._unassembled[0].hash == entry.hash:
+            return False
         return not (self._ledger.bodies.is_stored_or_verifying(entry) or entry.invalid)
 
     def _could_be_tip(self, entry: Entry) -> bool:
@@ -323,7 +416,7 @@ class CompactBlocks(Manager):
             return
         if not (self._could_be_tip(entry) or self._sync.was_asked(block_hash, peer_id)):
             return
-        if not partial.fill(self._mempool.packed_txids, self._mempool_bytes):
+        if not partial.fill(self._mempool.packed_txids, self._mempool.by_txid):
             self._sync.on_wrong_rebuild(block_hash, peer_id)
         elif not (missing := partial.missing):
             self._finish_rebuild(entry, peer, partial, now)
@@ -339,11 +432,6 @@ class CompactBlocks(Manager):
                 self._timers.set(block_hash, now.mono_ns + limits.COMPACT_TIMEOUT_NS)
                 self.wake(now.mono_ns + limits.COMPACT_TIMEOUT_NS)
             self._peers.send(peer_id, GetBlockTxs(block_hash, tuple(missing)))
-
-    def _mempool_bytes(self, txid: bytes) -> bytes | None:
-        """Returns the bytes of a mempool transaction, or None if it is not in the mempool."""
-        pending = self._mempool.get(txid)
-        return None if pending is None else pending.transfer.raw
 
     def _take_request_slot(self, block_hash: bytes, peer: Peer, now: Now) -> bool:
         """Returns True if a `get_block_txs` may be sent to `peer` now, and counts it against the peer's rate limit."""
@@ -374,23 +462,48 @@ class CompactBlocks(Manager):
         self._finish_rebuild(entry, peer, partial, now)
 
     def _finish_rebuild(self, entry: Entry, peer: Peer, partial: PartialBlock, now: Now) -> None:
-        """Assemble a block that has all its transactions, and accept it if it matches its header."""
-        block = partial.block()
-        if block is None:
+        """Accept a block that has all its transactions, or turn to the full block if it does not match its header."""
+        if not self._accept_if_matching(entry, partial, peer, now):
             # This may be a short id collision, so the peer is not penalised.
             self._drop_partial(entry.hash, peer.peer_id)
             self._sync.on_wrong_rebuild(entry.hash, peer.peer_id)
-        else:
-            self._accept_rebuilt(entry, block, peer, now)
 
-    def _accept_rebuilt(self, entry: Entry, block: Block, peer: Peer, now: Now) -> None:
-        """Push a rebuilt block to peers, and queue it for verification."""
+    def _accept_if_matching(self, entry: Entry, partial: PartialBlock, peer: Peer, now: Now) -> bool:
+        """Push a rebuilt block to peers, and have it verified. Returns False if it does not match its header."""
+        self._assemble_pushed()
+        excerpt = partial.prove()
+        if excerpt is not None and self._try_push_by_txids(entry, partial, excerpt, now):
+            self._stop_waiting(entry.hash)
+            self._unassembled = entry, partial, peer
+            self.wake(now.mono_ns)
+            return True
+        block = partial.block()
+        if block is None:
+            return False
         self._stop_waiting(entry.hash)
         # Push before verifying, so that signature checks do not add a delay at every hop.
         self._push(entry, block, now)
+        self._verify_rebuilt(entry, block, peer)
+        return True
+
+    def on_push_sent(self) -> None:
+        """Do the work that has waited for the push to leave."""
+        self.has_pushed = False
+        self._assemble_pushed()
+
+    def _assemble_pushed(self) -> None:
+        """Assemble the block that was pushed by its txids, if there is one, and queue it for verification."""
+        if self._unassembled is not None:
+            (entry, partial, peer), self._unassembled = self._unassembled, None
+            block = partial.block()
+            assert block is not None, "its txids have proved that it matches"
+            self._keep_pushed(block)
+            self._verify_rebuilt(entry, block, peer)
+
+    def _verify_rebuilt(self, entry: Entry, block: Block, peer: Peer) -> None:
         # `asked` exempts the peer from a penalty if the block is invalid, because it may have pushed the block
         # unverified too.
-        self._ledger.bodies.verify(entry, block.raw, peer.peer_id, asked=True)
+        self._ledger.bodies.verify(entry, block.raw, peer.peer_id, asked=True, decoded=block)
         self._sync.on_block_received(entry.hash, len(block.raw), peer.peer_id)
 
     def _stop_waiting(self, block_hash: bytes) -> None:
@@ -450,8 +563,29 @@ class CompactBlocks(Manager):
             return False
         return self._tree.outweighs_tip(entry)
 
+    def _try_push_by_txids(self, entry: Entry, partial: PartialBlock, excerpt: Block, now: Now) -> bool:
+        """Push a proven block without reading the mempool's transfers. Returns False if they could forbid the push.
+
+        excerpt: the result of `partial.prove`.
+        """
+        if partial.has_waited or not self._may_push(entry):
+            return False
+        # The transfers are all in the mempool, whose totals therefore bound their size and their types.
+        mempool, rules = self._mempool, rules_at(self._tree.rulebook.spec, entry.height)
+        pooled_bytes = min(mempool.bytes, LARGEST_TRANSFER_BYTES * (partial.count - excerpt.count))
+        most_bytes = len(excerpt.raw) + len(compact_size(partial.count)) + pooled_bytes
+        if most_bytes > rules.max_block_bytes or (mempool.shared and SHARED_TYPE not in rules.transaction_types):
+            return False
+        if find_unknown_rule(rules, excerpt) is not None:
+            return False
+        received = zip(partial.received.items(), excerpt.txid_list(), strict=True)
+        unknown = (
+            Prefilled(position, raw) for (position, raw), txid in received if not position or txid not in mempool
+        )
+        return self._send_push(entry, partial.txids, unknown, now)
+
     def _push(self, entry: Entry, block: Block, now: Now) -> None:
-        """Send a block in compact form to the peers that asked for pushes, unless they have it or lack its parent."""
+        """Push a block whose body matches its header, if peers can use it."""
         if not self._may_push(entry):
             return
         rules = rules_at(self._tree.rulebook.spec, entry.height)
@@ -459,15 +593,23 @@ class CompactBlocks(Manager):
             return
         if find_unknown_rule(rules, block) is not None:
             return  # peers of our version could not use the block, and older ones would penalise us
+        pending = self._mempool.by_txid
+        unknown = [position for position, txid in enumerate(block.txid_list()) if not position or txid not in pending]
+        if self._send_push(entry, block.txids, _transactions_at(block, unknown), now):
+            self._keep_pushed(block)
+
+    def _send_push(self, entry: Entry, txids: bytes, unknown: Iterable[Prefilled], now: Now) -> bool:
+        """Send a block in compact form to the peers that asked for pushes, unless they have it or lack its parent.
+
+        unknown: the coinbase and the transactions that our mempool lacks. Peers probably lack them too, so prefilling
+            them saves a round trip.
+
+        Returns False if the rate limit forbids the push. The block is then announced by its header instead.
+        """
         if not self._push_allowance.take(1, now.mono_ns):
-            return  # over the rate limit, so the block will be announced by its header instead
+            return False
         self._pushed_height = entry.height
-        self._pushed[entry.hash] = block
-        drop_oldest(self._pushed, keep=PUSHED_BLOCKS)
-        txids = block.txid_list()
-        # Peers probably lack the transactions that our own mempool lacks. Prefilling them saves a round trip.
-        unknown = [position for position in range(1, block.count) if txids[position] not in self._mempool]
-        message = self.compact(block, unknown)
+        message = _compact_form(entry.header, txids, self._draw_nonce(), unknown)
         extends_announced = entry.parent is self._announcer.announced
         for peer_id, peer in self._subscribers.items():
             # A peer that lacks the parent's header counts the block as an offence, and we would not announce it again
@@ -476,6 +618,12 @@ class CompactBlocks(Manager):
             if has_parent and not self._relay.knows(peer_id, entry.hash):
                 self._peers.send(peer_id, message)
                 self._relay.mark_known(peer_id, (entry.hash,))
+        self.has_pushed = True
+        return True
+
+    def _keep_pushed(self, block: Block) -> None:
+        self._pushed[block.hash] = block
+        drop_oldest(self._pushed, keep=PUSHED_BLOCKS)
 
     def restart(self) -> None:
         """Forget the pushed blocks after the block tree has dropped headers, so that those heights are free again."""
@@ -484,11 +632,15 @@ class CompactBlocks(Manager):
 
     def pushed_block(self, block_hash: bytes) -> Block | None:
         """Returns a recently pushed block, which may not be verified yet, or None."""
+        self._assemble_pushed()
         return self._pushed.get(block_hash)
 
     def compact(self, block: Block, unknown: Sequence[int] = ()) -> CompactBlock:
         """Build the compact form of a block with a random nonce, prefilling transactions at the `unknown` positions."""
-        return compact_block(block, int.from_bytes(self._entropy.bytes(8), "big"), unknown)
+        return compact_block(block, self._draw_nonce(), unknown)
+
+    def _draw_nonce(self) -> int:
+        return int.from_bytes(self._entropy.bytes(8), "big")
 
     def _on_get_block_txs(self, peer: Peer, request: GetBlockTxs, now: Now) -> None:
         """Send the requested transactions of a recent block, or `missing` if it is not cached or the peer's queue is
@@ -496,7 +648,7 @@ class CompactBlocks(Manager):
 
         Raises `DecodeError` if a position is out of range.
         """
-        block = self._pushed.get(request.block) or self._ledger.bodies.get_cached(request.block)
+        block = self.pushed_block(request.block) or self._ledger.bodies.get_cached(request.block)
         if block is None or self._peers.is_paused(peer):
             self._peers.send(peer.peer_id, Missing(Kind.BLOCK, (request.block,)))
             return

@@ -7,11 +7,12 @@ import errno
 import os
 import threading
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 import pytest
 
 from pychain.api.meters import Meters
-from pychain.chain.block import Block
+from pychain.chain.block import Block, decode_block
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import decode_transfer
 from pychain.consensus.rules import Rule, RuleError
@@ -38,6 +39,7 @@ from pychain.testing.chainspec.network import Network
 from tests.conftest import Run
 from tests.daemon.scripted import Inbox
 from tests.support.builder import ChainBuilder
+from tests.support.vocabulary import with_bad_signature
 
 NETWORK = Network()
 
@@ -63,8 +65,8 @@ class FaultyStore(MemoryStore):
 class WorkerHarness:
     """Workers with a fake store. The harness records their results, and the threads that delivered them."""
 
-    def __init__(self, verifiers: int = 2) -> None:
-        self.chain = ChainBuilder(NETWORK)
+    def __init__(self, verifiers: int = 2, network: Network = NETWORK) -> None:
+        self.chain = ChainBuilder(network)
         self.store = FaultyStore()
         self.inbox = Inbox()
         self.failures: list[BaseException] = []
@@ -174,6 +176,32 @@ def test_verified_signatures_are_cached_for_block_verification(run: Run[None], m
         assert good.txid in known
         assert bad.txid not in known
         await harness.workers.close()
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("broken", [None, Rule.TX_SIGNATURE, Rule.BLOCK_LENGTH, Rule.HIGH_HASH])
+def test_decoded_block_of_known_transfers_still_gets_every_check(run: Run[None], broken: Rule | None) -> None:
+    network = replace(NETWORK, max_block_bytes=1_000)
+    count = 12 if broken is Rule.BLOCK_LENGTH else 2
+    raws = [signer("payer").transfer(network.genesis_hash, sequence, bytes(32), amount=1) for sequence in range(count)]
+    if broken is Rule.TX_SIGNATURE:
+        raws[-1] = with_bad_signature(raws[-1])
+    block = decode_block(forge(network, "b", genesis(network), raws, solved=broken is not Rule.HIGH_HASH).raw)
+
+    async def scenario() -> None:
+        harness = WorkerHarness(network=network)
+        harness.workers.verify_transfers(1, tuple(map(decode_transfer, raws)))
+        harness.workers.verify_blocks(VerifyBlocks(2, (block.raw,), (1,), decoded=block))
+        _, verified = await harness.results(2)
+        await harness.workers.close()
+        assert isinstance(verified, BlocksVerified)
+        (result,) = verified.results
+        if broken is None:
+            assert result is block, "the block is not decoded again"
+        else:
+            assert isinstance(result, RuleError)
+            assert result.rule is broken
 
     run(scenario())
 

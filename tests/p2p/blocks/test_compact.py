@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from hashlib import sha256
 from random import Random
 
@@ -11,6 +12,8 @@ from hypothesis import strategies as st
 
 from pychain import native
 from pychain.chain.block import decode_block
+from pychain.chain.transaction import Transfer
+from pychain.ledger.mempool.pending import Pending
 from pychain.p2p.blocks.compact import PartialBlock, compact_block
 from pychain.p2p.messages import CompactBlock
 from pychain.testing.chainspec.forge import forge, genesis
@@ -21,6 +24,13 @@ POOL = [sha256(number.to_bytes(4, "big")).digest() for number in range(4_000)]
 """Transaction ids. Each transaction is its id reversed, because these tests never parse it."""
 ABSENT = [sha256(txid).digest() for txid in POOL[:5]]
 HEADER = bytes(80)
+
+
+def pending_by_txid(raws: Mapping[bytes, bytes]) -> dict[bytes, Pending]:
+    return {txid: Pending(Transfer(raw, txid, b"", 0, 0, 0), since=0) for txid, raw in raws.items()}
+
+
+PENDING = pending_by_txid({txid: txid[::-1] for txid in POOL})
 
 
 def partial_block(txids: list[bytes], nonce: int) -> PartialBlock:
@@ -40,33 +50,34 @@ def test_fill_finds_every_transaction_that_is_in_the_pool(
     txids = [POOL[index] for index in indexes] + absent
     random.shuffle(txids)
     block = partial_block(txids, nonce)
-    fetched: list[bytes] = []
 
-    def fetch(txid: bytes) -> bytes:
-        fetched.append(txid)
-        return txid[::-1]
-
-    assert block.fill(bytearray().join(POOL), fetch)
-    assert sorted(fetched) == sorted(POOL[index] for index in indexes)
+    # The first absent txid is still in the buffer, as after its transfer has left the mempool.
+    assert block.fill(bytearray().join([*POOL, ABSENT[0]]), PENDING)
     assert block.missing == [position for position, txid in enumerate(txids) if txid in absent]
     block.complete([txid[::-1] for txid in absent])
+    assert block.missing == []
 
 
 @pytest.mark.parametrize("pool", [POOL, []])
 def test_duplicate_short_id_makes_fill_fail(pool: list[bytes]) -> None:
-    assert not partial_block([POOL[0], POOL[1], POOL[0]], 1).fill(b"".join(pool), lambda txid: txid)
+    assert not partial_block([POOL[0], POOL[1], POOL[0]], 1).fill(b"".join(pool), PENDING)
 
 
-@given(st.sets(st.integers(1, 5)))
-def test_block_is_rebuilt_with_any_set_of_prefilled_transactions(prefilled: set[int]) -> None:
+@given(st.sets(st.integers(1, 5)), st.sets(st.integers(1, 5)), st.booleans())
+def test_block_is_rebuilt_with_any_prefilled_and_missing_transactions(
+    prefilled: set[int], absent: set[int], is_proved: bool
+) -> None:
     network = Network()
     transfers = [signer("alice").transfer(network.genesis_hash, sequence, bytes(32), amount=1) for sequence in range(5)]
     block = decode_block(forge(network, "b", genesis(network), transfers).raw)
-    pool = {
-        each.txid: each.raw
-        for position, each in enumerate(block.transactions)
-        if position and position not in prefilled
-    }
-    rebuilt = PartialBlock(compact_block(block, 7, sorted(prefilled)))
-    assert rebuilt.fill(b"".join(pool), pool.get)
-    assert rebuilt.block() == block
+    pool = {each.txid: each.raw for position, each in enumerate(block.transactions) if position not in {0, *absent}}
+    partial = PartialBlock(compact_block(block, 7, sorted(prefilled)))
+    assert partial.fill(b"".join(pool), pending_by_txid(pool))
+    assert partial.missing == sorted(absent - prefilled)
+    partial.complete([block.transactions[position].raw for position in partial.missing])
+
+    if is_proved:
+        assert partial.prove() is not None
+    rebuilt = partial.block()
+    assert rebuilt is not None
+    assert (rebuilt.raw, rebuilt.offsets, rebuilt.txids) == (block.raw, block.offsets, block.txids)
