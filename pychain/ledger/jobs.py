@@ -126,11 +126,13 @@ class StartMining(Struct, frozen=True):
 
     recipient: the public key that the coinbase pays.
     load: the share of the time in which to search.
+    is_mempool_stale: whether the mempool has yet to be updated for this tip. That work may wait until the miner runs.
     """
 
     template: BlockTemplate
     recipient: bytes
     load: float = 1.0
+    is_mempool_stale: bool = False
 
 
 class StopMining(Struct, frozen=True):

@@ -284,7 +284,8 @@ class Mining:
             self.pause()
             return
         self._mining_on = (self._tree.tip, revision)
-        self._outbox.emit(StartMining(template, self.recipient, self.effort.on_search(self._tree.tip, now)))
+        load = self.effort.on_search(self._tree.tip, now)
+        self._outbox.emit(StartMining(template, self.recipient, load, not self._mempool.is_up_to_date))
 
     def deadline(self) -> int | None:
         """Returns the monotonic time at which `poll` must run next, or None if it need not."""

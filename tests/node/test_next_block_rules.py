@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from pychain import native
-from pychain.ledger.mempool import MempoolLimits, signature_checks
+from pychain.ledger.mempool import MempoolLimits, signature_checks, tip_follower
 from pychain.ledger.template import BlockTemplate
 from pychain.node.effects import Commit, StartMining, VerifyTransfers
 from pychain.node.inputs import BlockMined, TransfersVerified
@@ -16,7 +16,7 @@ from pychain.node.requests import InvalidateBlock, SubmitBlock, SubmitTransfer
 from pychain.testing.chainspec import wire
 from pychain.testing.chainspec.cases_shared import spend
 from tests.support.puppet import Puppet
-from tests.support.vocabulary import ALICE, BOB, NETWORK, SHOP, Blocks, NodeWithChain, txid, with_bad_signature
+from tests.support.vocabulary import ALICE, BOB, CAROL, NETWORK, SHOP, Blocks, NodeWithChain, txid, with_bad_signature
 
 # --- transfers that are valid only from some height on
 
@@ -188,6 +188,23 @@ def test_relayed_transfer_reaches_the_template_and_the_disk():
 
     node.restart(after="crash")
     assert node.mempool() == [payment]
+
+
+def test_miner_moves_to_a_new_tip_before_the_mempool_is_updated(monkeypatch):
+    monkeypatch.setattr(tip_follower, "REBUILT_WITH_TIP", 1)  # as if the block had many more transfers
+    node, mined = MiningNode(), [ALICE.pay(SHOP), CAROL.pay(SHOP)]
+    replaced, left = BOB.pay(SHOP), ALICE.pay(SHOP, sequence=1)
+    node.connect_peer().send_transfers(*mined, replaced, left)
+    block = Blocks().add("a1", on="genesis", transfers=[*mined, BOB.pay(SHOP, amount=2)])
+
+    # The first template is empty, because the mempool still has transfers that would make its block invalid.
+    node.connect_peer().send_block(block)
+    starts = [each for each in node.effects if isinstance(each, StartMining) and each.template.prev_hash == block.hash]
+    assert [[transfer.raw for transfer in start.template.transfers] for start in starts] == [[], [left]]
+    assert [start.is_mempool_stale for start in starts] == [True, False]
+
+    node.solve_template()
+    assert node.height == 2
 
 
 def test_transfer_that_invalidates_a_mined_block_is_dropped():

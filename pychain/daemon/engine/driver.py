@@ -31,7 +31,7 @@ from pychain.api.backend import NodeEndedError
 from pychain.base.time import NS, Now
 from pychain.daemon.clock import Clock
 from pychain.daemon.stopping import describe_interrupt
-from pychain.node.effects import Effect, Reply, Stopped
+from pychain.node.effects import Effect, Reply, StartMining, Stopped
 from pychain.node.inputs import Asked, AskedTogether, CommitDone, Input, Tick
 from pychain.node.requests import Answer, Request
 
@@ -43,6 +43,8 @@ CONGESTED_INPUTS = 64
 """The queue length at which the transport stops reading from peers."""
 MAX_BATCHED_REQUESTS = 64
 """The most requests batched into one input, so that a batch takes a few milliseconds at most."""
+MINER_START_NS = 500_000
+"""How long the update of the mempool waits after the miner got a new tip, so that the mining threads get the GIL."""
 TIMER_GRAIN_S = 0.001
 """Added to every timer. Event loops count in whole milliseconds, and would otherwise fire before the deadline."""
 
@@ -93,6 +95,8 @@ class Driver:
         self._congested = False
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ns = 0
+        self._rests_until_ns = 0
+        """The timer is not set earlier than this. Other inputs do not wait."""
         self._pending_answers: dict[int, asyncio.Future[Answer]] = {}
         """The future for each unanswered request, by request id."""
         self._unsent_requests: list[Asked] = []
@@ -196,6 +200,8 @@ class Driver:
                 self._mark_stopped(effect.fault)
             else:
                 self._execute_effect(effect)
+                if type(effect) is StartMining and effect.is_mempool_stale:
+                    self._rests_until_ns = time.monotonic_ns() + MINER_START_NS
 
     def _deliver_reply(self, reply: Reply) -> None:
         """Deliver the node's reply to the `ask` call that waits for it."""
@@ -234,7 +240,7 @@ class Driver:
             return
         if self._timer is not None:
             self._timer.cancel()
-        wait_ns = deadline_ns - time.monotonic_ns()
+        wait_ns = max(deadline_ns, self._rests_until_ns) - time.monotonic_ns()
         self._timer_ns = deadline_ns
         self._timer = self._loop.call_later(wait_ns / NS + TIMER_GRAIN_S if wait_ns > 0 else 0, self._on_timer)
 

@@ -8,6 +8,7 @@ import asyncio
 import logging
 import time
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
@@ -16,7 +17,7 @@ from pychain.base.time import NS, Now, seconds
 from pychain.daemon.clock import Clock
 from pychain.daemon.engine.driver import CONGESTED_INPUTS, SLICE_NS, Driver
 from pychain.ledger.store import Batch
-from pychain.node.effects import Commit, Dial, Effect, Reply, Send, Stopped
+from pychain.node.effects import Commit, Dial, Effect, Reply, Send, StartMining, Stopped
 from pychain.node.inputs import Asked, AskedTogether, BytesDrained, BytesReceived, CommitDone, Input, Stop, Tick
 from pychain.node.requests import GetTemplate, TryPeer
 from pychain.p2p.endpoint import Endpoint
@@ -71,6 +72,27 @@ def test_effects_run_in_order_before_the_inputs_they_cause(run: Run[None]) -> No
         assert trace == ["BytesReceived", "Send", "Send", "Dial", "BytesDrained", "BytesDrained"]
         assert [event.count for event in node.inputs if isinstance(event, BytesDrained)] == [3, 5]
         assert node.max_depth == 1
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("is_mempool_stale", [False, True])
+def test_only_the_update_of_the_mempool_waits_for_the_miner(
+    run: Run[None], monkeypatch: pytest.MonkeyPatch, is_mempool_stale: bool
+) -> None:
+    monkeypatch.setattr("pychain.daemon.engine.driver.MINER_START_NS", 3600 * NS)
+
+    async def scenario() -> None:
+        start = StartMining(Mock(), bytes(32), is_mempool_stale=is_mempool_stale)
+        node = ScriptedNode(lambda event, now: [start] if event == BytesReceived(1, b"block") else [])
+        node.due_ns = 0  # the node has work left
+        driver = make_driver(node)
+        driver.feed(BytesReceived(1, b"block"))
+        driver.feed(BytesReceived(1, b"ping"))
+        await async_wait_until(lambda: BytesReceived(1, b"ping") in node.inputs)
+        await asyncio.sleep(0.002)
+        assert (Tick() not in node.inputs) == is_mempool_stale
+        driver.abort("the test is over")
 
     run(scenario())
 
