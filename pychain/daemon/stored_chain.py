@@ -7,13 +7,13 @@ from pathlib import Path
 
 from pychain import native
 from pychain.base.errors import PychainError
-from pychain.base.networks import MAX_SPEC_BYTES, PACKAGED_NETWORKS
-from pychain.chain.hashes import HASH_BYTES, hash_hex
+from pychain.base.networks import MAX_SPEC_BYTES
+from pychain.chain.hashes import HASH_BYTES
 from pychain.chain.header import HEADER_BYTES, PREV_HASH
-from pychain.chain.spec import packaged_spec
 from pychain.daemon.settings import Settings
 from pychain.daemon.store.block_files import BlockFiles
 from pychain.daemon.store.block_scanner import Gap, scan_records
+from pychain.daemon.store.schema import explain_other_chain
 from pychain.system.layout import BLOCKS_DIRECTORY
 
 
@@ -23,9 +23,7 @@ def require_own_chain(settings: Settings, genesis: bytes | None) -> None:
     # The first block counts more, because the rows of an older store have no checksum.
     found = _first_genesis(datadir) or genesis
     if found is not None and found != spec.genesis_hash:
-        names = [name for name in PACKAGED_NETWORKS if packaged_spec(name).genesis_hash == found]
-        advice = f"add --network {names[0]}" if names else "select its network with --network"
-        raise PychainError(f"{datadir} holds the chain of genesis {hash_hex(found)}, not of '{spec.name}'; {advice}")
+        raise PychainError(explain_other_chain(datadir, found, spec.genesis_hash))
 
 
 def _first_genesis(datadir: Path) -> bytes | None:

@@ -11,7 +11,9 @@ from typing import Final
 from msgspec import Raw, Struct, field, msgpack
 
 from pychain.base.entropy import Entropy
+from pychain.base.networks import packaged_network_of
 from pychain.base.time import NS, Now
+from pychain.chain.hashes import hash_hex
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.connections.states import PeerState
 from pychain.p2p.limits import CHANNEL_TIMEOUT_NS, HELLO_TIMEOUT_NS, MIN_PROTOCOL_VERSION, PROTOCOL_VERSION
@@ -42,6 +44,8 @@ class LocalHello(Struct):
     """For each IP version, the external port that a router forwards to us. It replaces `listen_port` in hello."""
     named: dict[str, Raw] = field(default_factory=dict)
     """The named values of hello, which versions after 0.2 understand."""
+    network: str | None = None
+    """The network's name, which only a refusal mentions."""
 
     def port_towards(self, peer: NetAddress) -> int:
         """Returns the listening port to advertise to a peer at this address, or 0 if we do not listen."""
@@ -139,9 +143,10 @@ class Handshake(Manager):
     def _refusal(self, peer: Peer, hello: Hello) -> tuple[GoodbyeCode, str] | None:
         """Returns the goodbye code and text with which to refuse a peer, or None if its hello is acceptable."""
         if hello.genesis != self.ours.genesis:
-            # Hashes are displayed in reversed byte order.
-            ours, theirs = self.ours.genesis[::-1].hex(), hello.genesis[::-1].hex()
-            text = f"different networks: the genesis here is {ours}, yours is {theirs}"
+            # Both operators read this text, so it has no "here" or "yours".
+            ours, theirs = _describe_network(self.ours.genesis, self.ours.network), _describe_network(hello.genesis)
+            dialler, listener = (theirs, ours) if peer.inbound else (ours, theirs)
+            text = f"different networks: the dialling node is on {dialler}, the other on {listener}"
             return GoodbyeCode.WRONG_NETWORK, text
         if peer.is_outdated:
             if not hello.agent.startswith(OUTDATED_AGENT):
@@ -154,3 +159,8 @@ class Handshake(Manager):
         if hello.nonce == self.nonce:
             return GoodbyeCode.SELF_CONNECTION, "this is a connection of a node to itself"
         return None
+
+
+def _describe_network(genesis: bytes, name: str | None = None) -> str:
+    name = name or packaged_network_of(genesis)
+    return f"{'a custom spec' if name is None else repr(name)} ({hash_hex(genesis)})"

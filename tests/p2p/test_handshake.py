@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from pychain.base.networks import PACKAGED_NETWORKS
+from pychain.chain.spec import packaged_spec
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.connections.states import PeerState
 from pychain.p2p.handshake import Handshake, LocalHello
@@ -140,3 +142,16 @@ def test_nonces_differ_between_nodes() -> None:
         Handshake(RecordingWire(), CountedEntropy(str(node)), LocalHello(GENESIS, "")).nonce for node in range(50)
     }
     assert len(nonces) == 50
+
+
+@pytest.mark.parametrize("name", PACKAGED_NETWORKS)
+@pytest.mark.parametrize("inbound", [False, True])
+def test_refusal_names_both_networks_and_their_sides(wire, handshake, name, inbound):
+    handshake.ours.network = "x" * 32
+    peer, genesis = make_peer(1, secured=False, wire=wire, inbound=inbound), packaged_spec(name).genesis_hash
+    open_and_secure(handshake, peer, 0)
+
+    handshake.on_hello(peer, make_hello(genesis=genesis), at(0))
+
+    sides = [f"'{'x' * 32}' ({GENESIS[::-1].hex()})", f"'{name}' ({genesis[::-1].hex()})"]
+    assert f"dialling node is on {sides[inbound]}, the other on {sides[not inbound]}" in peer.goodbye_sent.text

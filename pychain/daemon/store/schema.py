@@ -12,6 +12,7 @@ import lmdb
 from msgspec import Struct
 
 from pychain.base.formats import NewerFormatError
+from pychain.base.networks import packaged_network_of
 from pychain.chain.hashes import hash_hex
 from pychain.daemon.closed import REPAIR_ADVICE
 from pychain.daemon.store.block_files import START, BlockFiles, Position
@@ -149,8 +150,24 @@ def require_genesis(environment: Environment, tables: Tables, genesis_hash: byte
     """Raises StoreRefusedError if the store holds another chain."""
     stored = environment.newest.get(tables.meta, GENESIS) or b""
     if stored != genesis_hash:
-        chains = f"the chain of genesis {hash_hex(stored)}, not of {hash_hex(genesis_hash)}"
-        raise StoreRefusedError(f"{environment.directory.parent} holds {chains}")
+        raise StoreRefusedError(explain_other_chain(environment.directory.parent, stored, genesis_hash))
+
+
+def explain_other_chain(datadir: Path, stored: bytes, wanted: bytes) -> str:
+    """Returns the cause and the remedy for a data directory whose chain has another genesis hash than is wanted."""
+    stored_name, wanted_name = packaged_network_of(stored), packaged_network_of(wanted)
+    chains = f"{datadir} holds the chain of genesis {hash_hex(stored)}"
+    if stored_name is not None:
+        return (
+            f"{chains}, which is the network '{stored_name}'; add --network {stored_name}, or choose another --datadir"
+        )
+    if wanted_name is not None:
+        return f"{chains}, not of '{wanted_name}'; select its network with --network, or choose another --datadir"
+    return (
+        f"{chains}, not of {hash_hex(wanted)}, so its chain spec was edited or replaced. Undo that change. Or start a "
+        f"new chain with the new rules: move {BLOCKS_DIRECTORY}/ and {STATE_DIRECTORY}/ out of that directory, on "
+        "every node"
+    )
 
 
 def was_closed(environment: Environment, meta: CheckedTable, version: int) -> bool:

@@ -69,10 +69,9 @@ def test_other_chain_is_refused_with_both_genesis_hashes(store_directory: Path) 
     with pytest.raises(StoreRefusedError) as caught:
         LmdbStore(store_directory, other)
     assert isinstance(caught.value, ConfigError)
-    assert (
-        str(caught.value)
-        == f"{store_directory} holds the chain of genesis {hash_hex(GENESIS)}, not of {hash_hex(other)}"
-    )
+    assert str(caught.value).startswith(f"{store_directory} holds the chain of genesis {hash_hex(GENESIS)}")
+    assert hash_hex(other) in str(caught.value)
+    assert "spec was edited" in str(caught.value)
 
 
 def test_unreadable_store_format_is_damage(store_directory: Path) -> None:
