@@ -52,6 +52,7 @@ def info(context: Context) -> None:
         pychain chain info
         pychain chain info --json --network test
     """
+    context.prefer_running()
     if context.json:
         print_json(context.query_node(lambda node: node.call("getblockchaininfo")))
         return
@@ -94,6 +95,7 @@ def block(context: Context, which: int | str, transactions: bool, raw: bool) -> 
         pychain chain block 1000 --transactions
         pychain chain block 0 --json
     """
+    context.prefer_running()
 
     async def ask(node: Client) -> Any:
         block_hash = which
@@ -139,6 +141,7 @@ def tx(context: Context, txid: str, raw: bool) -> None:
         pychain chain tx 5f1c...
         pychain chain tx 5f1c... --raw
     """
+    context.prefer_running()
     found = context.query_node(lambda node: node.call("getrawtransaction", txid, not raw))
     if raw:
         click.echo(found)
@@ -175,6 +178,7 @@ def tips(context: Context) -> None:
     \b
         pychain chain tips
     """
+    context.prefer_running()
     if context.json:
         print_json(context.query_node(lambda node: node.call("getchaintips")))
         return
@@ -195,6 +199,7 @@ def verify(context: Context, level: int, blocks: int) -> None:
     \b
         pychain chain verify --level 4 --blocks 0
     """
+    context.prefer_running()
     if not context.query_node(lambda node: node.call("verifychain", level, blocks, timeout_s=None, result=bool)):
         raise PychainError("the stored chain failed verification; `pychain logs` shows the block and the reason")
     if context.json:

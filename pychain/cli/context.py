@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
@@ -35,6 +36,8 @@ class Context:
     """The common options from anywhere on the command line, and the settings, wallets and node that they select."""
 
     options: dict[str, Any] = field(default_factory=dict)
+    works_on: Callable[[Context], bool] = lambda _: True
+    """Returns True if the command can work with these other options. Advice names only such a network or node."""
 
     @property
     def plugins(self) -> list[str]:
@@ -105,6 +108,50 @@ class Context:
     def datadir(self) -> Path:
         return self.location.datadir
 
+    def prefer_running(self, is_suitable: Callable[[Context], bool] = lambda _: True) -> None:
+        """Select the only network with a running node, if none was chosen and the default has no node.
+
+        This is for commands that only read. It needs a terminal and no --json, so that scripts keep their results.
+        """
+        from pychain.cli.output import note, screen_width
+
+        if self.json or screen_width() is None:
+            return
+        with suppress(ConfigError):  # the command reports that itself, or works in spite of it
+            running = self._list_running_elsewhere()
+            if len(running) == 1 and is_suitable(self._on(network=running[0])):
+                note(f"Using --network {running[0]}, because no node runs on '{self.location.name}'.")
+                self.options["network"] = running[0]
+                del self.location
+
+    def running_advice(self) -> str | None:
+        """Returns advice to add --network if none was chosen, and only other networks have a running node."""
+        running = self._list_running_elsewhere()
+        if not running:
+            return None
+        return f"this is for the default network '{self.location.name}', but a node runs {_suggest_networks(running)}"
+
+    def _list_running_elsewhere(self) -> list[str]:
+        from pychain.daemon.datadir import is_in_use
+
+        running = self._list_other_networks(is_in_use)
+        return [] if running and is_in_use(self.datadir) else running
+
+    def _list_other_networks(self, has_it: Callable[[Path], bool]) -> list[str]:
+        """Returns the networks that advice may name: the command works on them, and their directory passes `has_it`."""
+        from pychain.system.networks import other_networks
+
+        return [name for name in other_networks(self.location, has_it) if self._works_with(network=name)]
+
+    def _works_with(self, **selection: str) -> bool:
+        with suppress(ConfigError):
+            return self.works_on(self._on(**selection))
+        return False
+
+    def _on(self, **selection: str) -> Context:
+        """Returns the context that the command would have with this --network or --datadir."""
+        return Context({"plugins": self.plugins, **selection} if self.plugins else {**selection})
+
     def prefer_dev(self) -> None:
         """Select the network `dev`, unless an option, PYCHAIN_NETWORK or the data directory names a network."""
         if self.options.keys() & _NODE_OPTIONS or "PYCHAIN_NETWORK" in os.environ:
@@ -126,6 +173,7 @@ class Context:
         instead: advice for users of other networks.
         """
         self.prefer_dev()
+        self.works_on = lambda other: other.spec.dev
         if not self.spec.dev:
             raise ConfigError(
                 f"{what} for development networks only, and '{self.spec.name}' is not a development network; {instead}"
@@ -138,31 +186,28 @@ class Context:
 
         return Keystore(self.datadir / WALLETS_DIRECTORY, self._find_wallet_elsewhere)
 
-    def network_advice(self) -> str | None:
+    def network_advice(self, has_it: Callable[[Path], bool] | None = None) -> str | None:
         """Returns advice to add --network if the user chose no network, and has a wallet or a node on another one.
 
-        Otherwise returns None.
+        has_it: returns True for a data directory that has what the command lacks, if not every wallet or node does.
         """
         from pychain.daemon.datadir import is_in_use
-        from pychain.system.networks import other_networks
 
-        others = other_networks(
-            self.location, lambda path: is_in_use(path) or any(path.glob(f"{WALLETS_DIRECTORY}/*.json"))
-        )
+        others = self._list_other_networks(has_it or (lambda path: is_in_use(path) or has_wallet(path)))
         if not others:
             return None
         return f"the default is '{self.location.name}', but there is a wallet or node {_suggest_networks(others)}"
 
     def _find_wallet_elsewhere(self, name: str) -> str | None:
-        """Returns advice to add --network if the user chose no network, and another one has the wallet `name`.
-
-        Otherwise returns None.
-        """
-        from pychain.system.networks import other_networks
+        """Returns advice if the user chose no network, and another one has the wallet `name` or a running node."""
         from pychain.wallet.keystore import Keystore
 
-        others = other_networks(self.location, lambda datadir: name in Keystore(datadir / WALLETS_DIRECTORY).names())
-        return f"on '{self.location.name}', but there is one {_suggest_networks(others)}" if others else None
+        if others := self._list_other_networks(lambda datadir: name in Keystore(datadir / WALLETS_DIRECTORY).names()):
+            return f"on '{self.location.name}', but there is one {_suggest_networks(others)}"
+        if running := self._list_running_elsewhere():
+            create = f"`pychain wallet create {name} --network {running[0]}`"
+            return f"on '{self.location.name}'. A node runs on '{running[0]}', and {create} makes a wallet there"
+        return None
 
     def query_node(self, question: Callable[[Client], Awaitable[T]]) -> T:
         """Run `question` with a client of the data directory's node, and return its result.
@@ -242,9 +287,8 @@ class Context:
 
         from pychain.client import UnreachableError
         from pychain.daemon.datadir import is_in_use
-        from pychain.system.networks import other_networks
 
-        others = other_networks(self.location, is_in_use)
+        others = self._list_other_networks(is_in_use)
         if others:
             return UnreachableError(f"no node runs on '{self.location.name}', but one runs {_suggest_networks(others)}")
         if (node := self._find_devnet_node()) is not None:
@@ -260,10 +304,15 @@ class Context:
 
         if chosen_datadir(self.options.get("datadir"), None) is not None or "config" in self.options:
             return None
-        nodes = filter(is_in_use, sorted(default_devnet_directory().glob("node*")))
+        running = filter(is_in_use, sorted(default_devnet_directory().glob("node*")))
+        nodes = (node for node in running if self._works_with(datadir=str(node)))
         return next(
             (node for node in nodes if not self.location.is_chosen or network_of(node) == self.location.name), None
         )
+
+
+def has_wallet(datadir: Path) -> bool:
+    return any(datadir.glob(f"{WALLETS_DIRECTORY}/*.json"))
 
 
 def _suggest_networks(names: list[str]) -> str:

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from pychain.base.networks import PACKAGED_NETWORKS
 from pychain.chain.address import encode_address
 from pychain.cli.arguments import to_base_units
 from pychain.cli.context import Context, common_options, pass_context
@@ -49,11 +50,8 @@ def command(context: Context, recipient: str, amount: int, key: str | None) -> N
     key_file = context.datadir / FAUCET_FILE
     has_key = os.path.lexists(key_file)
     if not has_key:
-        context.require_dev(
-            f"without a {FAUCET_FILE}, the faucet is",
-            "give your `pychain wallet address` to the network's administrator, or to anyone who can pay it with "
-            "`pychain wallet send`",
-        )
+        context.require_dev(f"without a {FAUCET_FILE}, the faucet is", _advise_without_faucet(context))
+    context.works_on = lambda other: os.path.lexists(other.datadir / FAUCET_FILE) or other.spec.dev
     to = parse_recipient(context, recipient)
     if has_key:
         signer = read_faucet_key(key_file)
@@ -68,6 +66,18 @@ def command(context: Context, recipient: str, amount: int, key: str | None) -> N
     summary = f"sent {coins(amount)} coins" + (", which the next block will confirm" if status == "pending" else "")
     print_result(
         context, {"txid": sent["txid"], "amount": amount, "mined": sent["mined"]}, f"{summary}: {sent['txid']}"
+    )
+
+
+def _advise_without_faucet(context: Context) -> str:
+    if context.spec.name in PACKAGED_NETWORKS:
+        return (
+            "all its coins come from mining. The network 'dev' has funded accounts, and "
+            "`pychain devnet up --network dev` runs several nodes on it"
+        )
+    return (
+        "give your `pychain wallet address` to the network's administrator, or to anyone who can pay it with "
+        "`pychain wallet send`"
     )
 
 

@@ -28,12 +28,13 @@ def command(context: Context, follow: bool, count: int) -> None:
     The node need not be running. The full log is node.log in the data directory, and older parts are node.log.1 and so
     on.
     """
+    context.prefer_running()
     path = context.datadir / LOG_FILE
     if not path.exists():
         if (context.datadir / STORE_INDEX).exists():
             writers = "`pychain node` writes one, but a node of `open_node` logs through its program"
             raise PychainError(f"there is no log in {context.datadir}; {writers}")
-        advice = context.network_advice() or "`pychain node` starts one"
+        advice = context.network_advice(lambda datadir: (datadir / LOG_FILE).exists()) or "`pychain node` starts one"
         raise PychainError(f"there is no log in {context.datadir}, so no node has run there; {advice}")
 
     def show(_: str, line: str) -> None:

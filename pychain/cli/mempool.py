@@ -25,6 +25,7 @@ def command(context: Context, limit: int) -> None:
         pychain mempool --limit 0
         pychain mempool --json
     """
+    context.prefer_running()
 
     async def ask_for_all(node: Client) -> tuple[MempoolInfo, dict[str, MempoolEntry]]:
         return await node.mempool_info(), await node.mempool()

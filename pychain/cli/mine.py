@@ -15,6 +15,8 @@ from pychain.client import Client
 MAX_BLOCKS = 1_000_000
 BATCH = 100
 """Blocks per RPC call. It is small enough for the progress bar to move several times a second."""
+MAX_TRIES = 2**32
+"""Hashes per RPC call. That is enough for a block with seven leading zeros, and takes the C core a few minutes."""
 
 
 @click.command("mine")
@@ -47,7 +49,9 @@ def command(context: Context, count: int, to: str | None) -> None:
         with progress("mining", "blocks") as bar:
             while len(hashes) < count:
                 wanted = min(BATCH, count - len(hashes))
-                found = await node.call("generatetoaddress", wanted, recipient, timeout_s=None, result=list[str])
+                found = await node.call(
+                    "generatetoaddress", wanted, recipient, MAX_TRIES, timeout_s=None, result=list[str]
+                )
                 if not found:
                     raise PychainError(
                         "no block was found, because this network's difficulty is too high to mine on demand"

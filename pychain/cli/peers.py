@@ -34,6 +34,7 @@ def list_(context: Context) -> None:
     \b
         pychain peers list
     """
+    context.prefer_running()
     if context.json:
         print_json(context.query_node(lambda node: node.call("getpeerinfo")))
         return

@@ -14,7 +14,7 @@ from pychain.chain.address import PACKAGED_PREFIXES, decode_address, encode_addr
 from pychain.cli.context import Context
 from pychain.cli.output import print_error, screen_width
 from pychain.daemon.closed import is_closed
-from pychain.wallet.keystore import KeystoreError
+from pychain.wallet.keystore import DEFAULT_LABEL, KeystoreError
 from pychain.wallet.keystore.contacts import Contacts
 
 LONGEST_NAME = 40
@@ -172,7 +172,10 @@ def parse_recipient(context: Context, text: str, parameter: str = "ADDRESS") -> 
     text = text.strip()
     address = AddressBook(context).find_current(text, parameter)
     if address is None and not looks_like_address(context, text):
-        raise _invalid(context, f"this is not an address, and no contact or account is called '{text}'", parameter)
+        reason = f"this is not an address, and no contact or account is called '{text}'"
+        if text == DEFAULT_LABEL and not context.keystore.names() and context.network_advice() is None:
+            reason += f" on '{context.spec.name}'; `pychain wallet create` makes that account"
+        raise _invalid(context, reason, parameter)
     return parse_address(context, address or text, parameter)
 
 

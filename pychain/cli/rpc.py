@@ -52,6 +52,7 @@ def command(context: Context, method: str, arguments: tuple[str, ...], named: bo
     An argument that is valid JSON (a number, true, null, a list or an object) is sent as JSON, and any other as a
     string. A number is also sent as a string if METHOD expects one.
     """
+    context.prefer_running(lambda _: method in methods() and methods()[method].read_only)
     unknown = next((word for word in arguments if _OPTION.fullmatch(word)), None)
     if unknown is not None:
         from difflib import get_close_matches  # imported late, because only typos need it

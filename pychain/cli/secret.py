@@ -19,6 +19,9 @@ import click
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import decode_utf8
 from pychain.cli.arguments import FilePath
+from pychain.cli.context import Context
+from pychain.cli.output import note, warn
+from pychain.cli.unused import warn_unused
 from pychain.system.files import open_input
 from pychain.wallet.keystore import OpenWallet, SealedWallet, WrongPasswordError
 from pychain.wallet.keystore.passwords import (
@@ -28,6 +31,7 @@ from pychain.wallet.keystore.passwords import (
     password_candidates,
     unlock_with_candidates,
 )
+from pychain.wallet.keystore.sealed import NO_PASSWORD
 
 _MAX_LINE_BYTES = 4 * MAX_SECRET_CHARACTERS + 10
 """Enough bytes to detect a line that is too long, since a character has at most 4 bytes in UTF-8."""
@@ -54,13 +58,25 @@ passphrase_option: Callable[[Command], Command] = click.option(
 )
 
 
-def get_password(file: str | None) -> str:
-    """Returns the password for a new wallet: from `file`, or else PYCHAIN_PASSWORD, or else typed twice at a prompt."""
-    text = _read_supplied_password(file)
-    if text is None:
-        _require_terminal(f"a password is needed: give --password-file or set {PASSWORD_VARIABLE}")
-        text = _prompt_hidden("Password of the new wallet", twice=True)
-    return _normalise_new_password(text)
+def get_password(context: Context, file: str | None) -> str:
+    """Returns the password for a new wallet: from `file`, or else PYCHAIN_PASSWORD, or else typed twice at a prompt.
+
+    On a development network, it returns `NO_PASSWORD` in place of prompting. It warns if --network seems forgotten.
+    """
+    text, running = _read_supplied_password(file), context.running_advice()
+    if text is None and not context.spec.dev:
+        reasons = f"a password is needed: give --password-file or set {PASSWORD_VARIABLE}", running
+        _require_terminal("; ".join(filter(None, reasons)))
+    if running is not None:
+        warn(running)
+    if text is not None:
+        return _normalise_new_password(text)
+    if not context.spec.dev:
+        return _normalise_new_password(_prompt_hidden("Password of the new wallet", twice=True))
+    warn_unused("without a password", "cost")
+    if is_terminal() and not context.json:
+        note(context.add_options_to_hints("This wallet gets no password; `pychain wallet password` sets one."))
+    return NO_PASSWORD
 
 
 def get_new_password(file: str | None) -> str:
@@ -78,8 +94,10 @@ def decrypt_wallet(wallet: SealedWallet, file: str | None) -> tuple[OpenWallet, 
     """Decrypt a wallet, and return it with its password.
 
     The password comes from `file`, from PYCHAIN_PASSWORD, or from a prompt with TRIES attempts. Raises
-    WrongPasswordError if it is wrong.
+    WrongPasswordError if it is wrong. A wallet without a password ignores them all.
     """
+    if wallet.is_unprotected:
+        return wallet.unlock(NO_PASSWORD), NO_PASSWORD
     text = _read_supplied_password(file)
     if text is not None:
         return _try_candidates(wallet, text)
@@ -100,6 +118,8 @@ def password_for_update(wallet: SealedWallet, file: str | None) -> str:
     """
     if wallet.box is None:
         return ""
+    if wallet.is_unprotected:
+        return NO_PASSWORD
     text = _read_supplied_password(file)
     if text is None:
         # This prompts for the password. The second item of the result is the password that worked.
@@ -181,6 +201,11 @@ def validate_secret(text: str, what: str) -> str:
 def is_terminal() -> bool:
     """Returns True if standard input is a terminal."""
     return sys.stdin is not None and sys.stdin.isatty()
+
+
+def is_password_supplied(file: str | None) -> bool:
+    """Returns True if --password-file or PYCHAIN_PASSWORD gives a password."""
+    return file is not None or bool(os.environ.get(PASSWORD_VARIABLE))
 
 
 def _read_supplied_password(file: str | None) -> str | None:

@@ -39,6 +39,7 @@ def command(context: Context) -> None:
         pychain status
         pychain status --json
     """
+    context.prefer_running()
 
     async def ask(node: Client) -> tuple[ChainHealth, Connections, MiningInfo, MempoolInfo]:
         return await read_health(node), await node.connections(), await node.mining_info(), await node.mempool_info()

@@ -179,6 +179,9 @@ def _advise_on_extra_word(ctx: click.Context, word: str) -> str | None:
         return f"use `pychain {word}`"
     if word in PACKAGED_NETWORKS and ctx.info_name in ("node", "up", "status", "stop"):
         return f"the network needs its option: `{ctx.command_path} --network {word}`"
+    if ctx.info_name in ("balance", "history") and re.fullmatch(r"\w+1[a-z0-9]{58}", word):
+        method = "getaccount" if ctx.info_name == "balance" else "getaccounthistory"
+        return f"this shows your own accounts; for any address, use `pychain rpc {method} {word}`"
     if re.fullmatch(r"\d{1,3}", word) and "-n" in _options_of(ctx):
         return f"the number needs its option: `{ctx.command_path} -n {word}`"
     return None

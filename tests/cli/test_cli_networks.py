@@ -42,8 +42,9 @@ def test_network_is_found_by_name_and_by_data_directory(shell: Shell, office: Da
     assert (office.datadir / "spec.toml").read_text() == (tmp_path / "office.toml").read_text()
     assert shell.ok("status", "--network", "office", "--json").json["network"] == "office"
     assert json.loads(shell.ok("getmininginfo", "--network", "office").out)["load"] == 0.1
-    for command in (["status"], ["mine"], ["getblockcount"]):
+    for command in (["status"], ["getblockcount"]):
         assert "add --network office" in shell.fails(EXIT_UNREACHABLE, *command)
+    assert "office" not in shell.fails(EXIT_UNREACHABLE, "mine"), "the next line shows that this advice would fail"
     assert "--mine-load" in shell.fails(EXIT_USAGE, "mine", "--network", "office")
     assert "--mine-load" in shell.fails(EXIT_USAGE, "node", "--network", "office", "--mine-interval", "5")
 

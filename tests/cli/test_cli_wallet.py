@@ -252,9 +252,8 @@ def test_password_is_read_from_a_file(shell: Shell, tmp_path: Path, monkeypatch:
     )
 
 
-def test_password_must_be_supplied_when_there_is_no_terminal(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delenv("PYCHAIN_PASSWORD")
-    assert "a password is needed" in shell.fails(EXIT_USAGE, "wallet", "create", "--kdf", "interactive")
+def test_password_must_be_supplied_when_there_is_no_terminal(capsys: pytest.CaptureFixture[str]) -> None:
+    assert "a password is needed" in Shell(capsys, "--network", "test").fails(EXIT_USAGE, "wallet", "create")
 
 
 def test_password_is_read_from_standard_input(tmp_path: Path) -> None:

@@ -115,7 +115,7 @@ def test_trickling_peers_do_not_hold_up_a_fast_one(counts: tuple[int, ...]) -> N
 @pytest.mark.wide
 @pytest.mark.parametrize("after_s", [52, 92])
 def test_peer_whose_link_has_recovered_takes_over_within_a_minute(after_s: int) -> None:
-    world, sources, new = start_sync(MEDIUM, [9_000, 6_000, 7_000])
+    world, sources, _ = start_sync(MEDIUM, [9_000, 6_000, 7_000])
     world.run_for(after_s)
     sent = sources[1].node.queries.sent().bytes
 

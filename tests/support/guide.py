@@ -22,6 +22,7 @@ import os
 import re
 import select
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -146,6 +147,8 @@ class Guide:
             (commands / name).chmod(0o755)
         if any("bench/" in block.text for block in self._blocks):
             (self._clone / "bench").symlink_to(_BENCH)
+        if any("pychain/chain/networks/" in block.text for block in self._blocks):
+            shutil.copytree(_BENCH.parent / "pychain/chain/networks", self._clone / "pychain/chain/networks")
         (commands / "python3").symlink_to(sys.executable)
         (commands / "activate").write_text(f"export PATH={shlex.quote(str(commands))}:$PATH\n")
 

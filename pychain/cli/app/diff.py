@@ -40,6 +40,7 @@ def diff(context: Context, path: str, height: int | None) -> None:
     """
     import asyncio
 
+    context.prefer_running()
     from pychain.apps.version_lists import read_versions
     from pychain.daemon.apps.loading import load_in_child
 

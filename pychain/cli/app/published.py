@@ -21,10 +21,12 @@ def read_published(context: Context) -> dict[str, dict[int, bytes]]:
 
 def find_published(context: Context, name: str) -> dict[int, bytes]:
     """Returns the files of a published application by height. Raises ConfigError if there is no such application."""
+    from pychain.daemon.closed import is_closed
+
     published = read_published(context)
     if name not in published:
         known = did_you_mean(name, published) or f"; it has {', '.join(published) or 'none'}"
-        advice = context.network_advice()
+        advice = context.network_advice(is_closed)
         text = f"the network '{context.location.name}' has no published application '{name[:MAX_QUOTED]}'"
         raise ConfigError(text + (known if advice is None else f"; {advice}"))
     return published[name]

@@ -54,6 +54,7 @@ def list_apps(context: Context) -> None:
     \b
         pychain app list --network dev
     """
+    context.prefer_running()
     apps = context.query_node(lambda node: node.call("listapps"))
     if context.json:
         print_json(apps)
@@ -119,6 +120,7 @@ def view(context: Context, app: str, name: str, pairs: list[tuple[str, str]]) ->
 
     Write text, addresses and their names as they are, and any other value as JSON.
     """
+    context.prefer_running()
 
     async def ask(node: Client) -> Any:
         arguments = await parse_for(context, node, app, "view", name, pairs)
@@ -156,6 +158,7 @@ def table(context: Context, app: str, name: str, file: Path | None, has_names: b
     """
     from pychain.apps.schemas import read_fields
 
+    context.prefer_running()
     if file is not None:
         check_directory("--csv", file)
 

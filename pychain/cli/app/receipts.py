@@ -41,6 +41,7 @@ def receipts(context: Context, app: str, txid: str | None, status: str | None, l
         pychain app receipts ballot
         pychain app receipts ballot --status failed --limit 1
     """
+    context.prefer_running()
     if txid is not None:
         refuse_unused("with a TXID", "status", "limit")
 

@@ -27,6 +27,7 @@ def show(context: Context, app: str) -> None:
     \b
         pychain app show ballot
     """
+    context.prefer_running()
     details = context.query_node(lambda node: fetch_details(node, app))
     if context.json:
         print_json(details)

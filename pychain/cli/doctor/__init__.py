@@ -34,6 +34,7 @@ def command(context: Context) -> None:
 
     It works with or without a running node, and changes nothing. The exit code is 1 if a check fails.
     """
+    context.prefer_running()
     settings = context.settings
     findings = [*check_machine(settings.spec), *check_files(settings.datadir)]
     if is_in_use(settings.datadir):

@@ -43,6 +43,7 @@ def members(context: Context) -> None:
     \b
         pychain network members --network office
     """
+    context.prefer_running()
     answer = context.query_node(lambda node: node.call("getmembers"))
     found = msgspec.convert(answer["members"], list[_Member])
     if not found:

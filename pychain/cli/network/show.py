@@ -81,6 +81,7 @@ def show(context: Context) -> None:
     \b
         pychain network show --network office
     """
+    context.prefer_running()
     found = describe(context.datadir, context.spec, context.settings.web.public)
     manifest = read_manifest(context.datadir) if found.closed else None
     if manifest is not None and manifest.has_conflict:

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 import click
 
-from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.context import Context, common_options, has_wallet, pass_context
 from pychain.cli.output import (
     coins,
     format_table_time,
@@ -46,6 +46,7 @@ def list_(context: Context) -> None:
     \b
         pychain wallet list
     """
+    context.prefer_running(lambda other: has_wallet(other.datadir))
     keystore = context.keystore
     rows = []
     for name in keystore.names():
@@ -64,7 +65,7 @@ def list_(context: Context) -> None:
         print_table(columns, [[row[column] for column in columns] for row in rows], notes=["address"])
     elif not keystore.names():
         advice = context.network_advice() or "`pychain wallet create` makes one"
-        click.echo(f"No wallets yet; {advice}.")
+        click.echo(context.add_options_to_hints(f"No wallets yet; {advice}."))
 
 
 @click.command()
@@ -81,6 +82,8 @@ def address(context: Context, name: str, label: str | None, new_label: str | Non
         pychain wallet address
         pychain wallet address --new rent
     """
+    if new_label is None:
+        context.prefer_running(lambda other: has_wallet(other.datadir))
     keystore = context.keystore
     if new_label is None:
         account = keystore.load(name).account(label)
@@ -115,6 +118,7 @@ def balance(context: Context, name: str) -> None:
     `available` is the balance minus pending outgoing payments. `immature` is mining rewards that are not credited yet.
     `incoming` is pending payments from others.
     """
+    context.prefer_running()
     names = context.keystore.load(name).accounts
 
     async def ask(node: Client) -> list[_Balance]:
@@ -161,6 +165,7 @@ def history(context: Context, name: str, label: str | None, limit: int, before: 
 
     Pending payments come first, with 0 confirmations.
     """
+    context.prefer_running()
     account = context.keystore.load(name).account(label)
     own, is_funded = address_of(context, account), account.public_key in dict(context.spec.allocations)
 

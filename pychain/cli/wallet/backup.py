@@ -151,9 +151,8 @@ def password(
     from pychain.wallet.keystore.unlocked import lock as end_agent
 
     keystore = context.keystore
-    _, old = decrypt_wallet(
-        _load_named_wallet(keystore, name), password_file
-    )  # report a wrong one before asking for a new one
+    # A wrong password is reported before the new one is requested.
+    _, old = decrypt_wallet(_load_named_wallet(keystore, name), password_file)
     keystore.change_password(name, old, get_new_password(new_password_file), COSTS[cost] if cost else None)
     end_agent(keystore.directory, name)
     if context.json:

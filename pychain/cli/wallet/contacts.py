@@ -24,6 +24,7 @@ def complete_contacts(ctx: click.Context, parameter: click.Parameter, incomplete
 
 
 @click.group()
+@common_options
 def contacts() -> None:
     """Manage the address book.
 
@@ -71,6 +72,7 @@ def list_(context: Context) -> None:
     \b
         pychain wallet contacts list
     """
+    context.prefer_running()
     rows = Contacts(context.datadir).load()
     if context.json:
         print_json([{"name": name, "address": address} for name, address in rows.items()])

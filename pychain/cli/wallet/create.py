@@ -11,9 +11,15 @@ import click
 from pychain.base.errors import PychainError, format_os_error
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import print_facts
+from pychain.cli.output import note, print_facts, warn
 from pychain.cli.recipients import parse_address
-from pychain.cli.secret import get_password, passphrase_option, password_for_update, password_option
+from pychain.cli.secret import (
+    get_password,
+    is_password_supplied,
+    passphrase_option,
+    password_for_update,
+    password_option,
+)
 from pychain.cli.unused import warn_unused
 from pychain.cli.wallet.common import add_account, cost_option, show_account, wallet_option
 from pychain.cli.wallet.keys import KEY, get_secret, read_passphrase_file
@@ -28,6 +34,7 @@ from pychain.wallet.keystore import (
     OpenWallet,
     wallet_of,
 )
+from pychain.wallet.keystore.sealed import NO_PASSWORD
 from pychain.wallet.mnemonic import DEFAULT_WORDS, WORD_COUNTS, new_mnemonic
 from pychain.wallet.payment import check_recipient
 
@@ -71,14 +78,15 @@ def create(
         pychain wallet create --json --password-file secret.txt
 
     Write the recovery phrase down and keep it secret. It is enough to restore the wallet, and to spend its coins. The
-    password protects only the file. If you lose the password, only the recovery phrase can restore the wallet.
+    password protects only the file. If you lose the password, only the recovery phrase can restore the wallet. On a
+    development network, the wallet has no password unless you give one.
     """
     refuse_existing(context.keystore, name)
     if sys.stdout is None:
         raise WalletError("standard output is closed, so the recovery phrase cannot be shown")
     mnemonic = new_mnemonic(SystemEntropy(), int(words))
     wallet = wallet_of(mnemonic, read_passphrase_file(passphrase_file), [label])
-    password = get_password(password_file)
+    password = get_password(context, password_file)
     is_interactive = sys.stdin.isatty() and sys.stdout.isatty() and not context.json
     if is_interactive and not context.spec.dev:  # dev coins need no backup
         with _void_phrase_on_failure():
@@ -138,11 +146,17 @@ def import_(
     wallet = None if is_first else keystore.load(name)  # report a mistyped name before asking for a secret
     key = dev_key(dev_number) if dev_number is not None else get_secret(KEY, key_file, password_file)
     if wallet is None:
-        made = keystore.create(name, get_password(password_file), OpenWallet().with_imported(label, key))
+        made = keystore.create(name, get_password(context, password_file), OpenWallet().with_imported(label, key))
         show_account(context, name, made.accounts[0])
         return
-    # A watch-only wallet has no password yet, so its first key needs a new one.
-    password = get_password(password_file) if wallet.box is None else password_for_update(wallet, password_file)
+    if wallet.box is None:  # a watch-only wallet has no password yet, so its first key needs a new one
+        password = get_password(context, password_file)
+    elif wallet.is_unprotected and (is_password_supplied(password_file) or not context.spec.dev):
+        password = get_password(context, password_file)
+        keystore.change_password(name, NO_PASSWORD, password)
+        note(f"Wallet '{name}' had no password, and now has this one.")
+    else:
+        password = password_for_update(wallet, password_file)
     added = add_account(context, name, password, lambda opened: opened.with_imported(label, key))
     show_account(context, name, added)
 
@@ -170,6 +184,8 @@ def watch(context: Context, label: str, address: str, name: str, password_file: 
     keystore = context.keystore
     if name not in keystore.names():
         warn_unused("on a watch-only wallet, which has no password", "password_file")
+        if running := context.running_advice():
+            warn(running)
         made = keystore.create(name, "", OpenWallet().with_watched(label, public_key))
         show_account(context, name, made.accounts[0])
         return

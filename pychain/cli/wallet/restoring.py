@@ -86,7 +86,14 @@ def restore(
         refuse_unused("with a backup, which has its accounts", "label", "accounts", "mnemonic_file", "passphrase_file")
         warn_unused("with a backup, which keeps its password", "cost", "password_file")
         refuse_existing(keystore, name)
-        show_accounts(context, name, keystore.restore(name, copy).accounts)
+        copied = keystore.restore(name, copy)
+        if running := context.running_advice():
+            warn(running)
+        if copied.is_unprotected and not context.spec.dev:
+            warn(
+                context.add_options_to_hints(f"this wallet has no password; `pychain wallet password {name}` sets one")
+            )
+        show_accounts(context, name, copied.accounts)
         return
     # Restoring into an existing wallet of the same phrase continues an earlier, incomplete search.
     existing = keystore.load(name) if keystore.path(name).exists() else None
@@ -98,7 +105,7 @@ def restore(
         phrase, None if passphrase_file is None else read_passphrase_file(passphrase_file)
     )
     if existing is None:
-        wallet, password = wallet_of(str(phrase), passphrase, [label]), get_password(password_file)
+        wallet, password = wallet_of(str(phrase), passphrase, [label]), get_password(context, password_file)
         _refuse_split_phrase(phrase, password)
     else:
         wallet, password = _open_existing_wallet(existing, name, keys[0], password_file)

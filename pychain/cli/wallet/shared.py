@@ -16,7 +16,7 @@ from pychain.chain.condition import MAX_KEYS, Condition, Way
 from pychain.chain.transaction import MAX_MEMO_BYTES
 from pychain.cli.arguments import FilePath
 from pychain.cli.confirming import confirm, yes_option
-from pychain.cli.context import Context, common_options, pass_context
+from pychain.cli.context import Context, common_options, has_wallet, pass_context
 from pychain.cli.output import coins, note, print_facts, print_json, warn
 from pychain.cli.payments import FeeChoice, quote, require_funds, signer_for
 from pychain.cli.recipients import complete_recipients, named_accounts, parse_recipient
@@ -179,6 +179,7 @@ def show(context: Context, label: str, name: str, output: str | None) -> None:
         pychain wallet shared show treasury
         pychain wallet shared show treasury --output treasury.json
     """
+    context.prefer_running(lambda other: has_wallet(other.datadir))
     account = context.keystore.load(name).account(label)
     condition = condition_of(account)
     stored = SharedAccount(account.label, condition).with_confirmations_from(

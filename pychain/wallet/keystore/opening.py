@@ -12,6 +12,7 @@ from pychain.system.networks import locate
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keystore.files import DEFAULT_WALLET, Keystore
 from pychain.wallet.keystore.passwords import PASSWORD_VARIABLE, unlock_with_candidates
+from pychain.wallet.keystore.sealed import NO_PASSWORD
 from pychain.wallet.keystore.unlocked import AgentKey, unlocked_until
 
 
@@ -46,6 +47,8 @@ def _open_account(directory: Path, name: str, label: str | None, password: str |
     account = wallet.account(label)
     if account.watched:
         raise WalletError(f"the account '{account.label}' is {account.kind}, so the wallet has no key for it")
+    if wallet.is_unprotected:
+        password = NO_PASSWORD
     if password is None:
         if unlocked_until(directory, name, account.public_key) is not None:
             return AgentKey(directory, name, account.public_key)

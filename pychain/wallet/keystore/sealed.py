@@ -3,6 +3,8 @@
 The box is libsodium's secretbox (XSalsa20-Poly1305) with the key Argon2id(password, salt). So showing addresses and
 balances needs no password. The box also holds a copy of the account list, which lets `unlock` detect an attacker who
 has replaced the public keys. A watch-only wallet has no box, and so lacks this protection.
+
+A wallet without a password is sealed with the public text `NO_PASSWORD`, so it needs no format of its own.
 """
 
 from __future__ import annotations
@@ -19,9 +21,12 @@ from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import PrivateKey
 from pychain.wallet.keystore.accounts import DEFAULT_LABEL, MAX_ACCOUNTS, AccountInfo, OpenWallet
 from pychain.wallet.keystore.errors import KeystoreError, WrongPasswordError
-from pychain.wallet.keystore.kdf import DEFAULT_COST, SALT_BYTES, KdfCost, box_key
+from pychain.wallet.keystore.kdf import DEFAULT_COST, MIN_MEMORY, MIN_OPERATIONS, SALT_BYTES, KdfCost, box_key
 
 Hex32 = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
+NO_PASSWORD = "this wallet has no password"
+_NO_COST = KdfCost(MIN_OPERATIONS, MIN_MEMORY)
+"""The cost for `NO_PASSWORD`. A wallet with any other cost has a password, so no slow attempt is needed."""
 
 
 class Row(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -83,9 +88,20 @@ class SealedWallet:
     box: Box | None
 
     @property
+    def is_unprotected(self) -> bool:
+        """Whether the wallet has secrets, and `NO_PASSWORD` unlocks them."""
+        if self.box is None or self.box.cost != _NO_COST:
+            return False
+        try:
+            self.unlock(NO_PASSWORD)
+        except WrongPasswordError:
+            return False
+        return True
+
+    @property
     def cost(self) -> KdfCost:
-        """The wallet's key derivation cost, or the default if it is watch-only."""
-        return DEFAULT_COST if self.box is None else self.box.cost
+        """The wallet's key derivation cost, or the default if it has no password."""
+        return DEFAULT_COST if self.box is None or self.is_unprotected else self.box.cost
 
     def account(self, label: str | None) -> AccountInfo:
         """Returns the account with this label. Raises KeystoreError if there is none.
@@ -139,6 +155,8 @@ def seal(wallet: OpenWallet, password: str, cost: KdfCost = DEFAULT_COST) -> Sea
         wallet.passphrase,
         {label: key.seed.hex() for label, key in wallet.imported.items()},
     )
+    if password == NO_PASSWORD:
+        cost = _NO_COST
     salt = utils.random(SALT_BYTES)
     sealed = SecretBox(box_key(password, salt, cost)).encrypt(msgspec.json.encode(secrets))
     return SealedWallet(wallet.accounts, Box(cost, salt, bytes(sealed)))

@@ -1,0 +1,124 @@
+"""The first steps in a terminal: wallets without a password, the choice of the network, and advice that works."""
+
+import re
+import shutil
+import sys
+
+import pytest
+
+from pychain.chain.address import encode_address
+from pychain.chain.target import target_from_bits
+from pychain.system.networks import data_directory
+from pychain.wallet import open_wallet
+from pychain.wallet.keys import dev_key
+from pychain.wallet.keystore import COSTS, Keystore
+from tests.cli.run import EXIT_FAILURE, EXIT_UNREACHABLE, EXIT_USAGE, Shell
+from tests.daemon.process import Daemon
+from tests.daemon.threaded import threaded_node
+from tests.support.document import Document
+
+PAYEE = encode_address("dpyc", dev_key(7).public_key)
+DEV = ("--network", "dev")
+
+
+@pytest.fixture
+def shell(capsys, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "password").write_text("correct horse")
+    return Shell(capsys)
+
+
+@pytest.fixture
+def dev(home):
+    with threaded_node(data_directory(None, "dev"), network="dev") as node:
+        yield node
+
+
+@pytest.fixture
+def on_terminal(monkeypatch):
+    """Returns a function that makes standard output count as a terminal."""
+    return lambda: monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+
+
+def test_first_payment_takes_three_commands_and_no_password(shell, dev):
+    shell.ok("wallet", "create", *DEV)
+    shell.ok("faucet", "main", "100")
+    txid = shell.ok("wallet", "send", PAYEE, "25", *DEV).out.strip()
+
+    assert dev.rpc("getrawmempool") == [txid]
+    address = shell.ok("wallet", "address", *DEV).out.strip()
+    assert encode_address("dpyc", open_wallet(network="dev").public_key) == address
+
+
+@pytest.mark.parametrize(
+    "protect",
+    ["wallet password --new-password-file password", "wallet import more --dev-key 1 --password-file password"],
+)
+def test_password_that_is_given_later_protects_the_whole_wallet(shell, protect):
+    shell.ok("wallet", "import", "funded", "--dev-key", "0", *DEV)
+    shell.ok("wallet", "export", "--account", "funded", *DEV)
+
+    assert shell(*protect.split(), *DEV).code == 0
+
+    assert "a password is needed" in shell.fails(EXIT_USAGE, "wallet", "export", "--account", "funded", *DEV)
+    shell.ok("wallet", "export", "--account", "funded", "--password-file", "password", *DEV)
+    assert Keystore(data_directory(None, "dev") / "wallets").load("default").box.cost == COSTS["moderate"]
+
+
+def test_wallet_without_a_password_is_reported_on_another_network(shell):
+    shell.ok("wallet", "create", *DEV)
+    shell.ok("wallet", "backup", "copy.json", *DEV)
+    assert "has no password" in shell("wallet", "restore", "copy.json", "--network", "main").err
+
+
+def test_only_reading_commands_on_a_terminal_use_the_running_network(shell, dev, on_terminal):
+    assert "add --network dev" in shell.fails(EXIT_UNREACHABLE, "status")
+
+    on_terminal()
+    for command in ("status", "getblockcount", "chain info", "mempool", "peers list"):
+        result = shell(*command.split())
+        assert (result.code, result.err) == (0, "Using --network dev, because no node runs on 'main'.\n")
+    for command in ("status --json", "status --network main", "stop", "rpc stop", "peers ban 192.0.2.1"):
+        assert shell(*command.split()).code == EXIT_UNREACHABLE
+
+    assert "`pychain wallet create default --network dev`" in shell.fails(EXIT_FAILURE, "wallet", "address")
+    assert "add --network dev" in shell("wallet", "create", "--password-file", "password").err
+    assert shell.ok("wallet", "address").out.startswith("pyc1")
+    advice = shell.fails(EXIT_USAGE, "faucet", "main")
+    assert "`pychain wallet create --network dev`" in advice
+    assert "--network main" not in advice
+
+
+@pytest.mark.wide
+def test_reading_commands_do_not_choose_between_two_networks(shell, dev, on_terminal):
+    on_terminal()
+    with Daemon(data_directory(None, "race"), network="race").wait_ready():
+        assert "'race' and 'dev'" in shell.fails(EXIT_UNREACHABLE, "status")
+        assert "devnet up --network dev" in shell.fails(EXIT_USAGE, "faucet", "main", "--network", "race")
+
+
+@pytest.mark.wide
+def test_advice_for_an_edited_spec_starts_a_new_chain(shell):
+    shell.ok("network", "create", "lab", "--open", "--block-time", "2")
+    datadir = data_directory(None, "lab")
+    with Daemon(datadir).wait_ready() as node:
+        before = node.tip
+        node.stop()
+    spec = datadir / "spec.toml"
+    spec.write_text(spec.read_text().replace("spacing_s = 2", "spacing_s = 5"))
+
+    with Daemon(datadir) as node:
+        assert node.wait() == 1
+    assert "spec was edited" in node.log
+    for folder in re.findall(r"(\w+)/ ", node.log.rpartition("new rules")[2]):
+        shutil.rmtree(datadir / folder)
+
+    with Daemon(datadir).wait_ready() as node:
+        assert node.tip != before
+
+
+def test_tutorials_bits_give_their_leading_zeros():
+    rows = Document("tutorial.md").rows("Choose your own difficulty", "leading zeros", "`bits`")
+    assert [int(zeros) for zeros, *_ in rows] == [4, 5, 6, 7]
+    for zeros, bits, _ in rows:
+        assert f"{target_from_bits(int(bits.strip('`'), 16)):064x}".startswith("0" * int(zeros) + "fff")
