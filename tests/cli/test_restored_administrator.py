@@ -9,10 +9,12 @@ import pytest
 
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
-from pychain.daemon.closed.restored import mark_restored
+from pychain.daemon.closed.files import read_manifest
+from pychain.daemon.closed.restored import mark_restored, read_backup, record_behind
 from pychain.daemon.closed_start import load_membership
 from pychain.daemon.settings import load_settings
 from pychain.ledger.mining import WAITS_FOR_MEMBER
+from pychain.p2p.membership.roster import Backup
 from pychain.system.layout import CATCH_UP_MARKER
 from pychain.wallet.keys import dev_key
 from tests.cli.run import EXIT_FAILURE, Shell
@@ -75,6 +77,22 @@ def test_administrator_waits_if_the_invited_names_are_unknown(shell: Shell, cont
         Path("admin/invited.json").write_bytes(content)
     mark_restored(Path("admin"))
     assert waits("admin")
+
+
+def test_marker_has_what_the_backup_knew_and_the_members_that_knew_less(shell: Shell) -> None:
+    shell.ok(*INVITE)
+    back_up_and_restore(shell, "admin", "new")
+    record_behind(Path("new"), "anna")
+    back_up_and_restore(shell, "new", "newer")
+    assert read_backup(Path("newer")) == Backup(0, read_manifest(Path("admin")).serial, ("anna",))
+
+
+@pytest.mark.parametrize("content", [b"", b"\xff", b'{"height": -1}'], ids=["of 0.7", "damaged", "out of range"])
+def test_marker_without_contents_still_makes_the_node_wait(shell: Shell, content: bytes) -> None:
+    shell.ok(*INVITE)
+    Path("admin", CATCH_UP_MARKER).write_bytes(content)
+    assert waits("admin")
+    assert read_backup(Path("admin")) == Backup()
 
 
 def test_refusal_names_the_directory_behind_a_link(shell: Shell, tmp_path: Path) -> None:

@@ -69,7 +69,7 @@ def test_file_of_a_newer_version_is_refused_and_kept(
 
 
 def test_documented_store_and_table_versions_match_the_code() -> None:
-    known = {"store": SCHEMA, "invitation": 2, "application tables": 2}
+    known = {"store": SCHEMA, "invitation": 2, "members": 2, "application tables": 2}
     known |= {name: version for name, version in TABLES.items() if version > 1}
     assert {name: version for name, version in FORMATS.items() if not name.startswith("pychain-")} == known
 
