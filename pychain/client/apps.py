@@ -158,7 +158,7 @@ class AsyncAppClient:
         """Send calls in order, in batches and without dry runs, and return their txids."""
         sender, deadline = Sender.of(signer), self._payer.start(timeout_s)
         check_type("calls", calls, Iterable, "a list of pairs")
-        memos = []
+        memos: list[bytes] = []
         for call in calls:
             try:
                 action, arguments = call

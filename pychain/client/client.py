@@ -104,6 +104,10 @@ class Client:
 
         Raises UnreachableError if no node runs in the data directory, and ConfigError if the arguments are wrong.
         """
+        for name, text in (("url", url), ("login", login)):
+            check_type(name, text, str | None, "text")
+        for name, path in (("network", network), ("datadir", datadir), ("certificate", certificate)):
+            check_type(name, path, str | os.PathLike | None, "text or a path")
         if url is not None:
             if network is not None or datadir is not None:
                 raise ConfigError("`url` selects the node by itself, so leave out `network` and `datadir`")

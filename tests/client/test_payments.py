@@ -165,6 +165,8 @@ def test_wrong_type_is_named_and_not_quoted(client: BlockingClient) -> None:
         ("`height_or_hash`", lambda: client.block(1.0)),
         ("`kinds`", lambda: client.events(["tip"])),
         ("`reconnect_s`", lambda: client.events(reconnect_s="5")),
+        ("`login`", lambda: BlockingClient.connect(url=client.endpoint.url, login=("user", "password"))),
+        ("`datadir`", lambda: BlockingClient.connect(datadir=5)),
         ("`name`", lambda: client.app(Account)),
         ("`signer`", lambda: client.app("poll").send("vote", "yes")),
         ("`calls[0]`", lambda: client.app("poll").send_many(KEY, ["vote"])),
