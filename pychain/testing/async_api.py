@@ -17,6 +17,7 @@ from pychain.client import Event
 from pychain.testing.awaitables import Call, ReadyBytes, finish_within, in_thread
 from pychain.testing.conditions import check_wait, is_met
 from pychain.testing.errors import WaitError
+from pychain.testing.explore.timing import keep_line
 from pychain.testing.listening import Listener
 from pychain.testing.networks import Network
 from pychain.testing.node import Node
@@ -136,7 +137,7 @@ class AsyncProxy:
         def step(answer: bool | None) -> Future[None] | None:
             if answer is None:
                 thread = ThreadPoolExecutor(1, "pychain-wait")
-                thread.submit(self._plain.wait, ask, timeout, what).add_done_callback(stops.put)
+                thread.submit(keep_line(partial(self._plain.wait, ask, timeout, what))).add_done_callback(stops.put)
                 thread.shutdown(wait=False)
             else:
                 answers.put(answer)

@@ -9,6 +9,8 @@ from concurrent.futures import Executor
 from types import CoroutineType
 from typing import Any, NoReturn, TypeVar
 
+from pychain.testing.explore.timing import keep_line
+
 T = TypeVar("T")
 
 
@@ -81,6 +83,7 @@ def _running_trio() -> Any:
 
 async def in_thread(function: Callable[[], T], executor: Executor | None = None) -> T:
     """Call `function` in `executor`, or else in one of the event loop's threads, and return its result."""
+    function = keep_line(function)
     if (trio := _running_trio()) is None:
         return await asyncio.get_running_loop().run_in_executor(executor, function)
     wait = function if executor is None else executor.submit(function).result

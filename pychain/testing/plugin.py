@@ -50,7 +50,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the options `--pychain-world` and `--pychain-seed`."""
+    """Add the options `--pychain-world`, `--pychain-seed` and `--pychain-explore`."""
     group = parser.getgroup("pychain", "networks of blockchain nodes")
     group.addoption(
         "--pychain-world",
@@ -61,6 +61,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption(
         "--pychain-seed", type=int, default=None, help="the seed of virtual networks (default: from the test's id)"
     )
+    group.addoption(
+        "--pychain-explore",
+        type=int,
+        metavar="N",
+        help="find races: run each test in the virtual world with N other timings, such as a slow link or disk",
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -68,6 +74,10 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers", "pychain(world=..., seed=...): the world, real or virtual, and the seed of a test's networks"
     )
+    if (count := config.getoption("--pychain-explore")) is not None:
+        from pychain.testing.explore.runner import start_exploring
+
+        start_exploring(config, count, _seed_of)
     if chosen := config.getoption("--pychain-world"):  # so that `testing.network()` obeys it too
         patch = pytest.MonkeyPatch()
         patch.setenv("PYCHAIN_WORLD", chosen)
@@ -91,10 +101,14 @@ def pychain_seed(request: pytest.FixtureRequest) -> int:
     It comes from the `pychain` marker, `--pychain-seed`, or else a hash of the test's id, so it is the same in every
     run.
     """
-    for chosen in (_marker_argument(request.node, "seed"), request.config.getoption("--pychain-seed")):
+    return _seed_of(request.node)
+
+
+def _seed_of(item: pytest.Item) -> int:
+    for chosen in (_marker_argument(item, "seed"), item.config.getoption("--pychain-seed")):
         if chosen is not None:
             return int(chosen)
-    return zlib.crc32(request.node.nodeid.encode())
+    return zlib.crc32(item.nodeid.encode())
 
 
 @pytest.fixture

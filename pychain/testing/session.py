@@ -26,6 +26,7 @@ from pychain.devnet.topology import Topology, links_of
 from pychain.system.files import make_directory
 from pychain.system.networks import find_network, is_spec_path
 from pychain.testing.current_test import CURRENT_TEST
+from pychain.testing.explore.timing import Timing
 from pychain.testing.loop import LoopThread, check_not_forked
 from pychain.testing.networks import Network
 from pychain.testing.real import RealNetwork
@@ -102,10 +103,14 @@ class Session:
         values = {} if settings is None else change_settings({}, settings, world)
         paths = self._copy_apps(apps, rules.hrp)
         files = _check_apps(paths, rules)
-        if world == "virtual":
-            from pychain.testing.virtual import VirtualNetwork  # real networks do not need the simulator
+        if Timing.current is not None:
+            Timing.current.worlds.append(world)
+        if world == "virtual":  # real networks do not need the simulator
+            from pychain.testing.explore.network import ExploredNetwork
+            from pychain.testing.virtual import VirtualNetwork
 
-            runtime = VirtualNetwork.create(rules, count, links, seed, participants, admin, paths, values)
+            kind = VirtualNetwork if Timing.current is None else ExploredNetwork
+            runtime = kind.create(rules, count, links, seed, participants, admin, paths, values)
             return Network(runtime, admin, values)
         directories = NodeDirectories(spec, paths, admin)
         if values:

@@ -32,7 +32,7 @@ from pychain.node.events import Notice
 from pychain.node.requests import AddPeer, RemovePeer, SetNetworking
 from pychain.p2p.connections.states import PeerState
 from pychain.p2p.endpoint import LinkEndpoint
-from pychain.sim.api import HostDownError
+from pychain.sim.api import ApiEvent, EventSource, HostDownError
 from pychain.sim.api import UnansweredError as SimulatedSilence
 from pychain.sim.driven import DrivenHost
 from pychain.sim.host import Host, reconfigure
@@ -326,9 +326,13 @@ class VirtualNetwork(Runtime):
         except ApiError as error:
             raise RpcError(error.code, error.message) from None
         with listening as source:
-            # Each event is fetched under the lock, because waiting for it runs the simulation. None ends the iteration.
-            events_seen = iter(partial(self._lock.run, lambda: next(source, None)), None)
+            events_seen = iter(partial(self._next_event, source, timeout_s), None)
             yield (Event(event.kind, event.data) for event in events_seen)
+
+    def _next_event(self, source: EventSource, timeout_s: float) -> ApiEvent | None:
+        """Run the simulation until the next event. Returns None if none comes within `timeout_s`."""
+        source._timeout_s = timeout_s
+        return self._lock.run(lambda: next(source, None))
 
     def dial(self, node: int, hear: Hear) -> Line:
         from pychain.testing.peer_connections import SimulatedConnection

@@ -1,0 +1,1 @@
+"""`pytest --pychain-explore=N`, which finds races by running each test with other timings in the virtual world."""

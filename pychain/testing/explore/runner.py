@@ -1,0 +1,219 @@
+"""Makes pytest run a test many times and report one run. No other file uses pytest's internals.
+
+Pytest has no interface for running a test again. This file uses `_request`, `_initrequest`, `_instance`, `_obj` and
+`_report_sections` of a test, the session's `_setupstate`, and the capture manager.
+"""
+
+from __future__ import annotations
+
+import shlex
+import warnings
+from collections import Counter
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager, nullcontext
+from functools import partial
+from typing import Any, Literal
+
+import pytest
+
+from pychain.testing.explore.search import NO_NETWORK, SHARED, Run, Verdict, search
+from pychain.testing.explore.timing import Timing
+
+Phase = Literal["setup", "call", "teardown"]
+_TIMEOUT = pytest.StashKey[object]()
+"""The settings of pytest-timeout for a test."""
+_OUTCOME = "pychain_explored"
+"""The attribute of a report that has a verdict's outcome. xdist sends it along to the process that prints."""
+
+
+def start_exploring(config: pytest.Config, count: int, seed_of: Callable[[pytest.Item], int]) -> None:
+    """Select the virtual world, and make pytest try `count` timings of each test."""
+    if count < 1:
+        raise pytest.UsageError(f"--pychain-explore needs 1 or more timings, not {count}: try --pychain-explore=100")
+    if config.getoption("--pychain-world") == "real":
+        raise pytest.UsageError("--pychain-explore needs the virtual world: leave out --pychain-world=real")
+    config.option.pychain_world = "virtual"
+    config.pluginmanager.register(_Explorer(count, seed_of))
+
+
+class _PytestRun(Run):
+    """A run of a test whose reports are kept back."""
+
+    def __init__(self, item: pytest.Function, timing: Timing) -> None:
+        super().__init__(timing)
+        self._item = item
+        self.results: dict[Phase, tuple[pytest.CallInfo[None], pytest.TestReport]] = {}
+
+    def run_phase(self, when: Phase, **arguments: object) -> None:
+        Timing.current = self.timing
+        try:
+            call = _call(
+                when, partial(getattr(self._item.ihook, f"pytest_runtest_{when}"), item=self._item, **arguments)
+            )
+        finally:
+            Timing.current = None
+        report = self._item.ihook.pytest_runtest_makereport(item=self._item, call=call)
+        self.results[when] = call, report
+        if report.skipped and not hasattr(report, "wasxfail"):
+            self.obstacle = "skipped"
+        elif not report.passed and self.failure is None:
+            error = call.excinfo
+            self.failure = (
+                when if error is None else (error.type, [(each.path, each.lineno) for each in error.traceback])
+            )
+
+
+def _call(when: Phase, action: Callable[[], None]) -> pytest.CallInfo[None]:
+    return pytest.CallInfo.from_call(action, when, reraise=(pytest.exit.Exception, KeyboardInterrupt))
+
+
+class _Explorer:
+    """The pytest plugin that `--pychain-explore` registers."""
+
+    def __init__(self, count: int, seed_of: Callable[[pytest.Item], int]) -> None:
+        self._count = count
+        self._seed_of = seed_of
+        self._outcomes: Counter[str] = Counter()
+        self._logged = 0
+        self._sharing = {"pychain_shared_network"}
+        """The names of the fixtures whose networks outlive a test."""
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
+        if not isinstance(item, pytest.Function) or item.config.getoption("setuponly", False):
+            return None
+        item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
+        with _each_warning_once(item):
+            run, verdict = self._explore(item)
+            _report(item, nextitem, run, verdict)
+        vars(item).update(_request=False, funcargs=None)  # frees the values of the fixtures, as pytest does
+        item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
+        return True
+
+    def _explore(self, item: pytest.Function) -> tuple[_PytestRun, Verdict]:
+        """Run the test with each timing that the search asks for. Returns the last run and the verdict."""
+        timings = search(self._count, partial(self._seed_of, item), partial(_repeat_command, item))
+        timing, properties = next(timings), [*item.user_properties]
+        if not item._request:  # another plugin has run the test before
+            _renew(item)
+        while True:
+            run, logged = _PytestRun(item, timing), self._logged
+            run.run_phase("setup")
+            if run.failure is None and not run.obstacle:
+                run.run_phase("call")
+            run.obstacle = run.obstacle or self._find_obstacle(item, run, has_subtests=self._logged > logged)
+            # With the parent as the next item, only function fixtures end. They can still make the run fail.
+            if run.failure is None and not run.obstacle:
+                run.run_phase("teardown", nextitem=item.parent)
+            try:
+                timing = timings.send(run)
+            except StopIteration as end:
+                return run, end.value
+            if "teardown" not in run.results:
+                run.run_phase("teardown", nextitem=item.parent)
+            item.user_properties[:] = properties
+            _renew(item)
+
+    def _find_obstacle(self, item: pytest.Function, run: Run, has_subtests: bool) -> str:
+        if not self._sharing.isdisjoint(item._request.fixturenames):
+            return SHARED
+        if "real" in run.timing.worlds:
+            return "real nodes"
+        if not run.timing.worlds:
+            return NO_NETWORK if run.failure is None else ""
+        return "subtests" if has_subtests else ""  # they report their results at once
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_fixture_setup(self, fixturedef: pytest.FixtureDef[object]) -> Generator[None, object, object]:
+        """Keep the delays away from networks that outlive the test, and remember their fixtures."""
+        if fixturedef.scope == "function" or fixturedef.argname == "pychain_shared_network":
+            return (yield)
+        outer, own = Timing.current, Timing({})
+        Timing.current = own
+        try:
+            return (yield)
+        finally:
+            Timing.current = outer
+            if own.worlds:
+                self._sharing.add(fixturedef.argname)
+                fixturedef.addfinalizer(partial(self._sharing.discard, fixturedef.argname))
+
+    @pytest.hookimpl(optionalhook=True, tryfirst=True)
+    def pytest_timeout_set_timer(self, item: pytest.Item, settings: Any) -> None:
+        if not settings.func_only:  # otherwise pytest-timeout starts its timer in each run by itself
+            item.stash[_TIMEOUT] = settings
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        self._logged += 1
+        if report.when == "setup":
+            self._outcomes[getattr(report, _OUTCOME, "not explored (no test function was called)")] += 1
+
+    def pytest_terminal_summary(self, terminalreporter: Any) -> None:
+        parts = [f"{count} {outcome}" for outcome, count in sorted(self._outcomes.items())]
+        terminalreporter.write_line(f"pychain explore: {', '.join(parts) or 'no test has run'}")
+
+
+def _renew(item: pytest.Function) -> None:
+    """Make a test that has run like one that has not."""
+    if item.cls is not None:  # a new `self`
+        vars(item).pop("_instance", None)
+        item._obj = None
+    item._initrequest()
+    item._report_sections.clear()
+    if (settings := item.stash.get(_TIMEOUT, None)) is not None:  # the time limit is for one run
+        item.ihook.pytest_timeout_cancel_timer(item=item)
+        item.ihook.pytest_timeout_set_timer(item=item, settings=settings)
+
+
+def _report(item: pytest.Function, nextitem: pytest.Item | None, last: _PytestRun, verdict: Verdict) -> None:
+    """Log the reports of the verdict's run, and tear down what the last run has left."""
+    shown = verdict.run
+    assert isinstance(shown, _PytestRun)
+
+    def log(call: pytest.CallInfo[None], report: pytest.TestReport) -> None:
+        setattr(report, _OUTCOME, verdict.outcome)
+        if report.failed and verdict.lines:
+            sections = [(name, _without_repeat(text) if "pychain" in name else text) for name, text in report.sections]
+            report.sections = [*(each for each in sections if each[1]), ("pychain explore", "\n".join(verdict.lines))]
+        item.ihook.pytest_runtest_logreport(report=report)
+        if report.failed and call.excinfo is not None:
+            item.ihook.pytest_exception_interact(node=item, call=call, report=report)
+
+    # This comes before the teardown, so that --pdb finds the network open, and so that -x is known below.
+    for when, result in shown.results.items():
+        if when != "teardown":
+            log(*result)
+    if item.session.shouldfail or item.session.shouldstop:
+        nextitem = None
+    if "teardown" not in last.results:
+        last.run_phase("teardown", nextitem=nextitem if last is shown else item.parent)
+    # The teardown hook cannot be called twice, so wider fixtures end without it.
+    capture: Any = item.config.pluginmanager.getplugin("capturemanager")
+    with nullcontext() if capture is None else capture.item_capture("teardown", item):
+        wider = _call("teardown", partial(item.session._setupstate.teardown_exact, nextitem))
+    call, report = shown.results["teardown"]
+    if wider.excinfo is None or report.failed:
+        log(call, report)
+    if wider.excinfo is not None:
+        log(wider, item.ihook.pytest_runtest_makereport(item=item, call=wider))
+
+
+def _without_repeat(text: str) -> str:
+    """Remove the command that repeats the usual timing, with which the test passes."""
+    return "\n".join(line for line in text.split("\n") if not line.startswith("repeat it: "))
+
+
+def _repeat_command(item: pytest.Item, count: int) -> str:
+    seed = item.config.getoption("--pychain-seed")
+    words = ["pytest", item.config.cwd_relative_nodeid(item.nodeid), f"--pychain-explore={count}"]
+    return shlex.join(words if seed is None else [*words, f"--pychain-seed={seed}"])
+
+
+@contextmanager
+def _each_warning_once(item: pytest.Item) -> Iterator[None]:
+    """Report the warnings of all runs, since one timing may be alone in causing a warning, but without repetitions."""
+    with warnings.catch_warnings(record=True) as caught:
+        yield
+    for warning in {str(each): each for each in caught}.values():
+        arguments = {"warning_message": warning, "nodeid": item.nodeid, "when": "runtest", "location": None}
+        item.ihook.pytest_warning_recorded.call_historic(kwargs=arguments)

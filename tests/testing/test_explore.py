@@ -1,0 +1,310 @@
+"""`pytest --pychain-explore` in a user's project: it finds races, raises no false alarm, and leaves pytest intact."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from pychain import testing
+from pychain.testing.explore.search import Run, Verdict, search
+from pychain.testing.explore.timing import GRACE_S, Delays, Spot, Timing
+from pychain.testing.virtual import VirtualNetwork
+from tests.testing.runtimes import run_pytest
+
+RACE = """
+def test_race(pychain_network):
+    net = pychain_network(3)
+    net[0].mine(3)
+    net.wait_converged(nodes=[0, 1])
+    net.sleep(0.02)
+    assert net[2].tip.height == 3
+"""
+CORRECT = """
+def test_correct(pychain_network):
+    net = pychain_network(2)
+    net[0].mine()
+    net.wait_converged(timeout=0.05)
+"""
+
+
+def explore(folder: Path, tests: str, *options: str, count: int = 10) -> str:
+    (folder / "test_it.py").write_text(f"import pytest\nfrom pychain import testing\n{tests}")
+    done = run_pytest(folder, "-q", f"--pychain-explore={count}", *options)
+    return done.stdout + done.stderr
+
+
+def cause_in(output: str) -> str:
+    (cause,) = re.findall(r"^Timing \d+ of \d+ fails: (.*)\. Without", output, re.MULTILINE)
+    return str(cause)
+
+
+@contextmanager
+def exploring(timing: Timing) -> Iterator[testing.Network]:
+    Timing.current = timing
+    try:
+        with testing.network(2, world="virtual") as net:
+            yield net
+    finally:
+        Timing.current = None
+
+
+def test_race_is_found_and_its_repair_passes(tmp_path: Path) -> None:
+    output = explore(tmp_path, RACE + CORRECT, count=5)
+    assert "node 2" in cause_in(output)
+    assert re.findall(r"repeat it: (.*)=\d$", output, re.M) == ["pytest test_it.py::test_race --pychain-explore"]
+    assert "pychain explore: 1 failed with another timing, 1 passed with 5 timings\n" in output
+    assert "1 failed, 1 passed" in output
+
+
+@pytest.mark.wide
+def test_printed_command_and_xdist_give_the_same_failure(tmp_path: Path) -> None:
+    output = explore(tmp_path, RACE + CORRECT, "--pychain-seed=7", "-p", "xdist", "-n", "1", count=6)
+    assert "1 failed with another timing, 1 passed with 6 timings" in output
+    (command,) = re.findall(r"repeat it: pytest (.* --pychain-seed=7)", output)
+    again = run_pytest(tmp_path, *shlex.split(command)).stdout
+    assert cause_in(again) == cause_in(output)
+    assert re.findall(r"node \d: height.*", again) == re.findall(r"node \d: height.*", output) != []
+
+
+FIXTURES = """
+import time, unittest, warnings
+EVENTS = []
+
+@pytest.fixture(scope="module")
+def wide():
+    EVENTS.append("wide")
+    yield
+    raise OSError("the end of the module")
+
+@pytest.fixture
+def narrow():
+    EVENTS.append("narrow")
+
+class TestClass:
+    @pytest.fixture(autouse=True)
+    def prepare(self):
+        self.is_prepared = True
+
+    @pytest.mark.timeout(20)
+    @pytest.mark.pychain(seed=5)
+    def test_each_run_is_new(self, pychain_node, wide, narrow, request, record_property):
+        import signal
+        assert vars(self) == {"is_prepared": True} and not request.node.user_properties
+        assert pychain_node.network.seed == 5 and signal.alarm(1000) <= 20
+        self.is_used = True
+        record_property("name", "value")
+        print("printed")
+        warnings.warn("warned")
+
+class TestUnit(unittest.TestCase):
+    def test_unit(self):
+        with testing.network(1):
+            assert not hasattr(self, "is_used")
+            self.is_used = True
+
+def test_counts(pychain_node):
+    assert EVENTS == ["wide", *["narrow"] * 4]
+"""
+
+
+def test_runs_share_only_wider_fixtures_and_count_as_one(tmp_path: Path) -> None:
+    output = explore(tmp_path, FIXTURES, "-rP", "-p", "pytest_timeout", "-W", "always::UserWarning", count=3)
+    assert "pychain explore: 3 passed with 3 timings" in output
+    assert "3 passed, 1 warning, 1 error" in output
+    assert "OSError: the end of the module" in output
+    assert output.count("printed\n") == 1
+
+
+LEFT_OUT = """
+RUNS, KEPT = [], []
+
+@pytest.fixture(scope="module")
+def shared(pychain_shared_network):
+    return pychain_shared_network(1)
+
+@pytest.fixture(scope="module")
+def own():
+    with testing.network(1) as net:
+        yield net
+
+def test_shared(shared, pychain_node): RUNS.append("shared")
+def test_own(own): RUNS.append("own")
+def test_requested(request, pychain_node): request.getfixturevalue("shared")
+def test_kept(pychain_network): KEPT or KEPT.append(pychain_network(1))
+def test_skips(pychain_node): pytest.skip()
+def test_fails(pychain_node): assert RUNS.append("fails")
+
+@pytest.mark.pychain(world="real")
+def test_real(pychain_node): RUNS.append("real")
+
+def test_once(pychain_node):
+    RUNS.append("once")
+    assert RUNS.count("once") == 1
+
+def test_plain():
+    assert sorted(set(RUNS) - {"once"}) == sorted(run for run in RUNS if run != "once")
+"""
+
+
+@pytest.mark.wide
+def test_summary_names_what_was_left_out(tmp_path: Path) -> None:
+    output = explore(tmp_path, LEFT_OUT)
+    assert re.findall(r"(\d) not explored \((.*?)\)", output) == [
+        ("1", "a second run fails without delays"),
+        ("4", "a shared network"),
+        ("1", "failed with the usual timing"),
+        ("1", "no network"),
+        ("1", "real nodes"),
+        ("1", "skipped"),
+    ]
+    assert "1 failed, 7 passed, 1 skipped" in output
+
+
+RACE_IN_TEARDOWN = """
+@pytest.fixture
+def net(pychain_network):
+    net = pychain_network(2)
+    yield net
+    net.sleep(0.02)
+    assert net[1].tip.height == 1
+
+def test_race(net):
+    net[0].mine()
+"""
+ASYNC_RACE = """
+@pytest.fixture
+def anyio_backend():
+    return "asyncio"
+
+class TestAsync:
+    @pytest.mark.anyio
+    async def test_race(self):
+        async with testing.network(2) as net:
+            await net[0].mine()
+            assert (await net[1].tip).height == 0
+"""
+
+
+@pytest.mark.wide
+def test_race_in_a_teardown_is_found(tmp_path: Path) -> None:
+    output = explore(tmp_path, RACE_IN_TEARDOWN)
+    assert "node 1" in cause_in(output)
+    assert "1 passed, 1 error" in output
+
+
+@pytest.mark.wide
+def test_pause_in_an_async_test_names_its_line(tmp_path: Path) -> None:
+    pytest.importorskip("anyio")
+    output = explore(tmp_path, ASYNC_RACE, "-p", "anyio.pytest_plugin")
+    assert re.fullmatch(r"the test was held up for \d+ ms before test_it.py:13", cause_in(output))
+
+
+@pytest.mark.wide
+def test_exit_at_first_failure_tears_wider_fixtures_down(tmp_path: Path) -> None:
+    fixture = "@pytest.fixture(scope='session', autouse=True)\ndef wide():\n    yield\n    raise OSError('ended')\n"
+    output = explore(tmp_path, fixture + RACE + CORRECT, "-x")
+    assert "pychain explore: 1 failed with another timing\n" in output
+    assert "1 failed, 1 error" in output
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("option", ["--pychain-world=real", "--pychain-explore=0"])
+def test_impossible_options_are_usage_errors(tmp_path: Path, option: str) -> None:
+    assert explore(tmp_path, CORRECT, option).startswith("ERROR: --pychain-explore needs")
+
+
+# --- the delays
+
+
+def test_run_without_delays_has_the_usual_digest() -> None:
+    def digest(net: testing.Network) -> str:
+        net[0].wallet(0).send(net[0].wallet(1), 500)
+        net[1].restart()
+        net[0].mine()
+        net.wait_converged()
+        assert isinstance(net._runtime, VirtualNetwork)
+        return net._runtime.digest
+
+    with testing.network(2, world="virtual") as plain:
+        usual = digest(plain)
+    with exploring(Timing({})) as net:
+        assert digest(net) == usual
+
+
+@pytest.mark.parametrize(
+    "spot", [Spot("link", "node0", "node1"), Spot("node", "node1"), Spot("disk", "node1"), Spot("verify", "node1")]
+)
+def test_delay_survives_a_change_of_links_and_gets_more_time(spot: Spot) -> None:
+    with exploring(Timing({spot: 200}, Timing({}))) as net:
+        net.lag(1)
+        net.heal()
+        with net[1].events("tip", timeout_s=0.05) as events:
+            net[0].mine()
+            began_s = net.now_s
+            next(events)
+        assert 0.19 < net.now_s - began_s < GRACE_S
+
+
+def test_timeouts_that_are_meant_get_no_more_time() -> None:
+    def time_out(timing: Timing) -> float:
+        with exploring(timing) as net:
+            began_s = net.now_s
+            with pytest.raises(testing.WaitError):
+                net.wait(lambda: False, timeout=0.1)
+            assert [*net[0].events("tip", timeout_s=0.1)] == []
+            return net.now_s - began_s
+
+    time_out(usual := Timing({}))
+    assert time_out(Timing({Spot("disk", "node1"): 200}, usual)) < 0.3
+
+
+# --- the search
+
+
+def search_with(failure_of: Callable[[Delays], object]) -> Verdict:
+    """Search in a model of a test with eight disks."""
+    timings = search(100, lambda: 1, str)
+    timing = next(timings)
+    for index in range(8):
+        timing.delay_ns(Spot("disk", f"node{index}"))
+    try:
+        while True:
+            timing = timings.send(Run(timing, failure_of(timing.delays)))
+    except StopIteration as end:
+        verdict: Verdict = end.value
+        return verdict
+
+
+def test_shrinking_halves_delays_that_only_matter_together() -> None:
+    one, other = Spot("disk", "node1"), Spot("disk", "node2")
+
+    def failure_of(delays: Delays) -> object:
+        return "here" if one in delays and other in delays and 0.7 < delays[one] / delays[other] < 1.4 else None
+
+    delays = search_with(failure_of).run.timing.delays
+    assert set(delays) == {one, other}
+    assert min(delays.values()) < 8
+
+
+def test_shrinking_keeps_the_place_of_the_failure() -> None:
+    places: list[str] = []
+
+    def failure_of(delays: Delays) -> object:
+        if max(delays.values(), default=0) > 100:
+            places.append("first")
+            return "first"
+        return "second" if places and delays else None
+
+    run = search_with(failure_of).run
+    assert (run.failure, len(run.timing.delays)) == ("first", 1)
+
+
+def test_failure_that_does_not_repeat_is_reported_as_that() -> None:
+    failures = ["once"]
+    verdict = search_with(lambda delays: failures.pop() if delays and failures else None)
+    assert (verdict.outcome, verdict.run.failure) == ("failed, but not repeatably", "once")
