@@ -8,6 +8,7 @@ from typing import Any
 from msgspec import Raw, json, msgpack
 
 from pychain.base.time import Now
+from pychain.ledger.events import Notice
 from pychain.ledger.jobs import Publish
 from pychain.ledger.outbox import Outbox
 from pychain.p2p import messages
@@ -81,6 +82,8 @@ def custom(data: bytes) -> None:
             assert isinstance(message, Custom)
             if reply.kind == "Typed":
                 assert msgpack.decode(reply.body, type=Typed) == msgpack.decode(message.body, type=Typed)
+        elif isinstance(effect, Publish) and isinstance(effect.event, Notice):  # the calls that led to an exception
+            assert effect.event.text.isprintable()
         else:
             assert isinstance(effect, Publish)
             event: Any = effect.event
