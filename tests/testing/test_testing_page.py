@@ -83,3 +83,15 @@ def test_remaining_snippets_of_the_page_run() -> None:
         for snippet in snippets:
             exec(snippet, namespace)
         assert net[0].tip.height == 3, "the diagram's third block lacks its body, and one more block was mined"
+
+
+@pytest.mark.wide
+def test_race_of_the_page_is_found_and_its_repair_passes(tmp_path: Path) -> None:
+    section = PAGE.read_text("utf-8").partition("## Find races")[2]
+    name, text = BLOCK.findall(section)[0]
+    shown = next(block.shown for block in read_blocks(section) if block.shown)
+    (tmp_path / name).write_text(text)
+    assert shown.find_difference(run_pytest(tmp_path, "-q", "--pychain-explore=100", name).stdout) is None
+
+    (tmp_path / name).write_text(text.replace("net.sleep(0.1)", "net.wait_converged()"))
+    assert "1 passed with 20 timings" in run_pytest(tmp_path, "-q", "--pychain-explore=20", name).stdout
