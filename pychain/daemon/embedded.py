@@ -123,8 +123,7 @@ class RunningNode:
                 self._task = GuestTask(self._run, self._controls, self._stack)
             await self._wait(for_start=True)
         except (asyncio.CancelledError, *INTERRUPTS):
-            with suppress(NodeError):
-                await self._stop()
+            await self._stop_quietly()
             raise
         self._raise_error()
         if self._started is None:
@@ -138,8 +137,7 @@ class RunningNode:
         if isinstance(error, Exception | None):
             await self.close()
         else:
-            with suppress(NodeError):
-                await self._stop()
+            await self._stop_quietly()
 
     async def close(self) -> None:
         """Stop the node cleanly, and wait for that even if this task is cancelled. It may be called again.
@@ -173,6 +171,11 @@ class RunningNode:
             if not self._task.is_inherited:
                 self._task.request_stop()
             await finish_despite_cancel(self._wait)
+
+    async def _stop_quietly(self) -> None:
+        """Stop while a cancellation or an interrupt is on its way. Even a new cancellation must not replace it."""
+        with suppress(NodeError, asyncio.CancelledError):
+            await self._stop()
 
     async def _wait(self, *, for_start: bool = False) -> None:
         """Wait on any loop until the node is over, or `for_start` until it has started. Never waits without need."""

@@ -171,10 +171,12 @@ class Connection(asyncio.Protocol):
                 elif self._closing:
                     return True
             except httptools.HttpParserError as error:
-                # The parser wraps whatever a callback has raised, but Ctrl-C must reach the program.
+                # The parser wraps whatever a callback has raised, but Ctrl-C must reach the program. uvloop would drop
+                # it here, if the callback has closed the connection.
                 if isinstance(error, httptools.HttpParserCallbackError) and isinstance(error.__context__, INTERRUPTS):
+                    pass_on_interrupt(error.__context__)
                     self._transport.abort()
-                    raise error.__context__ from None
+                    return True
                 return False
         return True
 
