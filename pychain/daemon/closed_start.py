@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -11,6 +10,7 @@ from msgspec import structs
 
 from pychain.api.hub import EventHub
 from pychain.base.errors import ConfigError
+from pychain.base.log import get_logger
 from pychain.base.networks import MAX_SPEC_BYTES
 from pychain.base.warnings import NodeWarning, WarningCode, warn_privately
 from pychain.chain.spec import parse_spec
@@ -26,7 +26,7 @@ from pychain.p2p.membership.roster import Membership
 from pychain.system.layout import SPEC_FILE
 from pychain.system.reading import read_text
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 
 def check_start(settings: Settings) -> tuple[Member, ManifestSet]:

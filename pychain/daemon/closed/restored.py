@@ -7,7 +7,6 @@ It holds a `Backup` as JSON. Earlier releases wrote an empty file, and only chec
 
 from __future__ import annotations
 
-import logging
 from contextlib import suppress
 from os.path import lexists
 from pathlib import Path
@@ -15,6 +14,7 @@ from pathlib import Path
 import msgspec
 
 from pychain.base.errors import PychainError, format_os_error
+from pychain.base.log import get_logger
 from pychain.daemon.closed import holds_network_key
 from pychain.daemon.closed.files import MAX_FILE_BYTES, read_invited, read_manifest, read_member
 from pychain.p2p.membership.roster import Backup
@@ -23,7 +23,7 @@ from pychain.system.layout import CATCH_UP_MARKER, INVITED_FILE
 from pychain.system.owners import give_to_owner
 from pychain.system.reading import read_bytes
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 
 def mark_restored(directory: Path, height: int | None = None) -> None:

@@ -1,0 +1,292 @@
+"""`open_node` in programs that interrupt, cancel, fork, exit, log badly or have several event loops."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import anyio
+import pytest
+
+from pychain import NodeError, RunningNode, open_node
+from pychain.daemon.datadir import is_in_use
+from pychain.daemon.keywords import name_keywords
+from pychain.node import Subprotocol
+from pychain.wallet import dev_key
+from tests.conftest import LOOPS
+
+ROOT = Path(__file__).parents[2]
+
+
+async def start(**settings: Any) -> RunningNode:
+    return await open_node(**settings)
+
+
+def run_python(tmp_path: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    environment = {**os.environ, "TMPDIR": str(tmp_path)}
+    command = [sys.executable, *arguments]
+    return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False, timeout=800)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("flavour", ["asyncio", "uvloop", "anyio"])
+@pytest.mark.parametrize(
+    "rounds", [pytest.param(14, marks=pytest.mark.wide), pytest.param(350, marks=pytest.mark.long)]
+)
+def test_disturbed_nodes_stop_and_leave_nothing(flavour: str, rounds: int, run_seed: int, tmp_path: Path) -> None:
+    first_seed = run_seed % 1_000_000 + 1000 * len(flavour) + ord(flavour[0])
+
+    done = run_python(tmp_path, "-m", "tests.daemon.embedded_faults", flavour, str(first_seed), str(rounds))
+
+    assert (done.returncode, done.stderr) == (0, ""), done.stdout[-300:] + done.stderr
+
+
+def test_cancel_scope_of_anyio_stops_the_node() -> None:
+    async def scenario() -> RunningNode:
+        with anyio.CancelScope() as scope:
+            async with open_node() as node:
+                scope.cancel()
+                await node.client.call("waitforblockheight", 1)
+        return node
+
+    assert not anyio.run(scenario).datadir.exists()
+
+
+class Signalled(Subprotocol):
+    name = "signalled"
+
+    def rpc_now(self) -> None:
+        signal.raise_signal(signal.SIGUSR1)
+
+
+@pytest.mark.parametrize("interrupt", [KeyboardInterrupt, SystemExit])
+def test_interrupt_in_a_turn_reaches_the_program_and_stops_the_node(interrupt: type[BaseException]) -> None:
+    def handle(*_: object) -> None:
+        raise interrupt
+
+    before = signal.signal(signal.SIGUSR1, handle)
+    try:
+        with asyncio.Runner() as runner:
+            node = runner.run(start(plugins=[Signalled]))
+            call = runner.get_loop().create_task(node.client.call("signalled.now"))
+            with pytest.raises(interrupt):
+                runner.get_loop().run_until_complete(asyncio.wait([call]))
+
+            for waiter in (call, node.wait_closed()):
+                with pytest.raises(NodeError, match=interrupt.__name__):
+                    runner.get_loop().run_until_complete(waiter)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+
+
+EXIT = """
+import asyncio, sys, threading, pychain
+from pychain.wallet import dev_key
+
+async def start():
+    global node
+    node = await pychain.open_node(mine=dev_key(1), mine_interval_s=0, threads=1, datadir=sys.argv[1])
+    await pychain.open_node(connect=[node.p2p])
+    print(await node.client.pay(dev_key(0), await node.client.address(dev_key(1)), 1000))
+
+loop = {loop}.new_event_loop()
+{ending}
+"""
+ENDINGS = {
+    "idle loop": "loop.run_until_complete(start())",
+    "closed loop": "loop.run_until_complete(start()); loop.close()",
+    "thread": "threading.Thread(target=loop.run_forever, daemon=True).start()\n"
+    "asyncio.run_coroutine_threadsafe(start(), loop).result()",
+}
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("loop", sorted(LOOPS))
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_exit_without_close_is_clean_and_quiet(ending: str, loop: str, tmp_path: Path) -> None:
+    program = f"import {loop}" + EXIT.format(loop=loop, ending=ENDINGS[ending])
+
+    done = run_python(tmp_path, "-c", program, str(tmp_path / "chain"))
+
+    assert (done.returncode, done.stderr) == (0, "")
+    assert [each.name for each in tmp_path.iterdir()] == ["chain"]
+    assert not (tmp_path / "chain" / "ready.json").exists()
+
+    async def find_payment() -> None:
+        async with open_node(datadir=tmp_path / "chain") as node:
+            await node.client.transaction(done.stdout.strip())
+
+    asyncio.run(find_payment())
+
+
+FORK = """
+import asyncio, multiprocessing, os, signal, sys, pychain
+from concurrent.futures import ProcessPoolExecutor
+
+async def use_node():
+    print(await node.client.call("getblockcount"), flush=True)
+    try:
+        await node.close()
+    except pychain.NodeError as error:
+        print("parent" in str(error), flush=True)
+
+async def reopen():
+    async with pychain.open_node(datadir=sys.argv[1]) as own:
+        print(await own.client.call("getblockcount"), flush=True)
+
+def work(name):
+    asyncio.run(globals()[name]())
+
+async def main():
+    global node
+    with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as pool:
+        async with pychain.open_node(datadir=sys.argv[1]) as node:
+            await asyncio.wrap_future(pool.submit(work, "use_node"))
+        await asyncio.wrap_future(pool.submit(work, "reopen"))
+
+    node = await pychain.open_node(datadir=sys.argv[1])
+    ready, is_ready = os.pipe()
+    if child := os.fork():
+        os.read(ready, 1)
+        print(child, node.p2p.partition(":")[2], flush=True)
+        os._exit(0)
+    os.closerange(1, 3)
+    os.write(is_ready, b"!")
+    signal.alarm(120)
+    signal.pause()
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.wide
+def test_forked_child_uses_the_client_and_keeps_nothing_of_a_killed_parent(tmp_path: Path) -> None:
+    done = run_python(tmp_path, "-W", "ignore::DeprecationWarning", "-c", FORK, str(tmp_path))
+    assert done.stderr == ""
+    *answers, child, port = done.stdout.split()
+    try:
+        assert answers == ["0", "True", "0"]
+        assert not is_in_use(tmp_path)
+        socket.create_server(("127.0.0.1", int(port))).close()
+    finally:
+        os.kill(int(child), signal.SIGKILL)
+
+
+@pytest.fixture
+def other_loop() -> Iterator[asyncio.AbstractEventLoop]:
+    loop = asyncio.new_event_loop()
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+    yield loop
+    loop.call_soon_threadsafe(loop.stop)
+    thread.join()
+    loop.close()
+
+
+def test_every_entry_works_from_another_thread(other_loop: asyncio.AbstractEventLoop) -> None:
+    node = asyncio.run_coroutine_threadsafe(start(), other_loop).result()
+
+    async def scenario() -> None:
+        closed = asyncio.create_task(node.wait_closed())
+        async with node:
+            assert await node.client.call("getblockcount") == 0
+            assert not closed.done()
+        await closed
+
+    asyncio.run(scenario())
+    assert not node.datadir.exists()
+
+
+def test_every_entry_names_a_loop_that_stands_still_or_has_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.daemon.embedded.PAUSE_S", 0)
+
+    async def first_event() -> None:
+        await anext(node.client.events())
+
+    with asyncio.Runner() as runner:
+        node = runner.run(start())
+        for entry in (node.client.chain_info, first_event, node.wait_closed, node.close):
+            with pytest.raises(NodeError, match="another event loop"):
+                asyncio.run(entry())
+
+    node = asyncio.run(start())
+    with pytest.raises(NodeError, match="event loop"):
+        asyncio.run(node.client.chain_info())
+    asyncio.run(node.close())
+
+
+@pytest.mark.parametrize("fault", ["same attribute", "handler"])
+def test_failing_log_does_not_stop_the_node(
+    fault: str, caplog: pytest.LogCaptureFixture, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    caplog.set_level(logging.DEBUG, "pychain")
+    monkeypatch.setattr("pychain.base.log._reported", set())
+    if fault == "handler":
+        monkeypatch.setattr(caplog.handler, "emit", lambda _: 1 / 0)
+    else:
+
+        def with_fields(*arguments: Any, **keywords: Any) -> logging.LogRecord:
+            record = logging.LogRecord(*arguments, **keywords)
+            record.fields = {}
+            return record
+
+        monkeypatch.setattr(logging, "_logRecordFactory", with_fields)
+
+    async def scenario() -> None:
+        async with open_node() as node:
+            await node.client.call("generatetoaddress", 1, await node.client.address(dev_key(0)))
+
+    asyncio.run(scenario())
+    assert capsys.readouterr().err.count("ZeroDivisionError") == (fault == "handler")
+    assert any("height 1" in line for line in caplog.messages) == (fault != "handler")
+
+
+def test_every_part_of_a_node_has_a_logger_that_never_raises() -> None:
+    files = [file for name in ("api", "daemon", "system") for file in (ROOT / "pychain" / name).rglob("*.py")]
+    assert {file.name for file in files if "_log = logging.getLogger" in file.read_text()} <= {"process.py"}
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("another port with --p2p-port (0 picks one)", "another port with `p2p_port` (0 picks one)"),
+        ("Use --listen 127.0.0.1 --p2p-port 80", "Use `listen=['127.0.0.1']` `p2p_port=80`"),
+        ("add --network test", "add `network='test'`"),
+        ("run anyway with --allow-slow", "run anyway with `allow_slow=True`"),
+        ("or --no-api-open-reads to require", "or `api_open_reads=False` to require"),
+        ("give the files with --app", "give the files with `apps`"),
+        ("run 'pychain network join --datadir x'", "run 'pychain network join --datadir x'"),
+        ("/a/--listen is missing; pip --no-cache-dir", "/a/--listen is missing; pip --no-cache-dir"),
+    ],
+)
+def test_flags_in_an_error_become_keywords(text: str, expected: str) -> None:
+    assert name_keywords(text) == expected
+
+
+def test_errors_of_open_node_name_keywords() -> None:
+    with pytest.raises(TypeError, match="'connect'"):
+        open_node(peers=[])
+    with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(NodeError, match="`api_port`"):
+        asyncio.run(start(api_port=taken.getsockname()[1]))
+    with pytest.raises(NodeError, match="^mine: "):
+        asyncio.run(start(mine=7))
+
+
+def test_key_stands_for_its_address() -> None:
+    async def scenario() -> None:
+        key = dev_key(3)
+        async with open_node(mine=key, mine_interval_s=0, threads=1, watch=[key], walletnotify="true") as node:
+            await node.client.call("waitforblockheight", 1)
+            block = await node.client.call("getblock", await node.client.call("getblockhash", 1), 2)
+            assert await node.client.address(key) in str(block)
+
+    asyncio.run(scenario())
