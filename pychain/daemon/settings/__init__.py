@@ -15,15 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from pychain.api.http.guard import Credential, parse_credential
-from pychain.base.errors import ConfigError, DecodeError
-from pychain.base.input import clean_pasted, explain_value_error, strip_invisible
-from pychain.base.text import did_you_mean
-from pychain.base.time import NS
-from pychain.chain.address import decode_address
-from pychain.chain.spec import PACKAGED_NETWORKS, ChainSpec, MineLoad, packaged_spec, parse_spec
-from pychain.consensus.rulebook import Rulebook
-from pychain.daemon.closed import holds_network_key, is_closed
+from pychain.chain.spec import PACKAGED_NETWORKS, ChainSpec, packaged_spec, parse_spec
 from pychain.daemon.settings.options import Options
 from pychain.daemon.settings.parsers import COOKIE_USER, parse_proxy, parse_spec_at
 from pychain.daemon.settings.resolved import Settings
@@ -37,22 +29,13 @@ from pychain.daemon.settings.sources import (
     from_keywords,
     unknown_variables,
 )
-from pychain.daemon.web_settings import WebSettings, parse_web_settings
-from pychain.ledger.mempool import DEFAULT_MAX_BYTES, MempoolLimits, network_limits
-from pychain.ledger.mempool.pool import DEFAULT_MAX_IDEMPOTENCY_KEYS
-from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
-from pychain.p2p.limits import MAX_APPS, PING_INTERVAL_NS
-from pychain.p2p.netaddress import NO_PROXY, NO_WEBSOCKET, AddressError, NetAddress
 from pychain.system.layout import CONFIG_FILE
 from pychain.system.networks import (
-    Location,
     UnnamedSpecError,
     data_directory,
     find_network,
     is_spec_path,
     locate,
-    read_config,
-    resolve_relative_path,
 )
 from pychain.system.reading import prefix_errors
 
@@ -61,49 +44,17 @@ if TYPE_CHECKING:
 
 __all__ = [
     "COOKIE_USER",
-    "DEFAULT_MAX_BYTES",
-    "DEFAULT_MAX_IDEMPOTENCY_KEYS",
     "EVERYWHERE",
     "LOOPBACK",
-    "MAX_APPS",
-    "NO_PROXY",
-    "NO_WEBSOCKET",
-    "NS",
-    "PING_INTERVAL_NS",
-    "AddressError",
-    "ConfigError",
-    "Credential",
-    "DecodeError",
-    "Endpoint",
-    "Location",
-    "MempoolLimits",
-    "MineLoad",
-    "NetAddress",
     "Options",
-    "RelayedEndpoint",
-    "Rulebook",
     "Settings",
-    "WebSettings",
     "check_keyword_names",
-    "clean_pasted",
-    "decode_address",
-    "did_you_mean",
-    "explain_value_error",
     "from_keywords",
-    "holds_network_key",
-    "is_closed",
-    "is_relayed",
     "load_proxy",
     "load_settings",
     "load_spec",
-    "network_limits",
-    "parse_credential",
-    "parse_web_settings",
-    "read_config",
     "refuse_libp2p_options",
     "resolve",
-    "resolve_relative_path",
-    "strip_invisible",
     "unknown_variables",
 ]
 
