@@ -29,7 +29,7 @@ MODULES = MappingProxyType(
         "p2p/slots": "anchors eviction half_open manager seeds",
         "p2p/transfers": "announcement_log announcer fast_links fee_filter gossip inv_window local_announcer "
         "recovery requests",
-        "sim": "access driven entropy events host network send_acks shared world",
+        "sim": "access driven entropy events host jobs miner network send_acks shared trace_details wall_clock world",
     }
 )
 """The modules to compile, by package.

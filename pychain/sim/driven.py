@@ -26,6 +26,7 @@ from pychain.p2p.limits import frame_limit
 from pychain.p2p.messages import Fields, decode, encode
 from pychain.p2p.netaddress import NetAddress
 from pychain.sim.host import Host
+from pychain.sim.miner import Miner
 from pychain.sim.participants.announcements import PeerRequests, announced_block
 from pychain.sim.participants.participant import Delayed, Participant, Work
 
@@ -72,8 +73,6 @@ class DrivenHost(Host):
         """The random generator for the participant's choices."""
         self._connections: dict[int, _Connection] = {}
         """The connections, by peer id."""
-        self._offered: StartMining | None = None
-        self._work: Work | None = None
         self._send = self._intercept
         participant.host = self
         self._peer_requests = PeerRequests()
@@ -83,6 +82,10 @@ class DrivenHost(Host):
         """The set of hashes of announced blocks."""
         self._awaited: dict[bytes, list[Callable[[Entry], None]]] = {}
         """The callbacks of `once_here` that still wait, by block hash."""
+
+    def _make_miner(self) -> Miner:
+        self._driven_miner = _DrivenMiner(self, self._world)
+        return self._driven_miner
 
     # --- for the participant
 
@@ -124,10 +127,7 @@ class DrivenHost(Host):
 
     def mine(self) -> None:
         """Call `Participant.work` again to choose what to mine on. Does nothing if the node is not mining."""
-        offered = self._offered
-        if offered is not None:
-            # If the node offers a newer template meanwhile, the participant is asked about that one instead.
-            self.after(0, lambda: self._start_mining(offered) if offered is self._offered else None)
+        self._driven_miner.choose_again()
 
     def work_on(self, parent: Entry, recipient: bytes, transfers: tuple[Transfer, ...] = ()) -> Work:
         """Returns mining work for a block on top of `parent`, which need not be the tip.
@@ -148,7 +148,6 @@ class DrivenHost(Host):
         self._peer_requests = PeerRequests()
         self._announced.clear()
         self._awaited.clear()
-        self._offered = None
         super().start()
         self.participant.started()
 
@@ -231,48 +230,70 @@ class DrivenHost(Host):
         data = frame(encode(delayed.message))
         self.after(delayed.delay_s, lambda: self._world.send(peer, data, counted=False))
 
-    def _start_mining(self, effect: StartMining) -> None:
+    def _publish(self, effect: Publish) -> None:
+        super()._publish(effect)
+        self.participant.heard(effect.event)
+
+
+class _DrivenMiner(Miner):
+    """Mines on the work that the participant chooses, and lets it withhold the blocks."""
+
+    def __init__(self, host: DrivenHost, world: World) -> None:
+        super().__init__(host, world)
+        self._driven = host
+        self._offered: StartMining | None = None
+        """What the node has asked to be mined."""
+        self._chosen: Work | None = None
+
+    def on_node_start(self) -> None:
+        super().on_node_start()
+        self._offered = None
+
+    def choose_again(self) -> None:
+        """Ask the participant for its work again, after the current action."""
+        offered = self._offered
+        if offered is not None:
+            # If the node offers a newer template meanwhile, the participant is asked about that one instead.
+            self._driven.after(0, lambda: self.start(offered) if offered is self._offered else None)
+
+    def start(self, effect: StartMining) -> None:
         """Mine on the work that the participant chooses in place of the node's template, or idle if it chooses none."""
         self._offered = effect
-        self._work = self.participant.work(Work(effect.template, effect.recipient))
-        if self._work is None:
-            super()._stop_mining(StopMining())
+        self._chosen = self._driven.participant.work(Work(effect.template, effect.recipient))
+        if self._chosen is None:
+            self.halt()
         else:
-            template, time = self._work.template, self._work.time
+            template, time = self._chosen.template, self._chosen.time
             # A normal template would move its timestamp forward with the clock.
             if time is not None:
                 template = _FixedTimeTemplate(
                     **{field.name: getattr(template, field.name) for field in fields(template)}
                 )
                 template = replace(template, time=time)
-            super()._start_mining(StartMining(template, self._work.recipient, effect.load))
+            super().start(StartMining(template, self._chosen.recipient, effect.load))
 
     def _on_template(self, answer: Answer) -> None:
         if self._offered is not None and isinstance(answer, BlockTemplate):
-            self._start_mining(StartMining(answer, self._offered.recipient, self._offered.load))
+            self.start(StartMining(answer, self._offered.recipient, self._offered.load))
 
-    def _stop_mining(self, effect: StopMining) -> None:
+    def stop(self, effect: StopMining) -> None:
         self._offered = None
-        super()._stop_mining(effect)
+        super().stop(effect)
 
     def _coinbase(self, effect: StartMining) -> Coinbase:
         """Build the coinbase, with the participant's extra bytes if its work has any."""
-        if self._work is None or self._work.extra is None:
+        if self._chosen is None or self._chosen.extra is None:
             return super()._coinbase(effect)
-        return effect.template.coinbase(effect.recipient, self._work.extra)
+        return effect.template.coinbase(effect.recipient, self._chosen.extra)
 
     def _submit_mined(self, block: Block) -> None:
         """Submit a mined block unless the participant withholds it, and make sure that mining continues."""
         offered = self._offered
-        if self.participant.found(block):
+        if self._driven.participant.found(block):
             super()._submit_mined(block)
             if offered is not None and block.header.prev_hash == offered.template.prev_hash:
                 return  # the node sends a new template when the next height is reached
-        self.mine()
-
-    def _publish(self, effect: Publish) -> None:
-        super()._publish(effect)
-        self.participant.heard(effect.event)
+        self.choose_again()
 
 
 def _payloads(reader: FrameReader, data: bytes) -> list[bytes]:

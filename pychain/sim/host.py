@@ -1,38 +1,29 @@
 """A simulated machine with one node, its disk and its miner.
 
 A host does in virtual time what the daemon does with sockets and threads: it feeds inputs to the node, and executes the
-effects that the node returns. Slow effects are completed by a scheduled action, never during `feed`.
+effects that the node returns. It passes slow effects to `jobs` and `miner`, which complete them by a scheduled action,
+never during `feed`.
 
 A "life" is the time from one start of the node to its next stop or crash. Actions that were scheduled with `later`
 belong to a life, and do not run in the next one.
-
-The miner does not hash while time passes. It draws the time of its next block from an exponential distribution, and
-searches for a real nonce only when that time has come.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
-from operator import attrgetter
-from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, get_args
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import structs
 
-from pychain import native
 from pychain.base.deadlines import NEVER
-from pychain.base.entropy import exponential
 from pychain.base.rolling import drop_oldest
-from pychain.base.time import MAX_WALL_S, NS, Now, wall_time
-from pychain.chain.block import Block, decode_block
-from pychain.chain.target import work_from_target
-from pychain.chain.transaction import Coinbase
+from pychain.base.time import NS, Now
+from pychain.chain.block import Block
 from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.memory_store import MemoryStore
-from pychain.ledger.mining import REFRESH_NS
-from pychain.ledger.store import DamagedBlockError, StoreError
+from pychain.ledger.store import DamagedBlockError
 from pychain.ledger.template import BlockTemplate
 from pychain.node.config import NodeConfig
 from pychain.node.effects import (
@@ -52,124 +43,38 @@ from pychain.node.effects import (
     VerifyBlocks,
     VerifyTransfers,
 )
-from pychain.node.events import Event, TransferAccepted
+from pychain.node.events import Event
 from pychain.node.inputs import (
     Asked,
-    AskedTogether,
-    BlockMined,
-    BlocksRead,
-    BlocksVerified,
     BodyDamaged,
     BytesDrained,
-    BytesReceived,
-    CommitDone,
-    CommitFailed,
     DialFailed,
     Input,
-    NameResolved,
-    PeerOpened,
     Start,
     Stop,
     Tick,
-    TransfersVerified,
 )
 from pychain.node.node import Node
-from pychain.node.requests import Answer, GetTemplate, Request
+from pychain.node.requests import Answer, Request
 from pychain.p2p.manager import Runtime
 from pychain.p2p.netaddress import NetAddress
 from pychain.sim.disk import Disk
 from pychain.sim.entropy import SeededEntropy
 from pychain.sim.events import FULL_LOG
+from pychain.sim.jobs import Jobs
+from pychain.sim.miner import Miner
 from pychain.sim.processor import Processor
 from pychain.sim.send_acks import SendAcks
+from pychain.sim.trace_details import TRACED
+from pychain.sim.wall_clock import WallClock
 
 if TYPE_CHECKING:
     from pychain.sim.api import HostApi
     from pychain.sim.world import World
 
-VERIFY_BLOCK_NS = 1_000_000
-VERIFY_TRANSFER_NS = 40_000
-"""The simulated duration of one signature check (libsodium does 25,000 per second)."""
-EXTRA_BYTES = 32
 MAX_EVENTS = 256
 """A host keeps between this many and twice as many of its node's events, and this many unclaimed answers."""
 _TICK: Final = Tick()
-
-
-def _event_details(event: Event) -> object:
-    """Returns what the trace records of a published event: the txid of an accepted transfer, or the whole event."""
-    return event.transfer.txid if type(event) is TransferAccepted else event
-
-
-_TRACE_DETAILS: Mapping[type[Input] | type[Effect], Callable[[Any], object]] = MappingProxyType(
-    {
-        BytesReceived: attrgetter("peer"),  # the bytes are traced when they are sent
-        Publish: lambda published: _event_details(published.event),
-        PeerOpened: lambda opened: (opened.peer, str(opened.endpoint)),
-        DialFailed: lambda failed: str(failed.endpoint),
-        NameResolved: lambda resolved: resolved.name,
-        Dial: lambda dial: str(dial.endpoint),
-        BlocksVerified: lambda verified: verified.job,
-        BlocksRead: lambda read: read.job,
-        Asked: lambda asked: asked.request_id,
-        Commit: lambda commit: (commit.batch.tip, len(commit.batch.accounts)),
-        Reply: lambda reply: reply.request_id,
-        StartMining: lambda start: (start.template.prev_hash, start.template.coinbase_amount),
-        VerifyBlocks: lambda verify: {"job": verify.job, "raws": verify.raws},
-        AskedTogether: lambda together: len(together.asked),
-    }
-)
-"""What the trace records of inputs and effects that have redundant fields, or fields that MessagePack cannot encode."""
-TRACED: Final[dict[type[Input] | type[Effect], tuple[str, Callable[[Any], object] | None]]] = {
-    kind: (kind.__name__, _TRACE_DETAILS.get(kind)) for kind in (*get_args(Input), *get_args(Effect))
-}
-"""Maps each input and effect type to its name in the trace, and to a function that extracts the data to record (None to
-record the whole object).
-"""
-
-
-class WallClock:
-    """The wall clock of a simulated machine, which may be offset or frozen.
-
-    It is read for every input but changes only once a second, so `wall_s` caches the reading until `until_ns`.
-    """
-
-    __slots__ = ("_start_s", "mocked_s", "offset_s", "until_ns", "wall_s")
-
-    def __init__(self, start_s: Callable[[], int]) -> None:
-        """start_s: returns the correct Unix time at virtual time 0."""
-        self._start_s = start_s
-        self.offset_s = 0
-        self.mocked_s: int | None = None
-        self.wall_s = 0
-        """The last reading."""
-        self.until_ns = 0
-
-    def set(self, offset_s: int, mocked_s: int | None) -> None:
-        """Set the machine's clock offset and the node's frozen time (None for none), and invalidate the cache."""
-        self.offset_s, self.mocked_s, self.until_ns = offset_s, mocked_s, 0
-
-    def machine_s(self, now_ns: int) -> int:
-        """Returns the machine's Unix time at a virtual time, ignoring `mocked_s`."""
-        return self._start_s() + now_ns // NS + self.offset_s
-
-    def read(self, now_ns: int) -> int:
-        """Returns the node's Unix time at a virtual time, and caches it until the next full second."""
-        wall_s = self.machine_s(now_ns) if self.mocked_s is None else self.mocked_s
-        self.wall_s = wall_s if 0 <= wall_s <= MAX_WALL_S else wall_time(wall_s)
-        self.until_ns = now_ns - now_ns % NS + NS
-        return self.wall_s
-
-
-@dataclass(frozen=True)
-class _NonceSearch:
-    """The target and hash rate of one nonce search.
-
-    Searches are compared by identity, so this is not a tuple, which would lose its identity in a compiled build.
-    """
-
-    target: int
-    hash_rate: float
 
 
 class Host:
@@ -203,8 +108,6 @@ class Host:
         self.template: BlockTemplate | None = None
         """The block template that is being mined, or None."""
         self._events_before = 0
-        self._mined_ns = 0
-        """The time spent mining since the last start. While mining, the time at which mining began is subtracted."""
         self._api: HostApi | None = None
         self._replies: dict[int, Callable[[Answer], None]] = {}
         """The callback for each unanswered request, by request id."""
@@ -213,9 +116,6 @@ class Host:
         self._node: Node | None = None
         self._life = 0
         """The number of starts. `later` uses it to discard actions that were scheduled before a restart."""
-        self._mining: StartMining | None = None
-        self._search: _NonceSearch | None = None
-        """The search whose block time is scheduled. Actions scheduled for any other object are stale."""
         self._requests = 0
         self._tick_ns = NEVER
         """The time of the next scheduled tick."""
@@ -226,21 +126,26 @@ class Host:
         self._deferred: list[Callable[[], None]] | None = None
         """The actions that are deferred while the host is paused, or None if it is not paused."""
         self._send: Callable[[int, bytes], None] = world.send
+        self._miner = miner = self._make_miner()
+        jobs = Jobs(self, world)
         self._effect_handlers: dict[type[Effect], Callable[[Any], None]] = {
             Dial: self._dial,
             Resolve: lambda effect: world.resolve(self, effect.name, effect.port),
             HangUp: lambda effect: world.hang_up(self, effect.peer, effect.reason),
             SaveManifest: self._save_manifest,
-            Commit: self._commit,
-            VerifyBlocks: self._verify_blocks,
-            VerifyTransfers: self._verify_transfers,
-            ReadBlocks: self._read_blocks,
-            StartMining: self._start_mining,
-            StopMining: self._stop_mining,
+            Commit: jobs.commit,
+            VerifyBlocks: jobs.verify_blocks,
+            VerifyTransfers: jobs.verify_transfers,
+            ReadBlocks: jobs.read_blocks,
+            StartMining: miner.start,
+            StopMining: miner.stop,
             Reply: self._deliver_reply,
             Publish: self._publish,
             Stopped: self._on_stopped,
         }
+
+    def _make_miner(self) -> Miner:
+        return Miner(self, self._world)
 
     @property
     def node(self) -> Node:
@@ -307,7 +212,7 @@ class Host:
     @property
     def mining_ns(self) -> int:
         """The virtual time that the node has spent mining since its last start."""
-        return self._mined_ns + (0 if self.template is None else self._world.heap.now_ns)
+        return self._miner.mining_ns
 
     @property
     def events_since_start(self) -> list[Event]:
@@ -323,22 +228,6 @@ class Host:
             self._api = HostApi(self, self._world)
         return self._api
 
-    def _dial(self, dial: Dial) -> None:
-        """Execute a `Dial` effect.
-
-        A hole-punching dial in the listener's role fails, because the other side's dial is enough here.
-        """
-        if dial.as_listener:
-            self.later(0, lambda: self.feed(DialFailed(dial.endpoint, "the other side dials")))
-        else:
-            self._world.dial(self, dial.endpoint)
-
-    def _save_manifest(self, effect: SaveManifest) -> None:
-        """Keep a closed network's new manifest for the node's next start."""
-        membership = self._config.membership
-        assert membership is not None
-        self._config = replace(self._config, membership=structs.replace(membership, manifest=effect.manifest))
-
     # --- start and stop
 
     def start(self) -> None:
@@ -347,7 +236,7 @@ class Host:
         self.started_ns = self._world.heap.now_ns
         self._events_before = len(self.events)
         self.mocked_s = None
-        self._mined_ns = 0
+        self._miner.on_node_start()
         self.fault = None
         self._deferred = None
         self._tick_ns = NEVER
@@ -358,7 +247,7 @@ class Host:
         # With a CPU model, each host must pay for its own signature checks, so it does not get the shared cache.
         verified = shared.verified if self.processor is None else ()
         # The time of the next block is known in advance, so the node need not refresh its template all the time.
-        # `_refresh_template` asks for it once, shortly before the block is found.
+        # The miner asks for it once, shortly before the block is found.
         config = replace(
             self._config,
             verified=verified,
@@ -382,8 +271,7 @@ class Host:
     def crash(self) -> None:
         """Simulate a power failure. Uncommitted data is lost, and all connections are reset."""
         self._node = None
-        self._end_search()
-        self._set_template(None)
+        self._miner.halt()
         self._replies.clear()
         if self._api is not None:
             self._api.crash()
@@ -404,7 +292,7 @@ class Host:
         """Unfreeze a paused process and deliver its queued inputs."""
         held, self._deferred = self._deferred or [], None
         # The miner did not search during the pause, so its block time is drawn again.
-        self.set_hash_rate(self.hash_rate)
+        self._miner.redraw()
         for action in held:
             self.later(0, action)
 
@@ -537,59 +425,7 @@ class Host:
             else:
                 self._deferred.append(action)
 
-    # --- effects
-
-    def _commit(self, effect: Commit) -> None:
-        """Begin writing a batch, and schedule its completion. A crash in between loses or tears the batch."""
-        self.store.start(effect.batch)
-        duration_ns = self.disk.takes_ns(self.disk.commit_ns) + self._world._stall_ns("disk", self.name)
-        self.later(duration_ns, lambda: self._finish_commit(effect.job))
-
-    def _finish_commit(self, job: int) -> None:
-        """Make the pending batch durable, and feed the node `CommitDone` or `CommitFailed`."""
-        try:
-            self.store.finish()
-        except StoreError as error:
-            self.feed(CommitFailed(job, str(error)))
-            return
-        self.store.advance()
-        self.feed(CommitDone(job))
-
-    def _verify_blocks(self, effect: VerifyBlocks) -> None:
-        """Verify blocks, and feed the node the results after the simulated CPU time."""
-        # The results are computed now, and only their delivery is delayed.
-        blocks = zip(effect.raws, effect.heights, strict=True)
-        results = tuple([self._world.shared.verified_block(raw, height, self.rulebook.spec) for raw, height in blocks])
-        count = sum([result.count if isinstance(result, Block) else 1 for result in results])
-        cost_ns = len(results) * VERIFY_BLOCK_NS + count * VERIFY_TRANSFER_NS
-        if self._world.bulk is not None:
-            cost_ns += len(results) * self._world.bulk.cost_ns
-        self._verify(cost_ns, lambda: self.feed(BlocksVerified(effect.job, results)))
-
-    def _verify_transfers(self, effect: VerifyTransfers) -> None:
-        """Check the signatures of transfers, and feed the node the results after the simulated CPU time."""
-        valid = tuple(self._world.shared.is_signed(transfer) for transfer in effect.transfers)
-        self._verify(len(valid) * VERIFY_TRANSFER_NS, lambda: self.feed(TransfersVerified(effect.job, valid)))
-
-    def _verify(self, cost_ns: int, done: Callable[[], None]) -> None:
-        """Call `done` when a job of `cost_ns` CPU time has finished, including its wait for a free core."""
-        now_ns = self._world.heap.now_ns
-        cost_ns += self._world._stall_ns("verify", self.name)
-        self.later(cost_ns if self.processor is None else self.processor.queue_job(now_ns, cost_ns), done)
-
-    def _read_blocks(self, effect: ReadBlocks) -> None:
-        """Read blocks, and feed them to the node after the simulated disk time."""
-        blocks = effect.blocks(self._read_block)
-        duration_ns = self.disk.takes_ns(len(blocks) * self.disk.read_ns)
-        self.later(duration_ns, lambda: self.feed(BlocksRead(effect.job, blocks)))
-
-    def _read_block(self, block_hash: bytes, decoded: bool) -> Block | bytes | None:
-        """Returns a stored block, decoded or raw. Returns None if it is missing or corrupt."""
-        try:
-            raw = self.body(block_hash)
-        except DamagedBlockError:
-            return None
-        return decode_block(raw) if raw is not None and decoded else raw
+    # --- mining
 
     def set_hash_rate(self, hash_rate: float) -> None:
         """Change the hash rate immediately, in hashes per second.
@@ -597,97 +433,39 @@ class Host:
         The time of the next block is drawn again. That does not bias it, because mining is memoryless.
         """
         self.hash_rate = hash_rate
-        self._search = None
-        if self.template is not None and self._mining is not None:
-            # Not `self._start_mining`, because a `DrivenHost` would ask its participant to change the work a second
-            # time.
-            Host._start_mining(self, self._mining)
+        self._miner.redraw()
 
     def find_block(self) -> Block | None:
         """Mine a block immediately, whatever the hash rate, and submit it. Returns None if the node is not mining."""
-        if self._mining is None or self.template is None:
+        miner = self._miner
+        if miner.work is None:
             return None
-        self._search = None
-        request = self.ask(GetTemplate(), self._on_template)
+        request = miner.prepare_block()
         # Selecting from a large mempool takes several turns, which need no virtual time.
         while request in self._replies and not self.is_paused and self._is_due():
             self.feed(_TICK)
-        return None if self._mining is None else self._solve(self._mining)
+        return None if miner.work is None else miner.solve(miner.work)
 
     def _is_due(self) -> bool:
         return self._deadline is not None and self._deadline <= self._world.heap.now_ns
 
-    def _start_mining(self, effect: StartMining) -> None:
-        """Mine on a template, and draw the time at which the block is found.
+    # --- effects
 
-        Mining is memoryless, so the time already drawn stays valid if the target and the hash rate are unchanged.
+    def _dial(self, dial: Dial) -> None:
+        """Execute a `Dial` effect.
+
+        A hole-punching dial in the listener's role fails, because the other side's dial is enough here.
         """
-        self._set_template(effect.template)
-        self._mining = effect
-        target, rate = effect.template.target, self.hash_rate * effect.load
-        search = _NonceSearch(target, rate)
-        if search == self._search:
-            return
-        self._search = search
-        if rate:
-            random = self._world.random
-            wait_ns = exponential(random, int(work_from_target(target) * NS / rate))
-            self.later(max(0, wait_ns - random.below(REFRESH_NS)), partial(self._refresh_template, search))
-            self.later(wait_ns, partial(self._finish_search, search))
+        if dial.as_listener:
+            self.later(0, lambda: self.feed(DialFailed(dial.endpoint, "the other side dials")))
+        else:
+            self._world.dial(self, dial.endpoint)
 
-    def _refresh_template(self, search: _NonceSearch) -> None:
-        """Fetch the template for the block that is about to be found, unless the search is stale.
-
-        This runs up to `REFRESH_NS` before the block, so the template is as old as it would be in a daemon.
-        """
-        if search is self._search:
-            self.ask(GetTemplate(), self._on_template)
-
-    def _on_template(self, answer: Answer) -> None:
-        """Switch the running search to the template in an answer to `GetTemplate`."""
-        if self._mining is not None and isinstance(answer, BlockTemplate):
-            self._start_mining(StartMining(answer, self._mining.recipient, self._mining.load))
-
-    def _finish_search(self, search: _NonceSearch) -> None:
-        """Produce the block of a search whose drawn time has come, unless the search is stale."""
-        if search is self._search and self._mining is not None:
-            self._search = None
-            self._solve(self._mining)
-
-    def _solve(self, effect: StartMining) -> Block:
-        """Find a real nonce for the template, notify the watchers, submit the block to the node, and return it."""
-        template = effect.template
-        time = template.time_at(self.now.wall_s)
-        coinbase = self._coinbase(effect)
-        nonce, _ = native.search(template.header_prefix(coinbase, time), template.target, 0, 2**32)
-        assert nonce is not None, "simulated networks have targets that 2^32 nonces meet"
-        self.mined += 1
-        block = template.block(coinbase, time, nonce)
-        self._world.found(self, block)
-        self._submit_mined(block)
-        return block
-
-    def _coinbase(self, effect: StartMining) -> Coinbase:
-        """Build a coinbase whose extra bytes are unique to this host and block, so that no two blocks are identical."""
-        extra = self.mined.to_bytes(8, "little") + native.sha256d(self.name.encode())[: EXTRA_BYTES - 8]
-        return effect.template.coinbase(effect.recipient, extra)
-
-    def _submit_mined(self, block: Block) -> None:
-        self.feed(BlockMined(block.raw))
-
-    def _stop_mining(self, _: StopMining) -> None:
-        self._end_search()
-        self._set_template(None)
-
-    def _end_search(self) -> None:
-        self._mining = self._search = None
-
-    def _set_template(self, template: BlockTemplate | None) -> None:
-        """Set the template that is being mined (None for none), and keep `mining_ns` up to date."""
-        # While mining, `_mined_ns` holds the total minus the current time, so adding the time later gives the new
-        # total.
-        self._mined_ns = self.mining_ns - (0 if template is None else self._world.heap.now_ns)
-        self.template = template
+    def _save_manifest(self, effect: SaveManifest) -> None:
+        """Keep a closed network's new manifest for the node's next start."""
+        membership = self._config.membership
+        assert membership is not None
+        self._config = replace(self._config, membership=structs.replace(membership, manifest=effect.manifest))
 
     def _deliver_reply(self, effect: Reply) -> None:
         """Pass an answer to the callback of its request, or store it in `answers` if there is no callback."""
@@ -713,7 +491,7 @@ class Host:
         self.fault = effect.fault
         self.disk.unclean_stops += effect.fault is not None
         self._node = None
-        self._set_template(None)
+        self._miner.halt()
         self._replies.clear()
         if self._api is not None:
             self._api.end()

@@ -50,8 +50,8 @@ def test_template_changes_do_not_affect_the_mining_rate() -> None:
     world.start()
     for _ in range(6 * 400):
         world.run_for(10)
-        assert host._mining is not None
-        host._effect_handlers[StartMining](host._mining)
+        assert host._miner.work is not None
+        host._effect_handlers[StartMining](host._miner.work)
     assert abs(host.mined - 400) < 5 * 20  # five standard deviations of a Poisson number
 
 
