@@ -13,7 +13,10 @@ from tests.daemon.process import Daemon
 
 OPTIONAL_MODULES = {
     "pychain.daemon.stratum": "only where miners are served",
-    "pychain.mining.stratum.server.session": "only where miners are served",
+    "pychain.mining.stratum": "only where miners are served",
+    "pychain.p2p.membership": "only on a closed network",
+    "pychain.daemon.closed_start": "only on a closed network",
+    "pychain.daemon.notify": "on request",
     "pychain.system.plugins": "only under rules from users' files",
     "importlib.metadata": "only under rules that are not built in",
     "pychain.apps": "only with applications",
@@ -52,6 +55,11 @@ OPTIONAL_MODULES = {
 }
 """Each module, and when or by whom it is needed."""
 
+LIBP2P_MODULES = dict.fromkeys(
+    ["pychain.libp2p.connection", "pychain.libp2p.gossipsub", "pychain.libp2p.kademlia", "pychain.node.libp2p"],
+    "unless libp2p is switched off",
+)
+
 DUMP_MODULES = """
 import atexit, json, pathlib
 atexit.register(lambda: pathlib.Path({path!r}).write_text(json.dumps(list(sys.modules))))
@@ -70,6 +78,22 @@ def test_default_node_imports_no_optional_modules(tmp_path: Path) -> None:
     modules: list[str] = json.loads(listing.read_text())
     assert "pychain.daemon.daemon" in modules
     assert modules_within(modules, OPTIONAL_MODULES) == []
+    assert set(LIBP2P_MODULES) <= set(modules)
+
+
+@pytest.mark.wide
+def test_node_without_libp2p_does_not_import_it(tmp_path: Path) -> None:
+    listing = tmp_path / "modules.json"
+    prelude = DUMP_MODULES.format(path=str(listing))
+    with Daemon(tmp_path / "node", prelude, network="dev", libp2p=False).wait_ready() as node:
+        assert node.stop() == 0
+    assert modules_within(json.loads(listing.read_text()), OPTIONAL_MODULES | LIBP2P_MODULES) == []
+
+
+def test_state_machine_imports_no_extra() -> None:
+    program = "import json, sys; import pychain.node.node; print(json.dumps(list(sys.modules)))"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True, timeout=60)
+    assert modules_within(json.loads(done.stdout), OPTIONAL_MODULES | LIBP2P_MODULES) == []
 
 
 @pytest.mark.wide

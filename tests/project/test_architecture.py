@@ -77,6 +77,29 @@ EXEMPT = {
 """These read PYCHAIN_KERNEL once, measure the process's own memory, parse dates, and give users a generator that the
 node's entropy has seeded. None of that changes a result."""
 
+NODE_PACKAGES = ("consensus", "chain", "ledger", "p2p", "node", "mining", "api", "daemon")
+EXTRAS = (
+    "libp2p", "node.libp2p", "p2p.libp2p_peers", "p2p.connections.libp2p_channel",
+    "p2p.connections.advertised_addresses", "node.features.libp2p", "daemon.optional.libp2p",
+    "p2p.membership", "daemon.closed", "daemon.closed_start", "daemon.new_network", "node.features.closed",
+    "daemon.optional.closed",
+    "apps", "api.apps", "daemon.apps", "p2p.app_digests", "node.features.apps", "daemon.optional.apps",
+    "mining.stratum", "mining.job", "mining.pool", "mining.report", "daemon.stratum", "daemon.optional.stratum",
+)  # fmt: skip
+"""The packages and modules of libp2p, closed networks, applications and Stratum."""
+SHARED_WITH_EXTRAS = (
+    "libp2p.identity", "libp2p.keys", "libp2p.limits", "libp2p.multiaddr", "libp2p.multistream", "libp2p.noise",
+    "libp2p.secured", "daemon.closed",
+)  # fmt: skip
+"""Every node needs these, for its encryption and addresses, and to find out whether its directory is closed."""
+IMPORTERS_OF_EXTRAS = {
+    "node/features/__init__.py": "chooses the features",
+    "daemon/optional/__init__.py": "chooses the services",
+    "daemon/settings/resolving.py": "takes a closed network's chain spec from its manifest",
+    "p2p/connections/secure_channel.py": "has the factory of libp2p channels",
+}
+"""The only other files of a node that import an extra."""
+
 COMPILED_MODULE = "pychain.native._core"
 
 
@@ -187,6 +210,24 @@ def test_imports_have_no_cycles(depth: int) -> None:
         for unit in ends:
             del left[unit]
     assert not left, f"in circles, or importing one: {sorted(left)}"
+
+
+def is_extra(module: str) -> bool:
+    name = module.removeprefix("pychain.")
+    return name not in SHARED_WITH_EXTRAS and any(f"{name}.".startswith(f"{each}.") for each in EXTRAS)
+
+
+def test_plain_node_imports_extras_only_in_the_listed_files() -> None:
+    """Imports inside functions count, and imports for type checkers do not."""
+    known = {module_name(path) for path in sources()}
+    importers = set()
+    for path in [path for package in NODE_PACKAGES for path in sources(package) if not is_extra(module_name(path))]:
+        for node in set(import_statements(path)) - nodes_for_type_checkers(path):
+            prefix = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
+            names = [prefix + alias.name for alias in node.names]
+            if any(is_extra(name if name in known else prefix[:-1]) for name in names):
+                importers.add(path.relative_to(PACKAGE).as_posix())
+    assert importers == set(IMPORTERS_OF_EXTRAS)
 
 
 def test_core_imports_nothing_that_does_io() -> None:
