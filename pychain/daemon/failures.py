@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pychain import native
-from pychain.base.errors import MISSING_CORE_REMEDY, ConfigError, PychainError, format_os_error
+from pychain.base.errors import ConfigError, PychainError, format_os_error
 from pychain.daemon.settings import Settings
 
 _NO_THREAD = "can't start new thread"
@@ -18,7 +18,9 @@ def require_core(settings: Settings) -> None:
     """Raises ConfigError if the C core is missing, unless this is a development network or `allow_slow` is set."""
     if native.fallback_reason is None or settings.spec.dev or settings.options.allow_slow:
         return
-    raise ConfigError(f"{native.fallback_reason}: {MISSING_CORE_REMEDY}; or run anyway with --allow-slow")
+    from pychain.system.core_check import fallback_advice
+
+    raise ConfigError(f"{native.fallback_reason}: {fallback_advice()}; or run anyway with --allow-slow")
 
 
 def describe_failure(error: Exception) -> str | None:
