@@ -59,7 +59,7 @@ def _resolve_import(path: str, other: str) -> str:
 
 
 def _text(path: str) -> str:
-    return _read(path).decode()
+    return _read(path).decode().replace("\r\n", "\n")  # Git for Windows may have changed the line ends
 
 
 def _data_url(path: str) -> str:

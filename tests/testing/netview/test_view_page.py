@@ -9,6 +9,7 @@ from urllib.request import url2pathname
 import pytest
 
 from pychain.testing.loop import LoopThread
+from pychain.testing.netview import document as document_module
 from pychain.testing.netview.document import document
 from pychain.testing.netview.recording import LinkChanged, NodeAdded, Recording, TipChanged
 from pychain.testing.netview.site import ViewSite
@@ -133,6 +134,17 @@ def test_page_follows_a_live_network(browser: Browser) -> None:
     finally:
         loop.run(site.close())
         loop.close()
+
+
+def test_single_file_is_the_same_if_the_static_files_have_crlf(monkeypatch: pytest.MonkeyPatch) -> None:
+    events, read = Recording("empty").since(0), document_module._read
+    expected = document(events)
+    monkeypatch.setattr(
+        document_module,
+        "_read",
+        lambda path: read(path) if path.endswith(".svg") else read(path).replace(b"\n", b"\r\n"),
+    )
+    assert document(events) == expected
 
 
 def test_single_file_references_no_external_resource(page: str) -> None:
