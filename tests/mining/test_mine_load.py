@@ -42,7 +42,7 @@ class UnsolvableJob:
         raise AssertionError("no hash is below 2")
 
 
-@pytest.mark.parametrize("searcher", ["the thread", pytest.param("its helper", marks=pytest.mark.wide)])
+@pytest.mark.parametrize("searcher", ["its helper", pytest.param("the thread", marks=pytest.mark.wide)])
 def test_thread_uses_no_more_than_its_share_of_a_core(monkeypatch: pytest.MonkeyPatch, searcher: str) -> None:
     job, failures = UnsolvableJob(), list[BaseException]()
     if searcher == "its helper":

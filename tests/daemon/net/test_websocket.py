@@ -164,6 +164,27 @@ def test_delivered_frame_is_not_kept(run: Run[None]) -> None:
     run(scenario())
 
 
+def test_unsent_bytes_return_to_zero_after_a_stall(run: Run[None]) -> None:
+    size = 16 * MIB  # more than the kernel's buffers hold
+
+    async def scenario() -> None:
+        async with listening(scheme="ws") as (transport, inbox, address):
+            client = await connect(address)
+            (peer,) = await inbox.opened()
+            transport.send(peer, bytes(size))
+            await client.send_raw(frame(Opcode.BINARY, b"seen"))
+            await inbox.until(lambda: inbox.received(peer) == b"seen")
+            assert inbox.drained(peer) < size
+
+            received = 0
+            while received < size:
+                received += len(await client.receive())
+            await inbox.until(lambda: inbox.drained(peer) == size)
+            client.close()
+
+    run(scenario())
+
+
 def test_no_pong_is_queued_for_a_peer_that_does_not_read(run: Run[None]) -> None:
     async def scenario() -> None:
         async with listening(scheme="ws") as (transport, inbox, address):
