@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Generator, Iterator
 from typing import Any, TypeVar
 
 import pytest
 from hypothesis import is_hypothesis_test
 
 from pychain.devnet.stores import release_semaphores
+from pychain.system.cpus import usable_cpus
 from tests.support import collecting, examples, miner_priority, quick_keys, selection, warm
 from tests.support.programs import need_linux, skip_unless_installed
 from tests.support.waiting import TIMEOUT_S
@@ -32,11 +33,23 @@ TEST_TIMEOUT_S = 300
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--cold", action="store_true", help="start each process with an interpreter of its own")
+    parser.addoption("--imitated-macos", action="store_true", help="given by .ci/macos")
     parser.addoption("--seed", type=int, default=0, help="the seed of all random tests (default: 0)")
     parser.addoption("--thorough", action="store_true", help="draw four times as many examples of each property")
 
 
+@pytest.hookimpl(optionalhook=True, wrapper=True)
+def pytest_xdist_auto_num_workers() -> Generator[None, int, int]:
+    """Gives `-n auto` a worker for each usable CPU. It gets at least three, because many tests wait."""
+    asked = yield
+    return asked if "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ else max(3, usable_cpus())
+
+
 def pytest_configure(config: pytest.Config) -> None:
+    if config.getoption("--imitated-macos"):
+        import psutil
+
+        psutil.PROCFS_PATH = "//proc"  # on a real Mac, psutil asks the kernel
     examples.choose(seed=config.getoption("--seed"), thorough=config.getoption("--thorough"))
     collecting.keep_bytecode(config)
     if config.getoption("dist", None) == "load":  # the default of `-n`, with which a worker cannot give tests away

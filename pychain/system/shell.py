@@ -38,7 +38,8 @@ async def wait_for_exit(process: Process, within_s: float) -> int | None:
 async def stop_command(process: Process) -> None:
     """Send SIGTERM to a command's process group, and SIGKILL if it has not exited after `KILL_AFTER_S`."""
     for number in (signal.SIGTERM, signal.SIGKILL):
-        with suppress(ProcessLookupError):
+        # macOS raises PermissionError if the command has just exited and is not yet reaped.
+        with suppress(ProcessLookupError, PermissionError):
             os.killpg(process.pid, number)
         if await wait_for_exit(process, KILL_AFTER_S) is not None:
             return

@@ -92,7 +92,10 @@ def test_explorer_key_is_refused_to_other_origins(node: ApiNode, site: str | Non
     )
 
 
-@pytest.mark.parametrize(("source", "status"), [("127.0.0.1", 200), (PROXY, 403)])
+@pytest.mark.parametrize(
+    ("source", "status"),
+    [("127.0.0.1", 200), pytest.param(PROXY, 403, marks=pytest.mark.linux(f"the address {PROXY}"))],
+)
 def test_explorer_key_is_refused_behind_a_local_proxy_that_replaces_the_host(
     node: ApiNode, source: str, status: int
 ) -> None:

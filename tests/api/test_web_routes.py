@@ -64,6 +64,7 @@ def anna(office: ClosedNetworkNode) -> BrowserClient:
 # --- logging in
 
 
+@pytest.mark.linux("the address 127.0.0.7")
 def test_login_sets_a_strict_cookie_that_is_secure_except_on_plain_loopback(office: ClosedNetworkNode) -> None:
     visitors = [
         BrowserClient(https_url(office)),

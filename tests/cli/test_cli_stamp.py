@@ -200,7 +200,9 @@ def test_proof_is_replaced_after_its_block_is_reorganised_away(shell: Shell, nod
     shell.ok("verify", "file")
 
 
-@pytest.mark.parametrize("name", ["caf\udce9.txt", "x\x1b]0;T\a.txt"])
+@pytest.mark.parametrize(
+    "name", [pytest.param("caf\udce9.txt", marks=pytest.mark.linux("a file name that is not UTF-8")), "x\x1b]0;T\a.txt"]
+)
 def test_file_name_with_control_or_non_utf8_bytes_is_printed_safely(shell: Shell, node: Daemon, name: str) -> None:
     Path(name).write_text(ascii(name))
     rewrite_args = ("stamp", name, "--force", "--txid", stamp_and_mine(shell, node, name))

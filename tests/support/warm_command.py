@@ -15,7 +15,7 @@ from json import dumps
 
 def main() -> None:
     address, *argv = sys.argv[1:]
-    streams = [number for number in range(3) if os.path.exists(f"/proc/self/fd/{number}")]
+    streams = [number for number in range(3) if os.path.exists(f"/dev/fd/{number}")]
     job = {
         "argv": argv,
         "program": argv[1:],

@@ -14,6 +14,8 @@ from pychain.daemon.discovery.mapping import Mapping, MappingError
 from pychain.daemon.discovery.upnp import UpnpRouter
 from tests.conftest import Run
 
+pytest.importorskip("miniupnpc", reason="UPnP needs miniupnpc, which comes with the extra `discovery`")
+
 EXTERNAL_IP = "8.8.4.4"
 """miniupnpc distrusts routers whose external address is not public. Nothing is sent to this address."""
 WAN = "urn:schemas-upnp-org:service:WANIPConnection:1"

@@ -3,7 +3,9 @@
 import random
 from contextlib import closing, suppress
 from functools import partial
+from tempfile import TemporaryDirectory
 
+import lmdb
 import pytest
 
 from pychain.daemon.store.environment import Environment
@@ -14,6 +16,15 @@ KEYS = [bytes((number, 0x80)) for number in range(1, 255, 2)]
 """Every second one is stored. They fill several pages."""
 
 
+def page_bytes():
+    """Returns the size of LMDB's pages, which is 4 KiB on most systems and 16 KiB on Apple silicon."""
+    with TemporaryDirectory() as directory, lmdb.open(directory) as store:
+        return store.stat()["psize"]
+
+
+OLD, NEW = (word * (60 * page_bytes() // 4096) for word in (b"old", b"new"))
+
+
 def write_rows(directory, rows):
     with closing(Environment(directory, read_only=False, map_bytes=1 << 20)) as environment:
         table = environment.write(lambda transaction: environment.open_table("t", transaction=transaction))
@@ -22,7 +33,7 @@ def write_rows(directory, rows):
 
 def damaged_copies(directory, count):
     """Flips one bit in the first byte of a key, in a row or in a branch page, and yields the opened table."""
-    write_rows(directory, dict.fromkeys(KEYS[::2], b"old" * 60))
+    write_rows(directory, dict.fromkeys(KEYS[::2], OLD))
     data, rng = (directory / "data.mdb").read_bytes(), random.Random(1)
     spans = [span for span in live_spans(data) if span.table == "t"]
     separators = [span.offsets[8] for span in spans if span.part == "structure" and len(span.offsets) == 10]
@@ -49,13 +60,13 @@ def assert_right_or_noticed(snapshot, table, rows):
 
 def test_lookup_never_misses_a_row_because_of_a_damaged_key(tmp_path):
     for environment, table in damaged_copies(tmp_path, 6):
-        assert_right_or_noticed(environment.newest, table, dict.fromkeys(KEYS[::2], b"old" * 60))
+        assert_right_or_noticed(environment.newest, table, dict.fromkeys(KEYS[::2], OLD))
 
 
 def test_write_next_to_a_damaged_key_leaves_no_outdated_row(tmp_path):
     """A misled write would add a second row for its key, and a later lookup could find the old one."""
     for environment, table in damaged_copies(tmp_path, 3):
-        rows = dict.fromkeys(KEYS[::2], b"old" * 60)
+        rows = dict.fromkeys(KEYS[::2], OLD)
         with environment._lmdb.begin(write=True) as outer:
             for key in random.Random(2).sample(KEYS, len(KEYS)):
                 with suppress(DamagedStoreError), environment._lmdb.begin(write=True, parent=outer) as transaction:
@@ -71,11 +82,11 @@ def test_write_next_to_a_damaged_key_leaves_no_outdated_row(tmp_path):
 
 def test_write_of_many_rows_fails_as_a_whole_if_one_of_them_is_damaged(tmp_path):
     for environment, table in damaged_copies(tmp_path, 3):
-        rows = dict.fromkeys(KEYS[::2], b"new" * 60)
+        rows = dict.fromkeys(KEYS[::2], NEW)
         try:
             environment.write(partial(table.put, rows=list(rows.items())))
         except DamagedStoreError:
-            rows = dict.fromkeys(rows, b"old" * 60)
+            rows = dict.fromkeys(rows, OLD)
         assert environment.newest.count(table) == len(rows)
         assert_right_or_noticed(environment.newest, table, rows)
 

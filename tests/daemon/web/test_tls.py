@@ -30,6 +30,7 @@ from tests.api.visitor import BrowserClient, unverified_tls_context
 from tests.cli.run import EXIT_USAGE, Shell
 from tests.daemon.process import TIMEOUT_S, Daemon
 from tests.daemon.served import serving
+from tests.support.programs import need_linux
 from tests.support.waiting import wait_until
 
 CERTIFICATE_FLAGS = {"api_tls_cert": "a.crt", "api_tls_key": "a.key"}
@@ -239,6 +240,7 @@ def test_half_closed_tls_connection_and_open_handshake_end_quietly(
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
+    need_linux("the address 127.0.0.2, which the certificate does not name")
     root = tmp_path_factory.mktemp("tls")
     own_certificate(root, [])
     flags = {"api_tls_cert": str(root / "api.crt"), "api_tls_key": str(root / "api.key")}

@@ -1,0 +1,36 @@
+"""Lets pychain and its tests see `sys.platform == "darwin"`. `.ci/macos` runs this at the start of each interpreter.
+
+Libraries still see Linux, because their code for macOS is not installed.
+"""
+
+import fcntl
+import os
+import sys
+from types import ModuleType
+
+NEED_THE_REAL_KERNEL = {
+    "pychain.daemon.net.listeners",  # the numbers of ioctl requests
+    "tests.fuzz.core_build",  # the linker's flags
+    "tests.support.warm",  # without warm starts the run would take twice as long
+}
+
+
+class System(ModuleType):
+    """The class of the module `sys`."""
+
+    @property
+    def platform(self) -> str:
+        spec = sys._getframe(1).f_globals.get("__spec__")
+        name = getattr(spec, "name", "")
+        is_ours = name.partition(".")[0] in ("pychain", "tests") and name not in NEED_THE_REAL_KERNEL
+        actual = vars(self)["platform"]
+        return "darwin" if is_ours and actual == "linux" else actual
+
+    @platform.setter
+    def platform(self, name: str) -> None:
+        vars(self)["platform"] = name
+
+
+sys.__class__ = System
+fcntl.F_FULLFSYNC = 51  # Linux refuses this command, as some volumes of a Mac do
+del os.fdatasync, os.sched_getaffinity, os.sched_setaffinity
