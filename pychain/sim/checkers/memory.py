@@ -44,9 +44,9 @@ class MemoryChecker:
         """By host name, the node's start time and its size without the mempool when the idle period began."""
 
     def _node_bytes(self, host: Host) -> int:
-        """Returns the size of a host's node in bytes, without its store and the objects that all hosts share."""
+        """Returns the size of a host's node in bytes, without its host, its store and what all hosts share."""
         rulebook = self._case.scene.rulebook
-        return deep_size(host.node, without=(host.store, rulebook, rulebook.spec, host.node.config.codec))
+        return deep_size(host.node, without=(host, host.store, rulebook, rulebook.spec, host.node.config.codec))
 
     def _bytes_without_mempool(self, host: Host) -> int:
         """Returns the size of a node without its mempool, which rebroadcast transfers can grow even while idle."""
