@@ -71,8 +71,8 @@ BY_HAND = {
         ],
         "this suite itself": [
             (
-                "python3 -m venv .venv && .venv/bin/pip install -q --no-compile -e '.[test-basic]' "
-                "&& .venv/bin/python -m pytest -n 3"
+                "python3 -m venv .venv && .venv/bin/pip install --no-compile -e '.[test-basic]' "
+                "&& .venv/bin/python -m pytest -n auto"
             ),
         ],
     },
@@ -82,9 +82,9 @@ BY_HAND = {
             ".ci/install-packages",
         ],
         "this suite itself": [
-            ".venv/bin/python -m pytest -n 3",
+            ".venv/bin/python -m pytest -n auto",
             ".venv/bin/python -m pytest -n 2 tests/{base,chain,consensus,ledger,p2p,node,apps,sim}",
-            ".venv/bin/python -m pytest -m 'wide or foreign' -n 3",
+            ".venv/bin/python -m pytest -m 'wide or foreign' -n auto",
             ".venv/bin/python -m pytest -m long -n 2",
             ".venv/bin/ruff check .",
             ".venv/bin/ruff format .",
