@@ -33,6 +33,7 @@ from pychain.devnet.directory import as_stopped, clear, running_nodes, stop_left
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.identity import identify
 from pychain.devnet.keys import node_address
+from pychain.devnet.legacy_links import add_link_before_0_8
 from pychain.devnet.links import Link, Quality
 from pychain.devnet.node import DevnetNode as DevnetNode
 from pychain.devnet.node import Refreshed
@@ -41,7 +42,6 @@ from pychain.devnet.processes import DETACHED, NodeProcess
 from pychain.devnet.programs import Program
 from pychain.devnet.record import NodeRecord, Record, change_record, exclusive, require_record, write_record
 from pychain.devnet.topology import Links, named_links
-from pychain.p2p.endpoint import LINK_PREFIX
 from pychain.system.files import make_directory
 from pychain.system.processes import ParentPipe, open_parent_pipe
 
@@ -511,10 +511,9 @@ def _node_directory(index: int) -> str:
 async def _add_link(node: DevnetNode, link: Link) -> None:
     """Give a node a manual peer of whose failures it does not warn, because the user has not named it."""
     try:
-        await node.client.call("addnode", LINK_PREFIX + link.dialled, "add")
+        await node.client.call_named("addnode", {"node": link.dialled, "command": "add", "quiet": True})
     except RefusedError:
-        # A node before 0.7 has neither the prefix nor the warning. Any other refusal is repeated here.
-        await node.client.call("addnode", link.dialled, "add")
+        await add_link_before_0_8(node.client, link.dialled)  # it repeats any other refusal
 
 
 async def _ignore_error(code: int, call: Awaitable[object]) -> None:

@@ -14,8 +14,6 @@ from msgspec import Struct
 from pychain.libp2p.keys import PeerId
 from pychain.p2p.netaddress import NO_WEBSOCKET, AddressError, NetAddress, split_peer
 
-LINK_PREFIX: Final = "/devnet-link/"
-"""Marks a `LinkEndpoint` in a devnet's call of `addnode`. It is not part of the public API."""
 _P2P: Final = "/p2p/"
 _CIRCUIT: Final = "/p2p-circuit"
 
@@ -25,6 +23,8 @@ class Endpoint(Struct, frozen=True):
 
     address: NetAddress
     peer_id: PeerId | None = None
+    is_quiet: bool = False
+    """For a manual peer: its failures cause no warning, because a devnet or a test cuts the link on purpose."""
 
     @classmethod
     def parse(cls, text: str, default_port: int | None = None) -> Endpoint:
@@ -45,10 +45,6 @@ class Endpoint(Struct, frozen=True):
 
     def __str__(self) -> str:
         return str(self.address) if self.peer_id is None else f"{self.address}{_P2P}{self.peer_id}"
-
-
-class LinkEndpoint(Endpoint, frozen=True):
-    """A manual peer that a devnet or the test kit has added. They cut links on purpose, so a failure is no warning."""
 
 
 class RelayedEndpoint(Struct, frozen=True):

@@ -31,7 +31,7 @@ from pychain.node.events import Event as NodeEvent
 from pychain.node.events import Notice
 from pychain.node.requests import AddPeer, RemovePeer, SetNetworking
 from pychain.p2p.connections.states import PeerState
-from pychain.p2p.endpoint import LinkEndpoint
+from pychain.p2p.endpoint import Endpoint
 from pychain.sim.api import ApiEvent, EventSource, HostDownError
 from pychain.sim.api import UnansweredError as SimulatedSilence
 from pychain.sim.driven import DrivenHost
@@ -193,7 +193,8 @@ class VirtualNetwork(Runtime):
 
     def _configure_links(self, host: Host, dialled: Iterable[int]) -> None:
         """Set the nodes that a host dials from its next start."""
-        reconfigure(host, connect=tuple([LinkEndpoint(self.simulation.address_of(_name(each))) for each in dialled]))
+        addresses = [self.simulation.address_of(_name(each)) for each in dialled]
+        reconfigure(host, connect=tuple([Endpoint(address, is_quiet=True) for address in addresses]))
 
     def _load_plugins(self, host: Host) -> None:
         """Execute a host's plug-in files anew for its next start."""
@@ -232,7 +233,7 @@ class VirtualNetwork(Runtime):
 
     def _set_link(self, pair: tuple[int, int], is_wanted: bool) -> None:
         listener, dialler = (self._hosts[index] for index in pair)
-        endpoint = LinkEndpoint(listener.address)
+        endpoint = Endpoint(listener.address, is_quiet=True)
         if is_wanted != (pair in self.links):
             self.links ^= {pair}
             self.simulation.network.set_link(listener.name, dialler.name, self.simulation.network.link)

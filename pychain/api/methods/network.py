@@ -32,7 +32,7 @@ from pychain.node.requests import (
 )
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.discovery.address_table import AddressInfo
-from pychain.p2p.endpoint import LINK_PREFIX, Endpoint, LinkEndpoint, RelayedEndpoint, is_relayed
+from pychain.p2p.endpoint import Endpoint, RelayedEndpoint, is_relayed
 from pychain.p2p.limits import DEFAULT_BAN_S, PROTOCOL_VERSION
 from pychain.p2p.messages import Manifest
 from pychain.p2p.netaddress import AddressError
@@ -293,7 +293,13 @@ def getnodeaddresses(
     },
     example=("192.0.2.1:30700", "add"),
 )
-async def addnode(context: Context, node: PeerText, command: _Command, v2transport: bool | None = None) -> None:
+async def addnode(
+    context: Context,
+    node: PeerText,
+    command: _Command,
+    v2transport: bool | None = None,
+    quiet: Annotated[bool, Meta(description="raise no warning while a peer that `add` adds is unreachable")] = False,
+) -> None:
     """Adds or removes a manual peer, or tries to connect once. `v2transport` is ignored, for compatibility.
 
     To reach a peer through a relay, use an address like `/ip4/.../p2p/RELAY/p2p-circuit/p2p/NODE`.
@@ -301,10 +307,8 @@ async def addnode(context: Context, node: PeerText, command: _Command, v2transpo
     if is_relayed(node):
         request = _relayed_request(node, command)
     else:
-        endpoint = _parse_endpoint(context, node.removeprefix(LINK_PREFIX))
-        if node.startswith(LINK_PREFIX):
-            endpoint = LinkEndpoint(endpoint.address, endpoint.peer_id)
-        request = _peer_request(endpoint, command)
+        endpoint = _parse_endpoint(context, node)
+        request = _peer_request(Endpoint(endpoint.address, endpoint.peer_id, is_quiet=quiet), command)
     codes = {
         "already-added": Code.NODE_ALREADY_ADDED,
         "not-found": Code.NODE_NOT_ADDED,

@@ -23,7 +23,7 @@ from pychain.p2p import limits
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.connections.states import Role
 from pychain.p2p.discovery.addresses import AddressManager
-from pychain.p2p.endpoint import Endpoint, LinkEndpoint
+from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.manager import Manager
 from pychain.p2p.messages import GoodbyeCode
 from pychain.p2p.misbehaviour import Misbehaviour
@@ -121,8 +121,8 @@ class SlotManager(Manager):
         return address in self._manual
 
     def is_named(self, address: NetAddress) -> bool:
-        """Whether there is a manual peer at this address, other than a link of a devnet or the test kit."""
-        return address in self._manual and not isinstance(self._manual[address].endpoint, LinkEndpoint)
+        """Whether there is a manual peer at this address, whose failures cause a warning."""
+        return address in self._manual and not self._manual[address].endpoint.is_quiet
 
     def manual_identity(self, address: NetAddress) -> PeerId | None:
         """Returns the peer id of the manual peer at this address, if it was configured or has been proved."""
