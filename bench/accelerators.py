@@ -21,11 +21,11 @@ from pychain.chain.block import decode_block
 from pychain.chain.hashes import split_hashes
 from pychain.native import reference
 from pychain.system.core_check import find_core_fault
-from pychain.testing.chainspec.cases_shared import TWO_OF_THREE, spend
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
-from pychain.testing.chainspec.story import Story
+from pychain.testing.conformance.cases_shared import TWO_OF_THREE, spend
+from pychain.testing.conformance.forge import forge, genesis
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
+from pychain.testing.conformance.story import Story
 
 COUNT = 1_000
 ROW_BYTES = 48

@@ -253,6 +253,7 @@ MOVED = MappingProxyType(
         "store.places": "daemon.store.memtable",
         "stratum": "mining.stratum",
         "terminal": "system.terminal",
+        "testing.chainspec": "testing.conformance",
         "testing.ledger": "testing.workload",
         "testing.lines": "testing.peer_connections",
         "testing.picture": "testing.fork_tree",
@@ -285,7 +286,9 @@ class _AliasLoader(Loader):
 
     def get_code(self, name: str) -> CodeType:
         """Returns the program that `python -m` runs for the old name."""
-        return compile(f"import runpy; runpy.run_module({self._target!r}, run_name='__main__')", name, "exec")
+        return compile(
+            f"import runpy; runpy.run_module({self._target!r}, run_name='__main__', alter_sys=True)", name, "exec"
+        )
 
     def exec_module(self, module: ModuleType) -> None:
         target = import_module(self._target)

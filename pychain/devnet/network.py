@@ -25,7 +25,7 @@ from pathlib import Path
 import msgspec
 
 from pychain.chain.spec import ChainSpec
-from pychain.client import ClientError
+from pychain.client import Client, ClientError
 from pychain.client.errors import RefusedError
 from pychain.devnet import links as wiring
 from pychain.devnet.control import RelayProcess, find_relay, set_links
@@ -476,7 +476,7 @@ class Devnet:
     async def _dial(self, links: Iterable[Link]) -> None:
         """Add each link's relay address as a manual peer of its dialling node, which then keeps the connection up."""
         for link in links:
-            await _ignore_error(ALREADY_ADDED, _add_link(self.nodes[link.other], link))
+            await _ignore_error(ALREADY_ADDED, _add_link(self.nodes[link.other].client, link.dialled))
 
     async def _redial(self, links: Iterable[Link]) -> None:
         """Make the dialling nodes retry these links now. By themselves they back off for up to half a minute."""
@@ -508,12 +508,12 @@ def _node_directory(index: int) -> str:
     return f"node{index}"
 
 
-async def _add_link(node: DevnetNode, link: Link) -> None:
+async def _add_link(client: Client, address: str) -> None:
     """Give a node a manual peer of whose failures it does not warn, because the user has not named it."""
     try:
-        await node.client.call_named("addnode", {"node": link.dialled, "command": "add", "quiet": True})
+        await client.call_named("addnode", {"node": address, "command": "add", "quiet": True})
     except RefusedError:
-        await add_link_before_0_8(node.client, link.dialled)  # it repeats any other refusal
+        await add_link_before_0_8(client, address)  # it repeats any other refusal
 
 
 async def _ignore_error(code: int, call: Awaitable[object]) -> None:

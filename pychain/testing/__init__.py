@@ -11,7 +11,7 @@ the interface in `runtime`, which `real` implements with processes and `virtual`
 on first use.
 
 For lower-level tests, `forge` builds blocks from a diagram, `puppet` is a scripted peer, `consumer` checks programs
-that follow the chain, and `chainspec` is a consensus conformance suite for any implementation.
+that follow the chain, and `conformance` is a consensus conformance suite for any implementation.
 """
 
 from __future__ import annotations

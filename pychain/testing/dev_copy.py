@@ -7,7 +7,7 @@ from typing import Any
 
 from pychain.chain.spec import ChainSpec, packaged_spec
 from pychain.ledger.mempool import network_limits
-from pychain.testing.chainspec.network import toml_text
+from pychain.testing.toml_text import toml_text
 
 _NEVER = 2**31 - 1
 """The highest activation height that a spec may have."""

@@ -19,6 +19,7 @@ from pychain.daemon.settings import check_keyword_names, from_keywords, load_set
 from pychain.system.files import make_directory
 from pychain.system.layout import CONFIG_FILE
 from pychain.testing.current_test import CURRENT_TEST
+from pychain.testing.toml_text import toml_text
 
 if TYPE_CHECKING:
     from pychain.node.config import NodeConfig
@@ -137,7 +138,5 @@ class NodeDirectories(NamedTuple):
 
 def write_settings(datadir: Path, settings: Values) -> None:
     """Replace the `pychain.toml` of a data directory."""
-    from pychain.testing.chainspec.network import toml_text
-
     make_directory(datadir)
     (datadir / CONFIG_FILE).write_text(toml_text({**settings}), "utf-8")

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from pychain.chain.address import encode_address
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.node import ApiError, ApiNode

@@ -10,7 +10,7 @@ from pychain.api.services.forecast import SyncForecast
 from pychain.base.time import NS
 from pychain.node.events import NewTip, Notice
 from pychain.node.queries import SyncState
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from tests.support.builder import spec_of
 
 SPEC = spec_of(Network())

@@ -10,7 +10,7 @@ from pychain.base.errors import DecodeError
 from pychain.chain.block import decode_block, new_block
 from pychain.chain.header import decode_header
 from pychain.chain.transaction import decode_transaction
-from pychain.testing.chainspec import wire
+from pychain.testing.conformance import wire
 from tests.support.memory import peak_allocated_bytes
 from tests.support.strategies import headers, mutants, transactions
 

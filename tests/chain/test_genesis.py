@@ -6,7 +6,7 @@ import pytest
 
 from pychain.chain.spec import PACKAGED_NETWORKS, packaged_spec
 from pychain.chain.transaction import Coinbase
-from pychain.testing.chainspec import wire
+from pychain.testing.conformance import wire
 
 
 @pytest.mark.parametrize("name", PACKAGED_NETWORKS)

@@ -10,7 +10,7 @@ from pychain.base.errors import DecodeError
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import HEADER_BYTES, Header, decode_header, decode_headers, new_header
 from pychain.chain.target import target_from_bits
-from pychain.testing.chainspec import wire
+from pychain.testing.conformance import wire
 from tests.chain.bitcoin import HEADERS, KnownHeader
 from tests.support.strategies import HeaderFields, headers
 

@@ -21,7 +21,8 @@ from pychain.chain.header import LAST_TIME
 from pychain.chain.spec import MAX_SPEC_BYTES, PACKAGED_NETWORKS, packaged_spec, parse_spec
 from pychain.chain.target import bits_from_target, target_from_bits
 from pychain.consensus.specification.network import read_network
-from pychain.testing.chainspec.network import Network, toml_text
+from pychain.testing.conformance.network import Network
+from pychain.testing.toml_text import toml_text
 from tests.support.builder import spec_of
 from tests.support.strategies import bytes32, mutants
 

@@ -24,7 +24,7 @@ from pychain.chain.transaction import (
     transaction_end,
     transfer_body,
 )
-from pychain.testing.chainspec import wire
+from pychain.testing.conformance import wire
 from tests.support.memory import peak_allocated_bytes
 from tests.support.strategies import (
     CoinbaseFields,

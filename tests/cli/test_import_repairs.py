@@ -15,7 +15,7 @@ from pychain.daemon.chain_files.format import write_chain
 from pychain.daemon.store import LmdbStore, StoreRefusedError
 from pychain.daemon.store.inspection import check_store
 from pychain.ledger.bodies import MAX_REPAIRS
-from pychain.testing.chainspec.forge import Forged, forge, genesis
+from pychain.testing.conformance.forge import Forged, forge, genesis
 from tests.cli.run import EXIT_FAILURE, Shell
 from tests.cli.stopped_node import flip_bit
 from tests.daemon.store.sample_chain import NETWORK, SPEC, blocks

@@ -27,9 +27,9 @@ from pychain.daemon.store.block_files import RECORD, START, BlockFiles
 from pychain.daemon.store.inspection import check_store
 from pychain.ledger import upgrade_record
 from pychain.ledger.store import Batch
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import MINER, Forged, forge, genesis
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import MINER, Forged, forge, genesis
+from pychain.testing.conformance.network import Network
 from tests.cli.run import EXIT_FAILURE, Shell
 from tests.cli.stopped_node import HEIGHT, SPEC, answers, copy_stopped_node, find_order, flip_bit
 from tests.daemon.process import Daemon

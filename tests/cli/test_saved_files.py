@@ -15,7 +15,7 @@ from pychain.daemon.settings import load_settings, load_spec
 from pychain.sim.registries import REGISTRIES
 from pychain.stamps.proof import encode_proof
 from pychain.system.plugins import load_plugins
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from pychain.testing.schedule import Schedule, Step, as_toml, read_schedule
 from pychain.wallet.document import Draft, encode_draft
 from pychain.wallet.keys import dev_key

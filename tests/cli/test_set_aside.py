@@ -14,7 +14,7 @@ from pychain.chain.address import encode_address
 from pychain.chain.spec import parse_spec
 from pychain.daemon.closed.files import manifest_file, read_manifest, read_network_key, write_files
 from pychain.p2p.membership.signing import Change, sign_change
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
 from tests.support.applications import TROUBLE, write_office_spec

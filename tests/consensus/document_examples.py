@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Final
 
 from pychain.chain.spec import packaged_spec
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.keys import dev_signer
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.keys import dev_signer
 
 DEV: Final = packaged_spec("dev")
 SENDER, RECIPIENT, MINER = dev_signer(0), dev_signer(1), dev_signer(2)

@@ -21,7 +21,7 @@ import pytest
 from pychain.chain.target import bits_from_target, target_from_bits
 from pychain.consensus.retarget import asert_target
 from pychain.consensus.rulebook import Rulebook
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from tests.support.branches import SparseBranch, bare_header
 from tests.support.builder import spec_of
 

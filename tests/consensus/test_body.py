@@ -11,7 +11,7 @@ from pychain.chain.block import decode_block
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.semantic import check_body
 from pychain.consensus.specification.hashing import is_mutated, merkle_root
-from pychain.testing.chainspec import wire
+from pychain.testing.conformance import wire
 from tests.chain.bitcoin import HEADERS, MERKLE_TREES
 
 leaf_lists = st.lists(st.sampled_from([wire.sha256d(bytes([n])) for n in range(3)]), min_size=1, max_size=12)

@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 
 from pychain.consensus.retarget import RETARGET_RULES
 from pychain.consensus.specification.state import supply_at, total
-from pychain.testing.chainspec.driver import ACCEPTED
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
-from pychain.testing.chainspec.reference import ReferenceChain
+from pychain.testing.conformance.driver import ACCEPTED
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
+from pychain.testing.conformance.reference import ReferenceChain
 from tests.support.builder import ChainBuilder
 from tests.support.examples import examples
 

@@ -26,10 +26,10 @@ from pychain.consensus.semantic import verify_block
 from pychain.consensus.specification.hashing import merkle_levels
 from pychain.consensus.state import connect_block, genesis_accounts
 from pychain.consensus.subsidy import subsidy
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.driver import ACCEPTED
-from pychain.testing.chainspec.network import Network
-from pychain.testing.chainspec.reference import ReferenceChain
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.driver import ACCEPTED
+from pychain.testing.conformance.network import Network
+from pychain.testing.conformance.reference import ReferenceChain
 from tests.consensus.document_examples import BLOCK, DEV, HEX_EXAMPLES, MESSAGE, MINER, SENDER, TRANSFER
 from tests.support.accounts import Accounts
 from tests.support.branches import SparseBranch, bare_header

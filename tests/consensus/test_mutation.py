@@ -9,10 +9,10 @@ from pychain.chain.header import decode_header
 from pychain.consensus.rules import Blame, Level, Rule
 from pychain.consensus.semantic import check_proof_of_work, verify_block
 from pychain.consensus.structure import parse_block, parse_transfer
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import forge, genesis
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
 from tests.support.builder import spec_of
 from tests.support.memory import peak_allocated_bytes
 from tests.support.rule_errors import broken_rule

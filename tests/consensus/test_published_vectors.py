@@ -18,7 +18,7 @@ from pychain.consensus.specification.hashing import is_mutated, merkle_root
 from pychain.consensus.specification.headers import Header, bits_of, check_proof_of_work, read_header, target_of
 from pychain.consensus.specification.retarget import next_bits
 from pychain.consensus.specification.rules import BrokenRuleError
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from tests.chain.bitcoin import HEADERS, MERKLE_TREES
 from tests.chain.test_target import NEGATIVE, OVERFLOW, SET_COMPACT, ZERO, ZERO_WITH_SIGN
 from tests.consensus.document_examples import MESSAGE, SENDER, TRANSFER

@@ -22,9 +22,9 @@ from pychain.consensus.specification.rules import BrokenRuleError
 from pychain.consensus.state import Account, EmptyBlocks, Reward, connect_block
 from pychain.ledger.overlay import AccountLayer
 from pychain.native import reference
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import GENESIS_TIME, Network
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import GENESIS_TIME, Network
 from tests.support.accounts import Accounts
 from tests.support.builder import spec_of
 from tests.support.undo import encode_undo

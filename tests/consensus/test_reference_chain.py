@@ -8,11 +8,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pychain.consensus.specification.state import supply_at, total
-from pychain.testing.chainspec.driver import ACCEPTED, pending, rejected
-from pychain.testing.chainspec.forge import Forged, forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
-from pychain.testing.chainspec.reference import ReferenceChain
+from pychain.testing.conformance.driver import ACCEPTED, pending, rejected
+from pychain.testing.conformance.forge import Forged, forge, genesis
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
+from pychain.testing.conformance.reference import ReferenceChain
 from tests.support.examples import examples
 
 ALICE, BOB = signer("alice"), signer("bob")

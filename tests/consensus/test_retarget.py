@@ -21,7 +21,7 @@ from pychain.consensus.branch import Branch
 from pychain.consensus.contextual import check_header_in_context, latest_time, least_time
 from pychain.consensus.retarget import RETARGET_RULES, Lwma, asert_target
 from pychain.consensus.rulebook import Retargeting, Rulebook
-from pychain.testing.chainspec.network import GENESIS_TIME, Network
+from pychain.testing.conformance.network import GENESIS_TIME, Network
 from tests.chain.bitcoin import HEADERS
 from tests.support.branches import SparseBranch, bare_header, timed_branch
 from tests.support.builder import spec_of

@@ -14,7 +14,7 @@ from pychain.consensus.branch import Branch
 from pychain.consensus.fork_choice import ForkChoiceRule
 from pychain.consensus.retarget import RetargetRule
 from pychain.consensus.rulebook import Rulebook
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from tests.support.branches import timed_branch
 from tests.support.builder import spec_of
 

@@ -21,10 +21,10 @@ from pychain.consensus.specification.transactions import OpaqueTransaction, read
 from pychain.consensus.specification.transactions import SharedTransfer as Specified
 from pychain.consensus.structure import SHARED_RULES
 from pychain.native import SharedError, reference
-from pychain.testing.chainspec.cases_shared import ADOPTED
-from pychain.testing.chainspec.forge import Forged, forge
-from pychain.testing.chainspec.limits import ALICE, CLOCK
-from pychain.testing.chainspec.story import Story
+from pychain.testing.conformance.cases_shared import ADOPTED
+from pychain.testing.conformance.forge import Forged, forge
+from pychain.testing.conformance.limits import ALICE, CLOCK
+from pychain.testing.conformance.story import Story
 from tests.support.node_driver import NodeDriver
 from tests.support.strategies import mutants
 

@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 from pychain.chain.block import Block
 from pychain.consensus.rules import Rule, RuleError
 from pychain.consensus.semantic import verify_blocks
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import Forged, forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import Forged, forge, genesis
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
 from tests.support.builder import spec_of
 
 ALICE, BOB = signer("alice"), signer("bob")

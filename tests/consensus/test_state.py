@@ -25,10 +25,10 @@ from pychain.consensus.state import (
     reward_of,
 )
 from pychain.consensus.subsidy import supply_at
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import Forged, forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import Forged, forge, genesis
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
 from tests.support.accounts import Accounts
 from tests.support.builder import spec_of
 from tests.support.strategies import bytes32, mutants, u64

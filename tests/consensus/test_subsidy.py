@@ -13,7 +13,7 @@ from pychain.base.units import COIN
 from pychain.chain.spec import PACKAGED_NETWORKS, packaged_spec
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.subsidy import subsidy, supply_at, total_supply
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from tests.support.builder import spec_of
 
 KEY = b"\x01" * 32

@@ -12,7 +12,7 @@ from pychain.consensus.branch import median_time_past
 from pychain.consensus.contextual import check_header_in_context, check_not_too_new, template_time
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.rules import Blame, Rule, RuleError
-from pychain.testing.chainspec.network import EASY_BITS, GENESIS_TIME, Network
+from pychain.testing.conformance.network import EASY_BITS, GENESIS_TIME, Network
 from tests.support.branches import bare_header, timed_branch
 from tests.support.builder import spec_of
 

@@ -23,8 +23,8 @@ from pychain.consensus.upgrades import rules_at
 from pychain.sim import shared
 from pychain.sim.play import play
 from pychain.sim.scenarios import SCENARIOS
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.network import GENESIS_TIME, Network
+from pychain.testing.conformance.forge import forge, genesis
+from pychain.testing.conformance.network import GENESIS_TIME, Network
 from tests.support.branches import bare_header, timed_branch
 from tests.support.builder import HeaderBranch, spec_of
 from tests.support.upgrades import funding_block, shared_payment, upgraded

@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Self
 
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from tests.support import miner_priority
 from tests.support.waiting import wait_until
 

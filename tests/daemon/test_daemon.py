@@ -25,8 +25,8 @@ from pychain.libp2p.keys import peer_id
 from pychain.p2p.connections.framing import FrameReader, frame
 from pychain.p2p.limits import FRAME_LIMIT_BEFORE_HELLO
 from pychain.p2p.messages import Hello, decode
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.keys import signer
+from pychain.testing.conformance.forge import forge, genesis
+from pychain.testing.conformance.keys import signer
 from tests.daemon.process import (
     QUICK_NETWORK,
     TIMEOUT_S,

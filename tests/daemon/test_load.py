@@ -7,8 +7,8 @@ import time
 
 import pytest
 
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
 from tests.daemon.process import Daemon
 
 PAYERS = [signer(f"payer {number}") for number in range(200)]

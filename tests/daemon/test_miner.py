@@ -22,7 +22,7 @@ from pychain.ledger.template import BlockTemplate
 from pychain.mining import threads as threads_module
 from pychain.mining.threads import NONCES
 from pychain.native.mining import Slice, using_kernel
-from pychain.testing.chainspec.network import EASY_BITS, GENESIS_TIME, Network
+from pychain.testing.conformance.network import EASY_BITS, GENESIS_TIME, Network
 from tests.support.builder import spec_of
 from tests.support.waiting import wait_until
 

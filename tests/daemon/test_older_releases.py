@@ -15,9 +15,12 @@ import pytest
 
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
+from pychain.client import Client
+from pychain.devnet.network import _add_link
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.visitor import ADMIN, SPEC, BrowserClient, ClosedNetworkNode, transfer
+from tests.conftest import Run
 from tests.daemon.process import Daemon, DaemonProcess, daemon_command
 from tests.node.test_subprotocols import CHAT_FILE
 from tests.support.ports import reserve_port
@@ -232,3 +235,40 @@ def test_release_0_7_stays_a_full_peer_with_other_fields_in_its_messages(start: 
         (peer,) = node.rpc("getpeerinfo")
         assert (peer["misbehaviour"], peer["messagessent"]["custom"]) == (0, 1)
         assert "subprotocol" not in node.rpc("getblockchaininfo")["warnings"]
+
+
+@pytest.mark.wide
+def test_full_blocks_cross_releases_0_7_and_0_8_in_both_directions(start: Start) -> None:
+    first = start("first", "0.7", connect_only=True)
+    relay = start("relay", connect=[first.p2p], connect_only=True)
+    last = start("last", "0.7", connect=[relay.p2p], connect_only=True)
+    nodes, spec = (first, relay, last), packaged_spec("dev")
+    relay.wait_until(lambda: relay.rpc("getconnectioncount") == 2)
+
+    for number, miner in enumerate((first, last, relay, first)):
+        payment = Payment(dev_key(9).public_key, 1)
+        transfers = [sign_transfer(dev_key(number), spec.genesis_hash, sequence, payment) for sequence in range(50)]
+        miner.batch([("sendrawtransaction", each.raw.hex()) for each in transfers])
+        relay.wait_until(lambda: all(node.rpc("getmempoolinfo")["size"] == 50 for node in nodes))
+        (mined,) = miner.rpc("generatetoaddress", 1, encode_address(spec.hrp, dev_key(9).public_key))
+        relay.wait_until(lambda mined=mined: all(node.rpc("getbestblockhash") == mined for node in nodes))
+
+    assert [peer["misbehaviour"] for node in nodes for peer in node.rpc("getpeerinfo")] == [0] * 4
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("release", ["0.7", None])
+def test_link_of_a_devnet_causes_no_warning(start: Start, run: Run[None], release: str | None) -> None:
+    node = start("node", release, connect_only=True)
+
+    async def add_link(address: str) -> None:
+        async with Client.connect(datadir=node.datadir) as client:
+            await _add_link(client, address)
+
+    link, named = reserve_port(), reserve_port()
+    run(add_link(f"127.0.0.1:{link}"))
+    node.rpc("addnode", f"127.0.0.1:{named}", "add")
+    node.wait_until(lambda: f":{named}" in node.rpc("getblockchaininfo")["warnings"])
+
+    assert len(node.rpc("getaddednodeinfo")) == 2
+    assert f":{link}" not in node.rpc("getblockchaininfo")["warnings"]

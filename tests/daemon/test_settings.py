@@ -23,7 +23,7 @@ from pychain.daemon.settings import (
 )
 from pychain.system.layout import CONFIG_FILE
 from pychain.system.networks import MAX_CONFIG_BYTES
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 
 OPTION_NAMES = [field.name for field in msgspec.structs.fields(Options)]
 PEER_ID = "12D3KooWPjceQrSwdWXPyLLeABRXmuqt69Rg3sBYbU1Nft9HyQ6X"

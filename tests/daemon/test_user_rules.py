@@ -8,7 +8,7 @@ import pytest
 
 from pychain.chain.address import encode_address
 from pychain.daemon.settings import load_settings
-from pychain.testing.chainspec.network import EASY_BITS
+from pychain.testing.conformance.network import EASY_BITS
 from tests.cli.run import EXIT_USAGE, Shell
 from tests.daemon.process import Daemon
 from tests.support.user_rules import LATER_BITS, NAME, NETWORK, write_network, write_rules

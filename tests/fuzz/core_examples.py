@@ -9,7 +9,7 @@ from nacl.signing import SigningKey
 
 from pychain.chain.condition import Condition, Way, new_shared_transfer, shared_transfer_body
 from pychain.chain.transaction import Transaction, new_coinbase, new_transfer, transfer_body
-from pychain.testing.chainspec.wire import later
+from pychain.testing.conformance.wire import later
 from tests.native.ed25519_vectors import TAMING
 
 A, B = (bytes([number]) * 32 for number in (1, 2))

@@ -21,9 +21,9 @@ from pychain.node.requests import SubmitBlock, SubmitTransfer
 from pychain.p2p.connections.states import Role
 from pychain.p2p.membership.attendance import Attendance
 from pychain.testing import Node, RpcError, network
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.forge import forge, genesis
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
 from pychain.wallet import dev_key
 from pychain.wallet.keystore import Keystore, OpenWallet
 from pychain.wallet.keystore.kdf import KdfCost

@@ -17,11 +17,11 @@ from pychain.consensus.semantic import verify_blocks
 from pychain.native import SharedError, SharedFault
 from pychain.native.reference import ed25519
 from pychain.native.second_opinion import CoreFaults
-from pychain.testing.chainspec.cases import CASES
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
-from pychain.testing.chainspec.story import play
+from pychain.testing.conformance.cases import CASES
+from pychain.testing.conformance.forge import forge, genesis
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
+from pychain.testing.conformance.story import play
 from tests.daemon.process import Daemon
 from tests.support.differential import DifferentialDriver
 from tests.support.puppet import spec_of

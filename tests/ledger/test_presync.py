@@ -18,7 +18,7 @@ from pychain.consensus.rules import Rule, RuleError
 from pychain.ledger import headers as presync_module
 from pychain.ledger.headers import HEADERS_PER_SECOND, Pass, Presync, PresyncError, stored_work_threshold
 from pychain.ledger.tree import BlockTree
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from tests.support.builder import ChainBuilder, spec_of
 from tests.support.trees import add
 from tests.support.vocabulary import Blocks

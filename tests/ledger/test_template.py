@@ -23,10 +23,10 @@ from pychain.consensus.state import Account
 from pychain.ledger.mempool import Mempool, MempoolLimits
 from pychain.ledger.mempool.pending import Pending, Queue
 from pychain.ledger.template import MAX_MISSES, BlockTemplate, Selection, chunks_of, fold_branch
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.driver import ACCEPTED
-from pychain.testing.chainspec.network import EASY_BITS, GENESIS_TIME, Network
-from pychain.testing.chainspec.reference import ReferenceChain
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.driver import ACCEPTED
+from pychain.testing.conformance.network import EASY_BITS, GENESIS_TIME, Network
+from pychain.testing.conformance.reference import ReferenceChain
 from tests.ledger.mempool.pool_model import key, transfer
 from tests.support.examples import examples
 from tests.support.operations import count_function_calls

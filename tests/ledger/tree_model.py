@@ -6,7 +6,7 @@ from pychain.chain.header import Header, new_header
 from pychain.chain.target import work_from_bits
 from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.tree import BlockTree, Entry
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from tests.support.builder import spec_of
 from tests.support.trees import add
 

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 from pychain import native
 from pychain.native import reference
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.keys import dev_signer
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.keys import dev_signer
 from tests.support.strategies import mutants
 
 DOMAIN = b"a domain of its own"

@@ -13,7 +13,7 @@ import pytest
 from pychain.base.time import NS
 from pychain.node.effects import VerifyBlocks
 from pychain.p2p import limits
-from pychain.testing.chainspec.forge import Forged
+from pychain.testing.conformance.forge import Forged
 from tests.node.test_compact_blocks import (
     PAYERS_NETWORK,
     answer_get_block_txs,

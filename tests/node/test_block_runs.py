@@ -18,7 +18,7 @@ from pychain.p2p.connections.block_runs import BlockRun
 from pychain.p2p.connections.framing import frame
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.messages import Fields, Kind, Want, encode
-from pychain.testing.chainspec.forge import forge
+from pychain.testing.conformance.forge import forge
 from tests.node.test_sync_fetching import LONG_CHAIN, TIMEOUT_S, blocks_in_flight
 from tests.p2p.recording import make_hello, make_peer
 from tests.support.puppet import ChainPuppet, message

@@ -21,7 +21,7 @@ from pychain.ledger.template import BlockTemplate
 from pychain.ledger.upgrade_record import TABLE
 from pychain.node.effects import Commit, ReadBlocks
 from pychain.node.requests import GetTemplate, InvalidateBlock, ReconsiderBlock, SubmitBlock, SubmitHeader
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from tests.support.upgrades import PLAIN, SHARED_FROM_THE_START, shared_funding, shared_payment, upgraded
 from tests.support.vocabulary import ACCEPTED, SHOP, Account, Blocks, NodeWithChain
 

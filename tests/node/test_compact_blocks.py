@@ -19,9 +19,9 @@ from pychain.native.reference.short_ids import siphash
 from pychain.node.effects import Send, VerifyBlocks
 from pychain.node.requests import DropTransfer
 from pychain.p2p.blocks.compact import PartialBlock
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import Forged, forge, genesis
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import Forged, forge, genesis
+from pychain.testing.conformance.network import Network
 from tests.support.puppet import BLOCK, COMPACT_BLOCK, Puppet
 from tests.support.vocabulary import ALICE, NETWORK, SHOP, Account, Blocks, NodeWithChain, txid, with_bad_signature
 

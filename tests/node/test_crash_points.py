@@ -18,8 +18,8 @@ from pychain.node.effects import Commit, Effect, Publish
 from pychain.node.events import NewTip
 from pychain.node.inputs import CommitDone
 from pychain.node.requests import SubmitBlock
-from pychain.testing.chainspec.forge import MINER, Forged
-from pychain.testing.chainspec.reference import ReferenceChain
+from pychain.testing.conformance.forge import MINER, Forged
+from pychain.testing.conformance.reference import ReferenceChain
 from tests.support.builder import spec_of
 from tests.support.node_driver import LoneNode
 from tests.support.vocabulary import ALICE, BOB, NETWORK, Blocks

@@ -8,7 +8,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from pychain.consensus.specification.chain import OPERATOR
-from pychain.testing.chainspec.network import GENESIS_TIME, Network
+from pychain.testing.conformance.network import GENESIS_TIME, Network
 from tests.support.differential import DifferentialDriver
 from tests.support.examples import examples
 from tests.support.faulty_blocks import FUNDS, SIGNERS, DrawnBlock, World, blocks_with_faults, root

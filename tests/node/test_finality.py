@@ -15,7 +15,7 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.store import Batch, IndexRecord, Status
 from pychain.node.requests import InvalidateBlock, PreciousBlock, ReconsiderBlock, Refused
 from pychain.sim.world import World
-from pychain.testing.chainspec.forge import Forged
+from pychain.testing.conformance.forge import Forged
 from pychain.wallet.keys import dev_key
 from tests.support.vocabulary import ACCEPTED, Blocks, NodeWithChain
 

@@ -14,8 +14,8 @@ import pytest
 from pychain.ledger.store import Status
 from pychain.node.events import BlockRefused, Notice
 from pychain.node.requests import ReconsiderBlock, Refused, SubmitBlock
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import MINER, Forged, forge
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import MINER, Forged, forge
 from pychain.testing.puppet import ReceivedMessage
 from tests.node.test_compact_blocks import push_compact_block
 from tests.support.puppet import BLOCK, TRANSACTION, ChainPuppet, Puppet

@@ -14,8 +14,8 @@ from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.health.legacy_peers import MAX_OLDER
 from pychain.p2p.health.network_warnings import MINES_ALONE, NO_PEER
 from pychain.p2p.netaddress import NetAddress
-from pychain.testing.chainspec.forge import MINER
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.forge import MINER
+from pychain.testing.conformance.network import Network
 from tests.libp2p.pair import identity
 from tests.support.puppet import Puppet, message
 from tests.support.vocabulary import HOUR_S, NodeWithChain

@@ -13,8 +13,8 @@ from pychain.ledger.template import BlockTemplate
 from pychain.node.effects import Commit, StartMining, VerifyTransfers
 from pychain.node.inputs import BlockMined, TransfersVerified
 from pychain.node.requests import InvalidateBlock, SubmitBlock, SubmitTransfer
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.cases_shared import spend
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.cases_shared import spend
 from tests.support.puppet import Puppet
 from tests.support.vocabulary import ALICE, BOB, CAROL, NETWORK, SHOP, Blocks, NodeWithChain, txid, with_bad_signature
 

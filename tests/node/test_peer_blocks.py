@@ -13,8 +13,8 @@ import pytest
 
 from pychain.node.effects import VerifyBlocks
 from pychain.node.requests import SubmitBlock
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import MINER, Forged
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import MINER, Forged
 from tests.support.puppet import BLOCK, forge_chain
 from tests.support.vocabulary import ACCEPTED, ALICE, NETWORK, SHOP, Blocks, NodeWithChain
 

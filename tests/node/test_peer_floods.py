@@ -10,8 +10,8 @@ import pytest
 
 from pychain.ledger.memory_store import MemoryStore
 from pychain.node.effects import ReadBlocks
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import Forged
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import Forged
 from tests.support.memory import peak_allocated_bytes
 from tests.support.puppet import BLOCK, NO_STOP, TRANSACTION, frame, message
 from tests.support.vocabulary import ALICE, NETWORK, Blocks, NodeWithChain, txid

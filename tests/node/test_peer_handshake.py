@@ -15,8 +15,8 @@ from pychain.node.events import PeerDown, PeerUp
 from pychain.node.inputs import PortMapped
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import genesis
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import genesis
 from tests.support import puppet
 from tests.support.memory import peak_allocated_bytes
 from tests.support.puppet import Puppet

@@ -12,7 +12,7 @@ import pytest
 
 from pychain.ledger.headers import HELD_BACK
 from pychain.node.requests import InvalidateBlock
-from pychain.testing.chainspec.forge import Forged, forge
+from pychain.testing.conformance.forge import Forged, forge
 from tests.support import puppet
 from tests.support.memory import peak_allocated_bytes
 from tests.support.puppet import BLOCK, ChainPuppet, ReceivedMessage

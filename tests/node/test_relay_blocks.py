@@ -10,8 +10,8 @@ import pytest
 
 from pychain.node.effects import Commit
 from pychain.node.requests import InvalidateBlock, SubmitBlock
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import Forged
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import Forged
 from tests.support.puppet import BLOCK, NO_STOP, Puppet
 from tests.support.vocabulary import ACCEPTED, Blocks, NodeWithChain
 

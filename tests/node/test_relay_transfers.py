@@ -13,7 +13,7 @@ from pychain.ledger.mempool import MempoolLimits
 from pychain.node.effects import VerifyTransfers
 from pychain.node.events import TransferAccepted
 from pychain.node.requests import SubmitTransfer
-from pychain.testing.chainspec import wire
+from pychain.testing.conformance import wire
 from tests.support.puppet import TRANSACTION, Puppet, ReceivedMessage, message
 from tests.support.vocabulary import (
     ALICE,

@@ -31,7 +31,7 @@ from pychain.node.requests import (
 )
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
-from pychain.testing.chainspec.forge import MINER
+from pychain.testing.conformance.forge import MINER
 from tests.support.examples import examples
 from tests.support.networks import assert_accounts_consistent
 from tests.support.vocabulary import ALICE, NETWORK, SHOP, Blocks, NodeWithChain, with_bad_signature

@@ -20,7 +20,7 @@ from pychain.p2p.misbehaviour import Misbehaviour, Offence
 from pychain.sim.host import Host
 from pychain.sim.network import LinkModel
 from pychain.sim.world import World
-from pychain.testing.chainspec.forge import Forged
+from pychain.testing.conformance.forge import Forged
 from tests.node.test_compact_blocks import answer_get_block_txs, push_compact_block
 from tests.support.builder import spec_of
 from tests.support.puppet import BLOCK

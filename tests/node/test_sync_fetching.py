@@ -14,7 +14,7 @@ import pytest
 from pychain.node.effects import Commit, ReadBlocks, VerifyBlocks
 from pychain.node.requests import InvalidateBlock, ReconsiderBlock
 from pychain.p2p.blocks.serving import READ_BLOCKS
-from pychain.testing.chainspec.forge import Forged, forge
+from pychain.testing.conformance.forge import Forged, forge
 from tests.support import puppet
 from tests.support.puppet import BLOCK, ChainPuppet, forge_chain
 from tests.support.vocabulary import ACCEPTED, NETWORK, Blocks, NodeWithChain

@@ -10,7 +10,7 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.node.events import NewTip
 from pychain.sim.host import Host
 from pychain.sim.world import World
-from pychain.testing.chainspec.forge import Forged
+from pychain.testing.conformance.forge import Forged
 from tests.support.builder import spec_of
 from tests.support.examples import seeds
 from tests.support.networks import audit

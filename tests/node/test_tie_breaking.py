@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from pychain.testing.chainspec.driver import DriverFactory
-from pychain.testing.chainspec.reference import ReferenceChain
+from pychain.testing.conformance.driver import DriverFactory
+from pychain.testing.conformance.reference import ReferenceChain
 from tests.support.node_driver import NodeDriver
 from tests.support.vocabulary import NETWORK, Blocks
 

@@ -27,8 +27,8 @@ from pychain.node.effects import Commit, Effect, VerifyBlocks
 from pychain.node.inputs import BlocksVerified, Input, Tick
 from pychain.node.requests import GetTemplate
 from pychain.p2p.netaddress import NetAddress
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import genesis
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import genesis
 from tests.support.operations import count_function_calls
 from tests.support.puppet import BLOCK, NO_STOP, TRANSACTION, frame, message
 from tests.support.vocabulary import NETWORK, SHOP, Account, Blocks, NodeWithChain

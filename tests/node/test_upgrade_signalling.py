@@ -15,7 +15,7 @@ import pytest
 from pychain.base.errors import ConfigError
 from pychain.ledger.template import BlockTemplate
 from pychain.node.requests import GetTemplate, SubmitBlock
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from tests.support.puppet import Puppet
 from tests.support.vocabulary import ACCEPTED, HOUR_S, Blocks, NodeWithChain
 

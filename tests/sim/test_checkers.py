@@ -20,7 +20,7 @@ from pychain.sim.host import Host
 from pychain.sim.play import play
 from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.world import World
-from pychain.testing.chainspec.keys import dev_signer
+from pychain.testing.conformance.keys import dev_signer
 from tests.sim.genes import PLAIN
 from tests.sim.planted import FAULTS, do_nothing
 from tests.support.examples import cases

@@ -17,7 +17,7 @@ from pychain.node.events import Event, PeerDown
 from pychain.p2p.messages import GoodbyeCode
 from pychain.sim.host import Host
 from pychain.sim.world import World
-from pychain.testing.chainspec.keys import dev_signer
+from pychain.testing.conformance.keys import dev_signer
 from tests.sim.test_discovery import is_connected
 from tests.support.networks import quick_spec
 

@@ -12,7 +12,7 @@ from pychain.chain.spec import packaged_spec
 from pychain.consensus.rulebook import Rulebook
 from pychain.sim.host import Host
 from pychain.sim.world import World
-from pychain.testing.chainspec.keys import dev_signer
+from pychain.testing.conformance.keys import dev_signer
 from pychain.wallet.keys import dev_key
 from tests.support.networks import Payer, quick_spec
 

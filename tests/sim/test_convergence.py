@@ -11,7 +11,7 @@ from pychain.node.node import Node
 from pychain.node.requests import SetMining
 from pychain.sim.host import Host
 from pychain.sim.world import World
-from pychain.testing.chainspec.keys import dev_signer
+from pychain.testing.conformance.keys import dev_signer
 from tests.support.examples import seeds
 from tests.support.networks import HASH_RATE, Payer, audit, end_mining, line_world, quick_spec
 

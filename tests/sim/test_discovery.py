@@ -13,7 +13,7 @@ from pychain.p2p.connections.states import Role
 from pychain.p2p.limits import MAX_OUTBOUND
 from pychain.sim.host import Host
 from pychain.sim.world import World
-from pychain.testing.chainspec.keys import dev_signer
+from pychain.testing.conformance.keys import dev_signer
 from tests.support.examples import seeds
 from tests.support.networks import HASH_RATE, quick_spec
 

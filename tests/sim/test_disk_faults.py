@@ -22,7 +22,7 @@ from pychain.sim.disk import COMMIT_NS, SLOW_FACTOR, Disk, DiskFaults
 from pychain.sim.events import EventHeap
 from pychain.sim.host import Host
 from pychain.sim.world import World
-from pychain.testing.chainspec.keys import dev_signer
+from pychain.testing.conformance.keys import dev_signer
 from tests.daemon.store.batches import BatchSeries, last_batch_number
 from tests.support.examples import seeds
 from tests.support.networks import HASH_RATE, Payer, audit, end_mining, host_height, line_world, quick_spec

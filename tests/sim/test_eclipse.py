@@ -11,7 +11,7 @@ from pychain.p2p.messages import Addrs, Block, BlockTxs, CompactBlock, Fields, H
 from pychain.sim.host import Host
 from pychain.sim.participants import Participant
 from pychain.sim.world import World
-from pychain.testing.chainspec.keys import dev_signer
+from pychain.testing.conformance.keys import dev_signer
 from tests.support.networks import HASH_RATE, quick_spec
 
 HONEST, SYBILS = 24, 100

@@ -8,7 +8,7 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.node.requests import SetMining
 from pychain.p2p.limits import MAX_HEADERS
 from pychain.sim.world import World
-from pychain.testing.chainspec.keys import dev_signer
+from pychain.testing.conformance.keys import dev_signer
 from tests.support.header_index import indexed_headers
 from tests.support.networks import quick_spec
 

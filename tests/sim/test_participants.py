@@ -24,7 +24,7 @@ from pychain.sim.play import play
 from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.scenarios.attack import AttackFigures
 from pychain.sim.world import World
-from pychain.testing.chainspec.keys import dev_signer
+from pychain.testing.conformance.keys import dev_signer
 from pychain.wallet.keys import DEV_KEY_COUNT, dev_key
 from tests.support.networks import HASH_RATE, line_world, quick_spec
 

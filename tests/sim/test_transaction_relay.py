@@ -12,7 +12,7 @@ from pychain.node.config import NodeConfig
 from pychain.node.requests import SubmitTransfer
 from pychain.p2p.messages import MessageType
 from pychain.sim.world import World
-from pychain.testing.chainspec.keys import Signer
+from pychain.testing.conformance.keys import Signer
 from tests.support.examples import seeds
 from tests.support.networks import Payer, quick_spec
 

@@ -12,8 +12,8 @@ from pychain.stamps.branch import branch_of
 from pychain.stamps.memo import Kind, Stamp, encode_memo
 from pychain.stamps.proof import Proof
 from pychain.stamps.tree import Step, root_and_paths
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import GENESIS_TIME, Network
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import GENESIS_TIME, Network
 from tests.support.builder import ChainBuilder
 
 FILE = b"the contract"

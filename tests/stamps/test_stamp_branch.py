@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from pychain.stamps.branch import branch_of, fold_branch, max_depth
 from pychain.stamps.errors import StampError
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.network import Network
 from tests.support.builder import spec_of
 
 

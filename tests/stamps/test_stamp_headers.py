@@ -12,8 +12,8 @@ from pychain.consensus.branch import median_time_past
 from pychain.consensus.rulebook import Rulebook
 from pychain.stamps.errors import StampError
 from pychain.stamps.headers import MAX_HEADERS, verify_header_chain
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.network import EASY_BITS, GENESIS_TIME, Network
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.network import EASY_BITS, GENESIS_TIME, Network
 from tests.stamps.stamped_chain import BLOCK, BLOCKS, NOW, StampedChain
 from tests.support.builder import ChainBuilder, HeaderBranch
 

@@ -21,7 +21,7 @@ from pychain.stamps.headers import Placed
 from pychain.stamps.memo import Kind, Stamp
 from pychain.stamps.proof import MAX_PROOF_BYTES, Proof, decode_proof, encode_proof
 from pychain.stamps.tree import Side, Step, root_and_paths
-from pychain.testing.chainspec.keys import signer
+from pychain.testing.conformance.keys import signer
 from tests.stamps.stamped_chain import (
     ALICE,
     BLOCK,

@@ -9,8 +9,8 @@ from pychain.chain.header import Header, decode_header
 from pychain.chain.spec import ChainSpec, parse_spec
 from pychain.consensus.branch import read_last_times
 from pychain.consensus.rulebook import Rulebook
-from pychain.testing.chainspec.forge import MINER, Forged, forge, genesis
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.forge import MINER, Forged, forge, genesis
+from pychain.testing.conformance.network import Network
 
 
 def spec_of(network: Network) -> ChainSpec:

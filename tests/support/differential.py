@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pychain.testing.chainspec.driver import Verdict
-from pychain.testing.chainspec.reference import ReferenceChain
+from pychain.testing.conformance.driver import Verdict
+from pychain.testing.conformance.reference import ReferenceChain
 from tests.support.node_driver import NodeDriver
 
 

@@ -15,10 +15,10 @@ from pychain.consensus.specification.encoding import Reader
 from pychain.consensus.specification.headers import Header, read_header
 from pychain.consensus.specification.network import read_network
 from pychain.consensus.specification.retarget import next_bits
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import FEES, MINER, Forged, forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import FEES, MINER, Forged, forge, genesis
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
 
 SIGNERS = [signer(name) for name in ("alice", "bob", "carol")]
 FUNDS = 1000

@@ -13,7 +13,7 @@ from pychain.node.requests import SetMining, SubmitTransfer
 from pychain.sim.checkers import audit_accounts
 from pychain.sim.host import Host
 from pychain.sim.world import World
-from pychain.testing.chainspec.keys import dev_signer
+from pychain.testing.conformance.keys import dev_signer
 
 HASH_RATE = 25
 """The hashes per virtual second of each host. With the bits below, five hosts find a block in about two seconds."""

@@ -37,7 +37,7 @@ from pychain.node.inputs import (
 from pychain.node.node import Node
 from pychain.node.requests import Answer, InvalidateBlock, ReconsiderBlock, Request, SubmitBlock
 from pychain.sim.entropy import SeededEntropy
-from pychain.testing.chainspec.driver import ACCEPTED, Verdict, pending, rejected
+from pychain.testing.conformance.driver import ACCEPTED, Verdict, pending, rejected
 from tests.support.transfers import check_transfer
 
 NS = 1_000_000_000

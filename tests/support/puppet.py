@@ -21,9 +21,9 @@ from pychain.node.requests import Request
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
 from pychain.testing import puppet as plain
-from pychain.testing.chainspec.forge import Forged, forge, genesis
-from pychain.testing.chainspec.network import Network
-from pychain.testing.chainspec.wire import sha256d
+from pychain.testing.conformance.forge import Forged, forge, genesis
+from pychain.testing.conformance.network import Network
+from pychain.testing.conformance.wire import sha256d
 from pychain.testing.puppet import BLOCK as BLOCK
 from pychain.testing.puppet import COMPACT_BLOCK as COMPACT_BLOCK
 from pychain.testing.puppet import NAMES as NAMES

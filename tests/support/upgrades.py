@@ -9,10 +9,10 @@ from typing import Any
 from pychain.consensus.specification.transactions import SIGNATURE_BYTES
 from pychain.node.events import Notice
 from pychain.node.requests import SubmitBlock
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import Forged, forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import Forged, forge, genesis
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
 from tests.support.puppet import PeerHarness
 
 PAYER = signer("payer")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pychain.testing.chainspec.network import EASY_BITS, Network
+from pychain.testing.conformance.network import EASY_BITS, Network
 
 NAME = "steady-v1"
 SOURCE = f'''"""The difficulty halves once, after the third block."""

@@ -24,10 +24,10 @@ from pychain.node.events import BlockRefused, NewTip, Notice, TransferDropped
 from pychain.node.inputs import Stop
 from pychain.node.queries import Queries
 from pychain.node.requests import DropTransfer, Refused, SubmitBlock, SubmitTransfer
-from pychain.testing.chainspec.forge import Forged, forge, genesis
-from pychain.testing.chainspec.keys import Signer, signer
-from pychain.testing.chainspec.network import Network
-from pychain.testing.chainspec.wire import sha256d
+from pychain.testing.conformance.forge import Forged, forge, genesis
+from pychain.testing.conformance.keys import Signer, signer
+from pychain.testing.conformance.network import Network
+from pychain.testing.conformance.wire import sha256d
 from tests.support.puppet import PeerHarness
 
 ACCEPTED = None

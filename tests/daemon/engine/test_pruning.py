@@ -11,8 +11,8 @@ from pychain.chain.block import Block, decode_block
 from pychain.chain.spec import packaged_spec
 from pychain.daemon.store import LmdbStore
 from pychain.ledger.store import Batch
-from pychain.testing.chainspec.forge import Forged, forge, genesis
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.forge import Forged, forge, genesis
+from pychain.testing.conformance.network import Network
 from pychain.wallet.keys import dev_key
 from tests.daemon.process import Daemon, RpcFailedError
 

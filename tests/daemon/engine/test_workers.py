@@ -33,9 +33,9 @@ from pychain.node.inputs import (
     Input,
     TransfersVerified,
 )
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.forge import forge, genesis
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
 from tests.conftest import Run
 from tests.daemon.scripted import Inbox
 from tests.support.builder import ChainBuilder

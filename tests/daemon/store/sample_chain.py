@@ -18,8 +18,8 @@ from pychain.ledger.jobs import BlocksRead, BlocksVerified, Commit, CommitDone, 
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch, WritableStore
 from pychain.sim.entropy import SeededEntropy
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.forge import forge, genesis
+from pychain.testing.conformance.network import Network
 from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.support.builder import spec_of

@@ -15,10 +15,10 @@ from functools import cached_property
 from itertools import islice
 from random import Random
 
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import MINER, Forged, forge, genesis
-from pychain.testing.chainspec.keys import Signer, signer
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import MINER, Forged, forge, genesis
+from pychain.testing.conformance.keys import Signer, signer
+from pychain.testing.conformance.network import Network
 
 SIGNERS: tuple[Signer, ...] = tuple(signer(f"climber {number}") for number in range(40))
 NETWORK = Network(

@@ -7,7 +7,7 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from pychain.testing.chainspec.forge import forge, genesis
+from pychain.testing.conformance.forge import forge, genesis
 from tests.integration.adversary.victim import NETWORK, Victim
 from tests.support.puppet import BLOCK, forge_chain, hello
 from tests.support.wire_client import WireClient

@@ -8,8 +8,8 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from pychain.chain import encode_address
-from pychain.testing.chainspec.forge import forge
-from pychain.testing.chainspec.wire import sha256d, transfer_body
+from pychain.testing.conformance.forge import forge
+from pychain.testing.conformance.wire import sha256d, transfer_body
 from tests.integration.adversary.victim import ALICE, NETWORK, Victim
 from tests.support.puppet import TRANSACTION, message
 

@@ -6,9 +6,9 @@ import itertools
 from pathlib import Path
 from typing import Any
 
-from pychain.testing.chainspec.forge import Forged, forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.forge import Forged, forge, genesis
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
 from tests.daemon.process import Daemon
 from tests.support.puppet import BLOCK, hello
 from tests.support.wire_client import WireClient

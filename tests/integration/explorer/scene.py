@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from pychain.chain.address import encode_address
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.daemon.process import Daemon

@@ -13,9 +13,9 @@ from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
 from pychain.daemon.chain_files.format import write_chain
 from pychain.daemon.store.schema import SCHEMA
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import MINER, forge, genesis
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import MINER, forge, genesis
+from pychain.testing.conformance.network import Network
 from pychain.wallet.keys import dev_key
 from tests.cli.run import EXIT_FAILURE, Shell
 from tests.node.test_saved_tables import TABLES

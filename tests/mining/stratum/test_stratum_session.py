@@ -32,7 +32,7 @@ from pychain.mining.stratum.server.registry import Registry
 from pychain.mining.stratum.server.session import Effect, SendLine, Session, Solved
 from pychain.mining.stratum.server.states import TRANSITIONS, WHY_NO_SHARE, SessionEvent, SessionState
 from pychain.sim.entropy import SeededEntropy
-from pychain.testing.chainspec.network import GENESIS_TIME, Network
+from pychain.testing.conformance.network import GENESIS_TIME, Network
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.mining.stratum.error_codes import DUPLICATE, LOW_DIFFICULTY, NOT_SUBSCRIBED, OTHER_ERROR, STALE, UNAUTHORIZED

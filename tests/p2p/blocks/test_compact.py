@@ -16,9 +16,9 @@ from pychain.chain.transaction import Transfer
 from pychain.ledger.mempool.pending import Pending
 from pychain.p2p.blocks.compact import PartialBlock, compact_block
 from pychain.p2p.messages import CompactBlock
-from pychain.testing.chainspec.forge import forge, genesis
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.forge import forge, genesis
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
 
 POOL = [sha256(number.to_bytes(4, "big")).digest() for number in range(4_000)]
 """Transaction ids. Each transaction is its id reversed, because these tests never parse it."""

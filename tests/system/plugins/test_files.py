@@ -14,7 +14,7 @@ from pychain.consensus.retarget import RETARGET_RULES
 from pychain.consensus.rulebook import Rulebook
 from pychain.system.plugins import is_reference, load_one, load_plugins, reload_plugin
 from pychain.system.plugins.files import MAX_SOURCE_BYTES
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.network import Network
 from tests.support.branches import timed_branch
 from tests.support.builder import spec_of
 

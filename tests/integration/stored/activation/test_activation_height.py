@@ -13,7 +13,7 @@ import pytest
 
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
-from pychain.testing.chainspec.forge import Forged, forge
+from pychain.testing.conformance.forge import Forged, forge
 from tests.daemon.process import Daemon
 from tests.integration.stored.activation.make import (
     ARCHIVE,

@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 
 from pychain.consensus.specification.state import MAX_HALVINGS
-from pychain.testing.chainspec.limits import (
+from pychain.testing.conformance.limits import (
     ALICE,
     ALICE_FUNDS,
     BOB,
@@ -23,7 +23,7 @@ from pychain.testing.chainspec.limits import (
     NOBODY,
     SUBSIDY,
 )
-from pychain.testing.chainspec.story import Case, Story, case
+from pychain.testing.conformance.story import Case, Story, case
 
 CASES: list[Case] = []
 ledger_case = partial(case, into=CASES)

@@ -7,7 +7,7 @@ from hashlib import sha256
 
 from nacl.signing import SigningKey
 
-from pychain.testing.chainspec import wire
+from pychain.testing.conformance import wire
 
 
 class Signer:

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from pychain.testing.chainspec.cases import CASES
+from pychain.testing.conformance.cases import CASES
 
 TIMEOUT_S = 120.0
 NODE = (
@@ -16,7 +16,7 @@ NODE = (
 )
 
 
-PROGRAM = (sys.executable, "-m", "pychain.testing.chainspec", "--cookie", "{datadir}/.cookie")
+PROGRAM = (sys.executable, "-m", "pychain.testing.conformance", "--cookie", "{datadir}/.cookie")
 
 
 def run_suite(
@@ -56,3 +56,9 @@ def test_program_that_does_not_start_is_reported_as_failed() -> None:
 @pytest.mark.timeout(1200)
 def test_node_passes_all_cases_over_http() -> None:
     assert run_suite(timeout_s=1200) == (0, dict.fromkeys([case.name for case in CASES], "ok"))
+
+
+def test_suite_still_runs_under_its_released_name() -> None:
+    argv = [sys.executable, "-m", "pychain.testing.chainspec", "--list", "--case", "one_more_block_wins"]
+    done = subprocess.run(argv, capture_output=True, text=True, check=True, timeout=TIMEOUT_S)
+    assert done.stdout.startswith("one_more_block_wins\n")

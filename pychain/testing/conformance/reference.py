@@ -7,7 +7,7 @@ from __future__ import annotations
 from pychain.consensus.specification.chain import Chain
 from pychain.consensus.specification.rules import RULES
 from pychain.consensus.specification.state import State
-from pychain.testing.chainspec.driver import ACCEPTED, Verdict, pending, rejected
+from pychain.testing.conformance.driver import ACCEPTED, Verdict, pending, rejected
 
 TOO_EARLY = {code for code, rule in RULES.items() if rule.blame == "nobody"}
 

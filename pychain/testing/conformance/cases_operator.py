@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from pychain.testing.chainspec.limits import ALICE, BOB, BOB_FUNDS, SUBSIDY
-from pychain.testing.chainspec.story import Case, Story, case
+from pychain.testing.conformance.limits import ALICE, BOB, BOB_FUNDS, SUBSIDY
+from pychain.testing.conformance.story import Case, Story, case
 
 CASES: list[Case] = []
 operator_case = partial(case, into=CASES)

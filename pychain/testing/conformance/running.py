@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from pychain.testing.chainspec.driver import ChainDriver, UnsupportedError
-from pychain.testing.chainspec.rpc import RefusedError, RpcChain
-from pychain.testing.chainspec.story import Case, Story, WrongAnswerError, play
+from pychain.testing.conformance.driver import ChainDriver, UnsupportedError
+from pychain.testing.conformance.rpc import RefusedError, RpcChain
+from pychain.testing.conformance.story import Case, Story, WrongAnswerError, play
 
 START_S = 60.0
 """The timeout for the implementation's start."""
@@ -56,7 +56,7 @@ class Implementation(NamedTuple):
 def run_case(implementation: Implementation, case: Case) -> Outcome:
     """Start the implementation in a temporary directory, run one case on it, stop it, and return the outcome."""
     story = case.make()
-    with tempfile.TemporaryDirectory(prefix="chainspec-") as directory:
+    with tempfile.TemporaryDirectory(prefix="conformance-") as directory:
         spec, datadir = Path(directory, "network.toml"), Path(directory, "data")
         spec.write_text(story.network.toml() + DEVELOPMENT, "utf-8")
         datadir.mkdir()

@@ -12,9 +12,9 @@ from functools import partial
 from typing import Any
 
 from pychain.consensus.specification.transactions import MAX_EXTRA_BYTES, MAX_MARK_BYTES, MAX_MEMO_BYTES
-from pychain.testing.chainspec.limits import ALICE, BOB, MAX_BLOCK_BYTES, NETWORK, TRANSFER_BYTES
-from pychain.testing.chainspec.network import Network
-from pychain.testing.chainspec.story import Case, Story, case
+from pychain.testing.conformance.limits import ALICE, BOB, MAX_BLOCK_BYTES, NETWORK, TRANSFER_BYTES
+from pychain.testing.conformance.network import Network
+from pychain.testing.conformance.story import Case, Story, case
 
 CASES: list[Case] = []
 upgrade_case = partial(case, into=CASES)

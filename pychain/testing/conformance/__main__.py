@@ -1,4 +1,4 @@
-"""Runs the consensus conformance suite against an implementation: `python -m pychain.testing.chainspec --help`."""
+"""Runs the consensus conformance suite against an implementation: `python -m pychain.testing.conformance --help`."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ import sys
 
 import click
 
-from pychain.testing.chainspec.cases import CASES
-from pychain.testing.chainspec.running import Implementation, run_case
+from pychain.testing.conformance.cases import CASES
+from pychain.testing.conformance.running import Implementation, run_case
 
 
 @click.command(context_settings={"max_content_width": 120})
@@ -22,7 +22,7 @@ def main(patterns: tuple[str, ...], listed: bool, path: str, login: str, cookie:
     """Test a node's consensus rules: start it for each case, submit blocks, and check its answers and its tip.
 
     \b
-        python -m pychain.testing.chainspec --cookie {datadir}/.cookie -- \\
+        python -m pychain.testing.conformance --cookie {datadir}/.cookie -- \\
             pychain node --network {spec} --datadir {datadir} --api-port {port} --p2p-port 0 --connect-only
     In COMMAND, {spec} stands for the chain spec of the case, {port} for a free port for JSON-RPC, and {datadir} for an
     empty directory. The exit code is 1 if a case fails.

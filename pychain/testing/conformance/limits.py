@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pychain.consensus.specification.encoding import COINBASE, TRANSFER, U64_MAX
 from pychain.consensus.specification.transactions import SIGNATURE_BYTES
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import GENESIS_TIME, Network
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import GENESIS_TIME, Network
 
 TRANSFER_BYTES = 1 + TRANSFER.size + SIGNATURE_BYTES
 """The size of a transfer without a memo."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from pychain.testing.chainspec.cases import CASES
-from pychain.testing.chainspec.story import Case, play
+from pychain.testing.conformance.cases import CASES
+from pychain.testing.conformance.story import Case, play
 from tests.support.differential import DifferentialDriver
 
 

@@ -7,10 +7,10 @@ from collections import Counter
 import pytest
 
 from pychain.consensus.rules import Rule
-from pychain.testing.chainspec.cases import CASES
-from pychain.testing.chainspec.driver import DriverFactory
-from pychain.testing.chainspec.reference import ReferenceChain
-from pychain.testing.chainspec.story import Case, play
+from pychain.testing.conformance.cases import CASES
+from pychain.testing.conformance.driver import DriverFactory
+from pychain.testing.conformance.reference import ReferenceChain
+from pychain.testing.conformance.story import Case, play
 
 DRIVERS: dict[str, DriverFactory] = {"reference": ReferenceChain}
 

@@ -11,10 +11,10 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from pychain.testing.chainspec.forge import Forged
-from pychain.testing.chainspec.limits import ALICE, ALICE_FUNDS, BOB, BOB_FUNDS, CAROL, NETWORK, SUBSIDY
-from pychain.testing.chainspec.network import GENESIS_TIME, Network
-from pychain.testing.chainspec.story import Case, Story, case
+from pychain.testing.conformance.forge import Forged
+from pychain.testing.conformance.limits import ALICE, ALICE_FUNDS, BOB, BOB_FUNDS, CAROL, NETWORK, SUBSIDY
+from pychain.testing.conformance.network import GENESIS_TIME, Network
+from pychain.testing.conformance.story import Case, Story, case
 
 CASES: list[Case] = []
 fork_case = partial(case, into=CASES)

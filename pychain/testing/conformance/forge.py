@@ -8,8 +8,8 @@ from functools import cached_property
 from hashlib import sha256
 
 from pychain.consensus.specification.transactions import MAX_EXTRA_BYTES
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.network import Network
 
 FEES = {1: slice(1 + 32 + 8 + 32 + 8, 1 + 32 + 8 + 32 + 8 + 8), 2: slice(3 + 8 + 32 + 8, 3 + 8 + 32 + 8 + 8)}
 """The position of the fee in a raw transfer, by the transfer's type byte."""

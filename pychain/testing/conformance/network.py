@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass, field
 from typing import Any
 
 from pychain.consensus.specification import network as specification
 from pychain.consensus.specification.state import subsidy
+from pychain.testing.toml_text import toml_text
 
 GENESIS_TIME = 1_700_000_000
 EASY_BITS = 0x207FFFFF
@@ -62,33 +62,8 @@ class Network(specification.Network):
         return {"upgrades": tables} if tables else {}
 
 
-def toml_text(table: dict[str, Any], path: str = "") -> str:
-    """Serialise nested tables, arrays, strings, integers and booleans as TOML. `path` is the dotted name of `table`."""
-    lines, rest = [], []
-    for key, value in table.items():
-        name = f"{path}.{_string(key)}" if path else _string(key)
-        if isinstance(value, dict):
-            rest.append(f"[{name}]\n{toml_text(value, name)}")
-        elif isinstance(value, list) and all(isinstance(entry, dict) for entry in value):
-            rest.extend(f"[[{name}]]\n{toml_text(entry, name)}" for entry in value)
-        else:
-            lines.append(f"{_string(key)} = {_scalar(value)}\n")
-    return "".join(lines + rest)
-
-
 def _file_tables(committed: dict[str, Any]) -> dict[str, Any]:
     """Rearrange the consensus parameters as in a chain spec file, where `allocations` belongs under `genesis`."""
     tables = dict(committed)
     tables["genesis"] = {**tables["genesis"], "allocations": tables.pop("allocations")}
     return tables
-
-
-def _scalar(value: object) -> str:
-    if isinstance(value, list):
-        return f"[{', '.join(_scalar(entry) for entry in value)}]"
-    return _string(value) if isinstance(value, str) else json.dumps(value)
-
-
-def _string(value: str) -> str:
-    """Quote a TOML basic string. TOML has the same escapes as JSON, but also requires DEL to be escaped."""
-    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -11,9 +11,9 @@ from dataclasses import replace
 from functools import partial
 
 from pychain.consensus.specification.branch import MEDIAN_SPAN
-from pychain.testing.chainspec.limits import ALICE, BOB, CLOCK, MAX_FUTURE_S, NETWORK, SPACING_S, START_TIME
-from pychain.testing.chainspec.network import EASY_BITS, GENESIS_TIME
-from pychain.testing.chainspec.story import Case, Story, case
+from pychain.testing.conformance.limits import ALICE, BOB, CLOCK, MAX_FUTURE_S, NETWORK, SPACING_S, START_TIME
+from pychain.testing.conformance.network import EASY_BITS, GENESIS_TIME
+from pychain.testing.conformance.story import Case, Story, case
 
 CASES: list[Case] = []
 time_case = partial(case, into=CASES)

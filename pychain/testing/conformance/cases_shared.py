@@ -13,11 +13,11 @@ from functools import partial
 from hashlib import sha256
 
 from pychain.consensus.specification.transactions import MAX_MARK_BYTES, MAX_MEMO_BYTES, SIGNATURE_BYTES
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.keys import Signer
-from pychain.testing.chainspec.limits import ALICE, BOB, CAROL, NETWORK, START_TIME
-from pychain.testing.chainspec.story import Case, Story, case
-from pychain.testing.chainspec.wire import Way
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.keys import Signer
+from pychain.testing.conformance.limits import ALICE, BOB, CAROL, NETWORK, START_TIME
+from pychain.testing.conformance.story import Case, Story, case
+from pychain.testing.conformance.wire import Way
 
 CASES: list[Case] = []
 ADOPTED = replace(NETWORK, upgrades=({"height": 1, "shared_accounts": True},))

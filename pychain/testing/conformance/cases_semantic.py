@@ -11,10 +11,10 @@ from __future__ import annotations
 from functools import partial
 
 from pychain.consensus.specification.encoding import U64_MAX
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import MINER
-from pychain.testing.chainspec.limits import ALICE, BOB, CAROL, SEQUENCE_LIMIT, SUBSIDY
-from pychain.testing.chainspec.story import Case, Story, case
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import MINER
+from pychain.testing.conformance.limits import ALICE, BOB, CAROL, SEQUENCE_LIMIT, SUBSIDY
+from pychain.testing.conformance.story import Case, Story, case
 
 CASES: list[Case] = []
 semantic_case = partial(case, into=CASES)

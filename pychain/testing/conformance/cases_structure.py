@@ -19,10 +19,10 @@ from pychain.consensus.specification.transactions import (
     MIN_EXTRA_BYTES,
     MIN_LATER_BYTES,
 )
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.forge import MINER, Forged
-from pychain.testing.chainspec.limits import ALICE, BOB, COINBASE_BYTES, MAX_BLOCK_BYTES, SUBSIDY, TRANSFER_BYTES
-from pychain.testing.chainspec.story import Case, Story, case
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.forge import MINER, Forged
+from pychain.testing.conformance.limits import ALICE, BOB, COINBASE_BYTES, MAX_BLOCK_BYTES, SUBSIDY, TRANSFER_BYTES
+from pychain.testing.conformance.story import Case, Story, case
 
 CASES: list[Case] = []
 structure_case = partial(case, into=CASES)

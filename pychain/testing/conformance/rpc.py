@@ -14,8 +14,8 @@ from urllib.parse import urlsplit
 
 from pychain.base.errors import METHOD_NOT_FOUND
 from pychain.chain.address import encode_address
-from pychain.testing.chainspec.driver import ACCEPTED, UnsupportedError, Verdict, pending, rejected
-from pychain.testing.chainspec.wire import display_hash, sha256d
+from pychain.testing.conformance.driver import ACCEPTED, UnsupportedError, Verdict, pending, rejected
+from pychain.testing.conformance.wire import display_hash, sha256d
 
 TIMEOUT_S = 60.0
 KEPT = (None, "inconclusive")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pychain.testing.chainspec import (
+from pychain.testing.conformance import (
     cases_forks,
     cases_ledger,
     cases_operator,

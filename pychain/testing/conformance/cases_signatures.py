@@ -15,10 +15,10 @@ from hashlib import sha512
 from nacl import bindings
 
 from pychain.consensus.specification.signatures import L as ED25519_ORDER
-from pychain.testing.chainspec import wire
-from pychain.testing.chainspec.keys import Signer, signer
-from pychain.testing.chainspec.limits import ALICE, BOB
-from pychain.testing.chainspec.story import Case, Story, case
+from pychain.testing.conformance import wire
+from pychain.testing.conformance.keys import Signer, signer
+from pychain.testing.conformance.limits import ALICE, BOB
+from pychain.testing.conformance.story import Case, Story, case
 
 CASES: list[Case] = []
 signature_case = partial(case, into=CASES)

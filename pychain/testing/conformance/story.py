@@ -12,11 +12,11 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
-from pychain.testing.chainspec.driver import ACCEPTED, ChainDriver, DriverFactory, Verdict, pending, rejected
-from pychain.testing.chainspec.forge import Forged, forge, genesis
-from pychain.testing.chainspec.keys import Signer
-from pychain.testing.chainspec.limits import CLOCK, NETWORK
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.driver import ACCEPTED, ChainDriver, DriverFactory, Verdict, pending, rejected
+from pychain.testing.conformance.forge import Forged, forge, genesis
+from pychain.testing.conformance.keys import Signer
+from pychain.testing.conformance.limits import CLOCK, NETWORK
+from pychain.testing.conformance.network import Network
 
 CLOCK_SHOWS = "the clock shows"
 Answer = Callable[[ChainDriver], Any]
