@@ -72,8 +72,8 @@ def command(context: Context, recipient: str, amount: int, key: str | None) -> N
 def _advise_without_faucet(context: Context) -> str:
     if context.spec.name in PACKAGED_NETWORKS:
         return (
-            "all its coins come from mining. The network 'dev' has funded accounts, and "
-            "`pychain devnet up --network dev` runs several nodes on it"
+            "all its coins come from mining, so mine to your `pychain wallet address`. The network 'dev' has funded "
+            "accounts, and `pychain devnet up --network dev` runs several nodes on it"
         )
     return (
         "give your `pychain wallet address` to the network's administrator, or to anyone who can pay it with "
