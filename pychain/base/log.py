@@ -7,11 +7,11 @@ import sys
 from contextlib import suppress
 from typing import Any
 
-_reported: set[type] = set()
-"""The kinds of error that have been printed. Every further line would fail in the same way."""
-
 
 class _Logger(logging.LoggerAdapter[logging.Logger]):
+    has_failed = False
+    """True once a failure has been printed. All loggers share this, because they share the program's logging."""
+
     def log(self, level: int, msg: object, *args: object, **keywords: Any) -> None:
         try:
             self.logger.log(level, msg, *args, stacklevel=2, **keywords)
@@ -19,8 +19,8 @@ class _Logger(logging.LoggerAdapter[logging.Logger]):
             # `logging` refuses an extra attribute that the program's record factory has set. The line matters more.
             if isinstance(error, KeyError) and "LogRecord" in str(error) and keywords.pop("extra", None):
                 self.log(level, msg, *args, **keywords)
-            elif type(error) not in _reported:
-                _reported.add(type(error))
+            elif not _Logger.has_failed:
+                _Logger.has_failed = True
                 with suppress(Exception):
                     sys.stderr.write(f"pychain: lines are lost, because this program's logging raises {error!r}\n")
 

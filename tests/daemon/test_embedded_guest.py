@@ -229,7 +229,7 @@ def test_failing_log_does_not_stop_the_node(
     fault: str, caplog: pytest.LogCaptureFixture, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     caplog.set_level(logging.DEBUG, "pychain")
-    monkeypatch.setattr("pychain.base.log._reported", set())
+    monkeypatch.setattr("pychain.base.log._Logger.has_failed", False)
     if fault == "handler":
         monkeypatch.setattr(caplog.handler, "emit", lambda _: 1 / 0)
     else:
@@ -252,7 +252,7 @@ def test_failing_log_does_not_stop_the_node(
 
 def test_every_part_of_a_node_has_a_logger_that_never_raises() -> None:
     files = [file for name in ("api", "daemon", "system") for file in (ROOT / "pychain" / name).rglob("*.py")]
-    assert {file.name for file in files if "_log = logging.getLogger" in file.read_text()} <= {"process.py"}
+    assert {file.name for file in files if "logging.getLogger(__name__)" in file.read_text()} <= {"process.py"}
 
 
 @pytest.mark.parametrize(
@@ -277,7 +277,7 @@ def test_errors_of_open_node_name_keywords() -> None:
         open_node(peers=[])
     with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(NodeError, match="`api_port`"):
         asyncio.run(start(api_port=taken.getsockname()[1]))
-    with pytest.raises(NodeError, match="^mine: "):
+    with pytest.raises(NodeError, match=r"^mine: "):
         asyncio.run(start(mine=7))
 
 

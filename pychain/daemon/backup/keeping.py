@@ -11,7 +11,6 @@ same node replaces it as usual. The same rule keeps nightly jobs from filling th
 
 from __future__ import annotations
 
-import logging
 import os
 import re
 from collections.abc import Iterable, Iterator
@@ -22,6 +21,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from pychain.base.errors import PychainError
+from pychain.base.log import get_logger
 from pychain.base.text import printable
 from pychain.daemon.backup.archive import ArchiveError, ArchiveReader, Member, write_archive
 from pychain.daemon.backup.inventory import Inventory, find_chain_loss, list_losses, read_inventory
@@ -106,7 +106,7 @@ def _remove_one_chain(archives: list[Inventory], others: list[Inventory]) -> boo
                 f"removed the chain from {kept.path}, because {MAX_KEPT} archives are kept already, and another one "
                 "contains that chain. It still has its keys and all other files"
             )
-            logging.getLogger(__name__).warning("%s", printable(text))
+            get_logger(__name__).warning("%s", printable(text))
             return True
     return False
 

@@ -5,7 +5,6 @@ The store and the keys are checked first and copied afterwards, because the resu
 
 from __future__ import annotations
 
-import logging
 import os
 import stat
 import time
@@ -16,6 +15,7 @@ from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
 from pychain.base.errors import PychainError, format_os_error
+from pychain.base.log import get_logger
 from pychain.base.text import printable
 from pychain.base.time import wall_time
 from pychain.chain.hashes import hash_hex
@@ -191,4 +191,4 @@ def _write_record(datadir: Path, record: bytes) -> None:
             give_to_owner(file.fileno(), datadir)
             file.write(record)
     except OSError as error:
-        logging.getLogger(__name__).warning("`pychain status` will not show this backup: %s", format_os_error(error))
+        get_logger(__name__).warning("`pychain status` will not show this backup: %s", format_os_error(error))

@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import logging
 import os
 import time
 from collections import deque
@@ -28,6 +27,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from pychain.api.backend import NodeEndedError
+from pychain.base.log import get_logger
 from pychain.base.time import NS, Now
 from pychain.daemon.clock import Clock
 from pychain.daemon.stopping import describe_interrupt
@@ -35,7 +35,7 @@ from pychain.node.effects import Effect, Reply, StartMining, Stopped
 from pychain.node.inputs import Asked, AskedTogether, CommitDone, Input, Tick
 from pychain.node.requests import Answer, Request
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 SLICE_NS = 3_000_000
 """How long the driver handles inputs before it yields to the event loop. Well below the watchdog's 20 ms."""

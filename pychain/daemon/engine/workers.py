@@ -16,7 +16,6 @@ Each kind of job has its own pool:
 from __future__ import annotations
 
 import asyncio
-import logging
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -26,6 +25,7 @@ from typing import TypeVar
 
 from pychain.api.meters import Distribution, Meters
 from pychain.base.errors import DecodeError
+from pychain.base.log import get_logger
 from pychain.chain.block import Block, decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import HEADER_BYTES
@@ -59,7 +59,7 @@ from pychain.system.threads import set_os_thread_name
 
 T = TypeVar("T")
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 MAX_INLINE_TRANSFERS = 16
 """Up to this many transfers are verified directly on the event loop's thread.
