@@ -100,7 +100,6 @@ GIVEN = (
 DESCRIPTION = re.compile(r""", description=(["']).*?\1(?=\))""")
 """The help text in the annotation of a parameter, which is not public."""
 GONE = "is gone"
-CHANGES_CALLS = rf"^{GONE}|\n  now: ({NEEDS}|{DEFAULT})"
 HELP_BROKEN = """Programs and files were written against these (docs/promises.md), so keep the old form working.
 If a type is only wider, or spelled differently:  python -m tests.surface --same-meaning
 If it has not been released yet:                  python -m tests.surface --unreleased NAME...
@@ -378,6 +377,12 @@ def broken(recorded: Mapping[str, Sequence[str]], now: Mapping[str, Sequence[str
     return found
 
 
+def changes_calls(how: str) -> bool:
+    """Returns True if a change that `broken` has found is more than another type, so that a call must change."""
+    needed = re.findall(rf"\n  now: ({NEEDS}[^:\n]*|{DEFAULT}.*)", how)
+    return how == GONE or any(f"\n  was: {each}: " not in how for each in needed)
+
+
 def unrecorded(recorded: Mapping[str, Sequence[str]], now: Mapping[str, Sequence[str]]) -> dict[str, str]:
     """The items and facts that are neither recorded nor listed as internal."""
     found = {}
@@ -481,7 +486,7 @@ def main() -> None:
     before = {name: facts for name, facts in recorded().items() if name not in chosen.unreleased}
     found = broken(before, now)
     if chosen.same_meaning:
-        found = {name: how for name, how in found.items() if re.search(CHANGES_CALLS, how)}
+        found = {name: how for name, how in found.items() if changes_calls(how)}
     if found and not chosen.changelog:
         sys.exit(report(found, HELP_BROKEN))
     if len(sys.argv) == 1:

@@ -15,6 +15,7 @@ from pychain.base.errors import ConfigError
 from pychain.client.answers import Call as Call
 from pychain.client.answers import decode_answers, decode_result, encode_calls, rest_error
 from pychain.client.arguments import (
+    HasPublicKey,
     address_of,
     check_seconds,
     check_type,
@@ -228,13 +229,13 @@ class Client:
         """
         return await self._get(f"/api/v1/mempool?offset={offset}&limit={limit}", MempoolPage, CALL_TIMEOUT_S)
 
-    async def account(self, address: str) -> Account:
+    async def account(self, address: str | HasPublicKey) -> Account:
         """Returns an account's balance and the sequence (nonce) for its next transfer (`getaccount`)."""
         return await self.call("getaccount", await self._address_of("address", address), result=Account)
 
     async def account_history(
         self,
-        address: str,
+        address: str | HasPublicKey,
         count: int = 100,
         before: str | None = None,
         *,
@@ -252,7 +253,7 @@ class Client:
         address = await self._address_of("address", address)
         return await self.call("getaccounthistory", address, count, before, *flags, result=list[HistoryEntry])
 
-    async def account_pending(self, address: str) -> list[PendingPayment]:
+    async def account_pending(self, address: str | HasPublicKey) -> list[PendingPayment]:
         """Returns the pending transfers that an account has sent, in sequence order."""
         return await self.call(
             "getaccountpending", await self._address_of("address", address), result=list[PendingPayment]
@@ -300,7 +301,7 @@ class Client:
     async def pay(
         self,
         signer: Signer,
-        to: str,
+        to: str | HasPublicKey,
         amount: int,
         *,
         memo: str | bytes = b"",

@@ -23,6 +23,7 @@ from tests.surface import (
     PUBLIC_PACKAGES,
     Surface,
     broken,
+    changes_calls,
     manual,
     recorded,
     report,
@@ -207,6 +208,16 @@ def test_additions_are_compatible_but_changed_defaults_or_types_are_not() -> Non
         {**before, "call": ["1 count: int = 1", "needs 2 before: str"]},
     ):
         assert len(broken(before, changed)) == 1
+
+
+def test_required_argument_may_get_another_type_but_no_other_name_or_position() -> None:
+    def is_refused(*facts: str) -> bool:
+        return changes_calls(broken({"call": ["needs 1 to: str"]}, {"call": facts})["call"])
+
+    assert not is_refused("needs 1 to: str | Key")
+    assert is_refused("needs 1 address: str")
+    assert is_refused("needs 2 to: str")
+    assert is_refused("needs 1 to: str | Key", "needs 2 fee: int")
 
 
 def test_changelog_line_goes_into_the_newest_section() -> None:

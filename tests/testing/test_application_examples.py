@@ -46,6 +46,7 @@ def test_examples_and_client_pass_mypy(tmp_path: Path) -> None:
         "with BlockingClient.connect('dev') as client:\n"
         "    assert_type(client.block(1), BlockInfo)\n"
         "    assert_type(client.pay(open_wallet(), 'address', 5, memo='text'), str)\n"
+        "    client.pay(open_wallet(), open_wallet(), client.account(open_wallet()).balance)\n"
         "    client.pay(open_wallet(), 'address', 0.5)  # type: ignore[arg-type]\n"
     )
     run_module("mypy", *FILES, tmp_path / "program.py")
