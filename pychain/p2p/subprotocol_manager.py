@@ -5,7 +5,7 @@ Invariants:
 - A peer takes part only after its hello is accepted, which on a closed network proves its membership. It takes part
   only in the protocols that both hellos name.
 - No exception of a user's code leaves this module after the start, because any peer could cause one. That includes
-  SystemExit and the CancelledError of a future. Only Ctrl-C passes through.
+  SystemExit and the CancelledError of a future. Only Ctrl-C and a signal handler's exit pass through.
 - Messages wait here, and enter a connection only while it has little unsent. So they never overflow its send queue,
   and a block waits behind few of them.
 - The user's code may send, publish and set timers at any time, also outside a hook. These calls only append to
@@ -28,6 +28,7 @@ from msgspec import MsgspecError, Raw, json, msgpack
 
 from pychain.base.errors import ConfigError
 from pychain.base.rate import TokenBucket
+from pychain.base.signals import raise_if_signalled
 from pychain.base.time import NS, Now
 from pychain.base.warnings import HIDDEN, NodeWarning, WarningCode
 from pychain.ledger.events import Notice
@@ -195,9 +196,8 @@ class Session:
             self._instance = object.__new__(protocol)
             self._instance._subprotocol_session = self
             protocol.__init__(self._instance)
-        except KeyboardInterrupt:
-            raise
         except BaseException as error:
+            raise_if_signalled(error)
             raise ConfigError(self._describe(error)[1]) from error
 
     # --- calls of the user's code
@@ -225,9 +225,8 @@ class Session:
             # would reserve the claimed length for each of many nested lists if the user's type has no bound.
             msgpack.decode(custom.body, type=Raw)
             message = decoder.decode(custom.body)
-        except KeyboardInterrupt:
-            raise
         except BaseException as error:  # a message's `__post_init__` may raise anything
+            raise_if_signalled(error)
             problem = f"a malformed {custom.kind} from {name_peer(peer.peer_id, peer.member)} was dropped"
             advice = "Check that all nodes define the same fields"
             self._warn(custom.kind, f"subprotocol {self._name}: {problem} ({_text_of(error)}). {advice}")
@@ -246,9 +245,8 @@ class Session:
     def call(self, method: str, arguments: Sequence[object]) -> bytes | Refused:
         try:
             return _to_json(self._manager.run(self._rpc_functions[method], self._instance, *arguments))
-        except KeyboardInterrupt:
-            raise
         except BaseException as error:
+            raise_if_signalled(error)
             return Refused("subprotocol", self._describe(error)[1])
 
     def run_timers(self, now: Now) -> None:
@@ -270,9 +268,8 @@ class Session:
     def _run_hook(self, hook: Callable[..., object], *arguments: object) -> None:
         try:
             self._manager.run(hook, *arguments)
-        except KeyboardInterrupt:
-            raise
         except BaseException as error:
+            raise_if_signalled(error)
             place, line = self._describe(error)
             if place not in self.warnings:
                 self._log_calls(error)
@@ -354,9 +351,8 @@ def _text_of(error: BaseException) -> str:
     """Returns the text of an exception as one short line, because it may quote a peer."""
     try:
         return printable(str(error), _MAX_ERROR_TEXT)
-    except KeyboardInterrupt:
-        raise
-    except BaseException:  # for example, a KeyError whose key is nested too deeply to print
+    except BaseException as failure:  # for example, a KeyError whose key is nested too deeply to print
+        raise_if_signalled(failure)
         return ""
 
 

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from pychain.base.errors import ConfigError, ImpureError
 from pychain.base.input import is_utf16
+from pychain.base.signals import raise_if_signalled
 from pychain.system.plugins.neighbours import Neighbours, module_name
 from pychain.system.plugins.purity import builtins_of_plugins
 from pychain.system.reading import expand_home, read_bytes
@@ -102,7 +103,7 @@ def execute_module(name: str, path: str, tree: ast.Module, builtins: dict[str, A
     except BaseException as error:
         # Do not leave a half-executed module for the next call to find.
         del sys.modules[name]
-        # Ctrl-C passes through. A plug-in's `sys.exit()` is reported as its error.
+        raise_if_signalled(error)  # a plug-in's own `sys.exit()` is reported as its error
         if not isinstance(error, (Exception, SystemExit)):
             raise
         raise to_config_error(module, path, error, otherwise=1) from None
