@@ -94,13 +94,13 @@ class GuestTask(asyncio.Task[None]):
             end_s = time.monotonic() + STOP_TIMEOUT_S
             while not self.is_over and loop.is_running() and time.monotonic() < end_s:
                 time.sleep(POLL_S)
-        if not loop.is_running():
-            self.finish()
         # asyncio would report each task of the node as "destroyed but pending".
         for task in asyncio.all_tasks(loop):
             frame = getattr(task.get_coro(), "cr_frame", None)
             if frame is not None and frame.f_globals.get("__name__", "").startswith("pychain."):
                 task._log_destroy_pending = False  # type: ignore[attr-defined]
+        if not loop.is_running():
+            self.finish()
 
 
 def _separate_loops() -> None:

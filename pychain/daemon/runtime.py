@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 
 from pychain.api.hub import EventHub
 from pychain.api.meters import Meters
@@ -119,7 +119,8 @@ class Runtime:
 
     def _on_block_mined(self, block: Block) -> None:
         """Pass a mined block to the node. Called on a mining thread."""
-        self._loop.call_soon_threadsafe(self.feed, BlockMined(block.raw))
+        with suppress(RuntimeError):  # the program has closed the loop, so the node is stopping
+            self._loop.call_soon_threadsafe(self.feed, BlockMined(block.raw))
 
     def _on_miner_failure(self, error: BaseException) -> None:
         """Stop the node after a bug in the miner. Called on a mining thread."""

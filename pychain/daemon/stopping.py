@@ -126,8 +126,14 @@ class Pool(ThreadPoolExecutor):
     def __init__(self, threads: int | None, name: str, initializer: Callable[[], object]) -> None:
         super().__init__(threads, name, initializer)
         self._pid = os.getpid()
+        self._is_closed = False
+        """True after `shutdown`. At its exit, Python shuts a pool down without that method."""
         self.is_inline = False
         """True once Python has ended the threads of all pools. A job then runs in the thread that submits it."""
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        self._is_closed = True
+        super().shutdown(wait, cancel_futures=cancel_futures)
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         if os.getpid() != self._pid:
@@ -135,9 +141,10 @@ class Pool(ThreadPoolExecutor):
         try:
             return super().submit(fn, *args, **kwargs)
         except RuntimeError as error:
-            if "interpreter shutdown" not in str(error):
+            if self._is_closed or "shutdown" not in str(error):
                 raise
         self.is_inline = True
+        super().shutdown()  # waits for the queued jobs, which must come first
         result: Future[T] = Future()
         try:
             result.set_result(fn(*args, **kwargs))

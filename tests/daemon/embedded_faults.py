@@ -50,7 +50,7 @@ FAULTS = (
 )
 POINTS = {"start": 6_000, "pay": 6_000, "mine": 6_000, "stop": 2_500}
 """About how many points each stage has."""
-HANG_S = int(os.environ.get("H", 45))
+HANG_S = 45
 """A round that takes longer hangs. This is below the time after which a node gives up its stop."""
 _RESUMABLE = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 

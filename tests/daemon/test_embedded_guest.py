@@ -140,8 +140,10 @@ async def use_node():
         print("parent" in str(error), flush=True)
 
 async def reopen():
-    async with pychain.open_node(datadir=sys.argv[1]) as own:
-        print(await own.client.call("getblockcount"), flush=True)
+    try:
+        await (await pychain.open_node(datadir=sys.argv[1])).close()
+    except pychain.NodeError as error:  # only newer versions of lmdb remember the parent's stores
+        assert "`spawn`" in str(error), error
 
 def work(name):
     asyncio.run(globals()[name]())
@@ -174,7 +176,7 @@ def test_forked_child_uses_the_client_and_keeps_nothing_of_a_killed_parent(tmp_p
     assert done.stderr == ""
     *answers, child, port = done.stdout.split()
     try:
-        assert answers == ["0", "True", "0"]
+        assert answers == ["0", "True"]
         assert not is_in_use(tmp_path)
         socket.create_server(("127.0.0.1", int(port))).close()
     finally:

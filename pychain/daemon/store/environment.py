@@ -585,6 +585,8 @@ def to_store_error(error: lmdb.Error, directory: Path) -> StoreError:
         return StoreError(f"cannot open the index in {directory}, because {_SAME_PROCESS_ID}; wait until it has ended")
     if any(os.strerror(unsupported) in str(error) for unsupported in _UNSUPPORTED_FILE_SYSTEM):
         line += "; its file system may not support LMDB: choose a local disk"
+    if "already open in this process" in line:
+        line += " A forked child inherits its parent's open stores, so start the child with `spawn` or `forkserver`"
     return StoreError(line, code)
 
 
