@@ -6,6 +6,8 @@ import os
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    import pytest
+
     from pychain.testing.networks import Network
 
 
@@ -27,3 +29,9 @@ class CurrentTest:
 
 
 CURRENT_TEST = CurrentTest()
+
+
+def name_on_command_line(item: pytest.Item) -> str:
+    """Returns the argument that selects a test. Unlike the test's id, it is relative to where pytest was started."""
+    names = [node.name for node in item.listchain() if node.path == item.path]
+    return "::".join([os.path.relpath(item.path, item.config.invocation_params.dir), *names[1:]])

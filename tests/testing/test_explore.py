@@ -71,6 +71,20 @@ def test_printed_command_and_xdist_give_the_same_failure(tmp_path: Path) -> None
     assert re.findall(r"node \d: height.*", again) == re.findall(r"node \d: height.*", output) != []
 
 
+@pytest.mark.wide
+def test_printed_command_works_outside_the_root_directory(tmp_path: Path) -> None:
+    tests, elsewhere = tmp_path / "project" / "tests", tmp_path / "elsewhere"
+    tests.mkdir(parents=True)
+    elsewhere.mkdir()
+    marker = """import pytest\n@pytest.mark.parametrize("_", ["it's"])"""
+    (tests / "test_it.py").write_text(marker + RACE.replace("(pychain_network)", "(pychain_network, _)"))
+    output = run_pytest(elsewhere, "--pychain-explore=10", f"--rootdir={tests.parent}", str(tests)).stdout
+    (command,) = re.findall(r"repeat it: pytest (.*)", output)
+    again = run_pytest(elsewhere, *shlex.split(command)).stdout
+    assert cause_in(again) == cause_in(output)
+    assert re.findall(r"seed \d+", again) == re.findall(r"seed \d+", output) != []
+
+
 FIXTURES = """
 import time, unittest, warnings
 EVENTS = []

@@ -16,6 +16,7 @@ from typing import Any, Literal
 
 import pytest
 
+from pychain.testing.current_test import name_on_command_line
 from pychain.testing.explore.search import NO_NETWORK, SHARED, Run, Verdict, search
 from pychain.testing.explore.timing import Timing
 
@@ -92,7 +93,7 @@ class _Explorer:
 
     def _explore(self, item: pytest.Function) -> tuple[_PytestRun, Verdict]:
         """Run the test with each timing that the search asks for. Returns the last run and the verdict."""
-        timings = search(self._count, partial(self._seed_of, item), partial(_repeat_command, item))
+        timings = search(self._count, partial(self._seed_of, item), partial(self._repeat_command, item))
         timing, properties = next(timings), [*item.user_properties]
         if not item._request:  # another plugin has run the test before
             _renew(item)
@@ -113,6 +114,14 @@ class _Explorer:
                 run.run_phase("teardown", nextitem=item.parent)
             item.user_properties[:] = properties
             _renew(item)
+
+    def _repeat_command(self, item: pytest.Item, count: int) -> str:
+        name = name_on_command_line(item)
+        words = ["pytest", name, f"--pychain-explore={count}"]
+        # The default seed comes from the test's id, which changes if the command gives pytest another root directory.
+        if name != item.nodeid or item.config.getoption("--pychain-seed") is not None:
+            words.append(f"--pychain-seed={self._seed_of(item)}")
+        return shlex.join(words)
 
     def _find_obstacle(self, item: pytest.Function, run: Run, has_subtests: bool) -> str:
         if not self._sharing.isdisjoint(item._request.fixturenames):
@@ -201,12 +210,6 @@ def _report(item: pytest.Function, nextitem: pytest.Item | None, last: _PytestRu
 def _without_repeat(text: str) -> str:
     """Remove the command that repeats the usual timing, with which the test passes."""
     return "\n".join(line for line in text.split("\n") if not line.startswith("repeat it: "))
-
-
-def _repeat_command(item: pytest.Item, count: int) -> str:
-    seed = item.config.getoption("--pychain-seed")
-    words = ["pytest", item.config.cwd_relative_nodeid(item.nodeid), f"--pychain-explore={count}"]
-    return shlex.join(words if seed is None else [*words, f"--pychain-seed={seed}"])
 
 
 @contextmanager
