@@ -304,7 +304,7 @@ def test_index_lists_every_page() -> None:
 
 TYPED = {
     "README.md": ("mined 1 block",),
-    "docs/benchmark.md": ("3 passed", "is ready (sha256:python"),
+    "docs/benchmark.md": ("3 passed",),
     "docs/extending.md": ("\nidentical\n",),
     "docs/faults.md": (
         "apart: node0 node1 | node2 node3",
@@ -339,6 +339,32 @@ def test_page_commands_print_the_expected_output(page: str, typed: Callable[[str
     _, shown = typed(page)
     assert [text for text in TYPED[page] if text not in shown] == []
     assert "Traceback" not in shown
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("page", ["docs/benchmark.md"])
+def test_benchmark_guide_compares_two_cores_and_two_kernels(page: str, typed: Callable[[str], Typed]) -> None:
+    guide, _ = typed(page)
+
+    searches = list(guide.directory.glob("build/objects/search-*.o"))
+    assert len({path.read_bytes() for path in searches}) >= 2, "the page's edit no longer changes the search"
+    for node, is_in_python in (("node0", False), ("node1", True)):
+        log = (guide.directory / "race" / node / "output.log").read_text("utf-8")
+        assert (re.findall(r"is ready \(sha256:(\w+)", log)[-1] == "python") == is_in_python
+
+
+@pytest.mark.wide
+@pytest.mark.needs("zsh")
+@pytest.mark.parametrize("name", ["README.md", "docs/tutorial.md", "docs/benchmark.md", "docs/testing.md"])
+def test_guide_works_at_the_prompt_of_zsh(name: str, tmp_path: Path) -> None:
+    guide = Guide(ROOT / name, tmp_path, "zsh")
+    guide.install()
+    assert "zsh:" not in guide.type()
+
+    # The commands that no test can run must at least be valid, and must have no pattern that zsh refuses to pass on.
+    for command in commands_by_hand(ROOT / name):
+        words = re.sub(r"&&|\|", "", command)
+        subprocess.run(["zsh", "--no-rcs", "-c", f": {words}"], cwd=tmp_path, check=True)
 
 
 def snippets(page: str) -> list[str]:

@@ -2,6 +2,7 @@
 
 The commands run in a clone whose virtual environment is installed but not active, with an empty home directory and no
 `PYCHAIN_` variables. All blocks share one shell with empty standard input, and the first failed command ends the test.
+That shell is bash, or an interactive zsh as on a Mac.
 
 A block fenced as `sh background` gets its own shell. Its last command is a node, and the page continues when that node
 is ready. Blocks fenced as `sh by-hand` cannot run in a test, and other tests run the blocks under a comment `<!-- ...
@@ -40,7 +41,13 @@ TIMEOUT_S = 500.0
 """This is generous, because a page starts dozens of processes and the machine may be busy."""
 _EVENTUALLY_S = 60.0
 _BY_HAND = re.compile(r"^(?:```sh by-hand|<!-- \w+ command -->\n```sh)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-_BENCH = Path(__file__).parents[2] / "bench"
+_ROOT = Path(__file__).parents[2]
+_SHELLS = {
+    "bash": (["bash"], "trap 'echo \"failed: $BASH_COMMAND\"' ERR"),
+    # Only at its prompt does zsh take `#` for a word and `!` for a reference to the history.
+    "zsh": (["zsh", "--no-rcs", "--interactive", "--no-zle", "--no-monitor", "--no-prompt-sp", "--no-prompt-cr"], ""),
+}
+"""The command that starts each shell, and what it runs first."""
 _IGNORED_VARIABLES = ("PYCHAIN_", "PYTEST_", "XDG_")
 _FREE_PORTS = "--p2p-port 0 --api-port 0"
 _DOCUMENTED_PEER, _DOCUMENTED_API = "127.0.0.1:33700", "http://127.0.0.1:33701"
@@ -64,13 +71,14 @@ def shell_blocks(page: Path) -> int:
 class Guide:
     """A page, to be typed in an empty directory."""
 
-    def __init__(self, page: Path, directory: Path) -> None:
+    def __init__(self, page: Path, directory: Path, shell: str = "bash") -> None:
         blocks = read_blocks(page.read_text("utf-8"))
         self._blocks = [
             block for block in blocks if block.kind in ("sh", "sh background") and not block.comment.endswith("command")
         ]
         self._python_outputs = {block.text: block.shown for block in blocks if block.kind.startswith("python")}
-        self._clone = directory
+        self.directory = directory
+        self._shell = shell
         self._ports: dict[str, str] = {}
         path_without_pychain = [
             folder for folder in os.environ["PATH"].split(":") if not Path(folder, "pychain").exists()
@@ -79,6 +87,8 @@ class Guide:
             **{name: value for name, value in os.environ.items() if not name.startswith(_IGNORED_VARIABLES)},
             "HOME": str(directory / "home"),
             "PATH": ":".join(path_without_pychain),
+            "PS1": "",
+            "PS2": "",
         }
 
     @property
@@ -93,7 +103,10 @@ class Guide:
         """
         nodes: list[subprocess.Popen[bytes]] = []
         differences: list[str] = []
-        with (self._clone / "shown").open("w+b") as log, Terminal(self._clone, self._environment, log) as terminal:
+        with (
+            (self.directory / "shown").open("w+b") as log,
+            Terminal(self._shell, self.directory, self._environment, log) as terminal,
+        ):
             try:
                 for block in self._blocks:
                     if block.kind == "sh background":
@@ -107,13 +120,13 @@ class Guide:
                     with suppress(ProcessLookupError):  # the page may have killed it
                         os.killpg(node.pid, signal.SIGKILL)
                     node.wait()
-                for record in self._clone.rglob("devnet.json"):  # a page that failed before its `devnet down`
+                for record in self.directory.rglob("devnet.json"):  # a page that failed before its `devnet down`
                     command = [sys.executable, "-m", "pychain", "devnet", "down", "--dir", str(record.parent)]
                     subprocess.run(command, capture_output=True, check=False)
-                for socket in self._clone.rglob("*.agent"):
+                for socket in self.directory.rglob("*.agent"):
                     lock(socket.parent, socket.stem)
         assert not differences, "\n".join(differences)
-        return (self._clone / "shown").read_text("utf-8")
+        return (self.directory / "shown").read_text("utf-8")
 
     def _type_block(self, terminal: Terminal, block: Block) -> str | None:
         """Type a block, and return how its output differs from the page, or None."""
@@ -127,7 +140,7 @@ class Guide:
     def python(self, code: str, *arguments: str) -> str:
         """Run a Python block of the page where the commands were typed, and compare the output shown after it."""
         argv = [sys.executable, "-c", code, *arguments]
-        done = subprocess.run(argv, cwd=self._clone, capture_output=True, text=True, check=True, timeout=TIMEOUT_S)
+        done = subprocess.run(argv, cwd=self.directory, capture_output=True, text=True, check=True, timeout=TIMEOUT_S)
         if shown := self._python_outputs.get(code):
             difference = shown.find_difference(done.stdout)
             assert difference is None, difference
@@ -138,26 +151,38 @@ class Guide:
 
         No other thread may start a process meanwhile, because a file that is open for writing cannot be executed.
         """
-        commands = self._clone / ".venv" / "bin"
+        commands = self.directory / ".venv" / "bin"
         commands.mkdir(parents=True)
-        (self._clone / "home").mkdir()
-        scripts = {"pychain": warm.command("-m", "pychain"), "pytest": f'exec "{sys.executable}" -m pytest "$@"'}
+        (self.directory / "home").mkdir()
+        scripts = {
+            "pychain": warm.command("-m", "pychain"),
+            "pytest": f'exec "{sys.executable}" -m pytest "$@"',
+            "python": f'exec "{sys.executable}" "$@"',
+        }
         for name, script in scripts.items():
             (commands / name).write_text(f"#!/bin/sh\n{script}\n")
             (commands / name).chmod(0o755)
-        if any("bench/" in block.text for block in self._blocks):
-            (self._clone / "bench").symlink_to(_BENCH)
-        if any("pychain/chain/networks/" in block.text for block in self._blocks):
-            shutil.copytree(_BENCH.parent / "pychain/chain/networks", self._clone / "pychain/chain/networks")
+        if any("setup.py" in block.text for block in self._blocks):
+            self._copy_sources()
+        elif any("pychain/chain/networks/" in block.text for block in self._blocks):
+            shutil.copytree(_ROOT / "pychain/chain/networks", self.directory / "pychain/chain/networks")
         (commands / "python3").symlink_to(sys.executable)
         (commands / "activate").write_text(f"export PATH={shlex.quote(str(commands))}:$PATH\n")
+
+    def _copy_sources(self) -> None:
+        """Give a page that rebuilds the C core its own sources, and the objects that the installation has kept."""
+        for name in ("bench", "csrc", "pychain", "build/objects"):
+            if (_ROOT / name).exists():
+                shutil.copytree(_ROOT / name, self.directory / name)
+        for name in ("LICENSE", "README.md", "pyproject.toml", "setup.py"):
+            shutil.copy(_ROOT / name, self.directory)
 
     def _start(self, text: str) -> subprocess.Popen[bytes]:
         """Run a background block, and return its process when the node is ready."""
         earlier = self._read_ready_files()
         node = subprocess.Popen(
-            ["bash", "-c", f"{self._substitute_ports(text).rstrip()} {_FREE_PORTS}"],
-            cwd=self._clone,
+            [self._shell, "-c", f"{self._substitute_ports(text).rstrip()} {_FREE_PORTS}"],
+            cwd=self.directory,
             env=self._environment,
             stdin=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
@@ -179,7 +204,7 @@ class Guide:
     def _read_ready_files(self) -> set[str]:
         """Returns the contents, because a killed node leaves its file behind for its next start to replace."""
         contents = set()
-        for file in self._clone.rglob("ready.json"):
+        for file in self.directory.rglob("ready.json"):
             with suppress(FileNotFoundError):
                 contents.add(file.read_text("utf-8"))
         return contents
@@ -194,13 +219,14 @@ class Guide:
 class Terminal:
     """A shell that keeps its state from block to block."""
 
-    def __init__(self, directory: Path, environment: dict[str, str], transcript: IO[bytes]) -> None:
+    def __init__(self, shell: str, directory: Path, environment: dict[str, str], transcript: IO[bytes]) -> None:
         # The shell writes a line to this pipe after each block, so that we know when the block has ended.
         read_end, write_end = os.pipe()
         self._transcript = transcript
         self._done = os.fdopen(read_end, "rb")
+        command, preparation = _SHELLS[shell]
         self._shell = subprocess.Popen(
-            ["bash"],
+            command,
             cwd=directory,
             env=environment,
             stdin=subprocess.PIPE,
@@ -211,7 +237,7 @@ class Terminal:
         )
         os.close(write_end)
         self._signal_done = f"echo >&{write_end}"
-        self._send("set -euo pipefail; trap 'echo \"failed: $BASH_COMMAND\"' ERR")
+        self._send(f"set -euo pipefail; {preparation}")
 
     def __enter__(self) -> Terminal:
         return self
@@ -225,7 +251,7 @@ class Terminal:
     def type(self, text: str) -> str:
         """Type a block, and return what it printed. Raises AssertionError if a command fails."""
         start = os.fstat(self._transcript.fileno()).st_size
-        self._send(f"eval {shlex.quote(text)} </dev/null\n{{ {self._signal_done}; }} 2>/dev/null")
+        self._send(f"{{ {text}}} </dev/null\n{{ {self._signal_done}; }} 2>/dev/null")
         is_ready, _, _ = select.select([self._done], [], [], TIMEOUT_S)
         is_done = bool(is_ready and self._done.readline())
         printed = Path(self._transcript.name).read_bytes()[start:].decode(errors="replace")

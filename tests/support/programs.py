@@ -50,6 +50,7 @@ PROGRAMS = {
     "tinyproxy": ("Debian's tinyproxy-bin", "peers behind an HTTP proxy"),
     "unshare": ("Debian's util-linux", _NAMESPACES),
     "zbarimg": ("Debian's zbar-tools", "scanning the cards of links"),
+    "zsh": ("Debian's zsh", "the guides in the shell of a Mac"),
 }
 """For each program, the package that provides it and what goes untested without it."""
 
