@@ -6,8 +6,6 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from msgspec import structs
-
 from pychain.api.hub import EventHub
 from pychain.base.errors import ConfigError
 from pychain.base.log import get_logger
@@ -58,9 +56,6 @@ def load_membership(settings: Settings, identity_key: bytes) -> Membership:
     joined_at = None if member.joined_at is None else Endpoint(member.joined_at)
     backup = read_backup(settings.datadir)
     waits = backup is not None and not settings.options.mine_alone
-    if backup is not None and not waits:
-        # The operator has decided that no member has later blocks, so a member may have learned them from this node.
-        backup = structs.replace(backup, behind=())
     return Membership(member.credentials, identity_key, manifest, joined_at, must_catch_up=waits, backup=backup)
 
 

@@ -43,6 +43,7 @@ from pychain.node.requests import SubmitManifest, SubmitTransfer
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.signing import Change, sign_change
 from pychain.sim.host import Host, reconfigure
+from pychain.sim.network import LinkModel
 from pychain.sim.world import World
 from pychain.testing.closed import Administrator, member_name
 from pychain.wallet.keys import dev_key
@@ -153,6 +154,15 @@ class Month:
         self.world.run_for(1)
         self.at_connection = {host.name: read_knowledge(host) for host in self.members}
 
+    def start_restored(self, path: Path, *, mines_alone: bool) -> None:
+        archive = self.list_archives()[path]
+        shutil.rmtree(self.datadir)
+        self.shell.ok("restore", str(path), "--datadir", str(self.datadir))
+        self.admin.disk.store = archive.store.copy()
+        self.admin.store.unwritten = []
+        self.restored, self.met_behind, self.mines_alone = archive.knowledge, set(archive.met_behind), mines_alone
+        self.start()
+
     def write_directory(self) -> bool:
         """Write what the simulated node has stored to its directory. Returns True if blocks have been pruned there."""
         files.write_files(self.datadir, files.manifest_file(self.manifest))
@@ -210,16 +220,18 @@ class Month:
                 Change(apps={f"app{number}": ((1, b"source"),)}),
             ]
         )
-        self.admin.ask(
-            SubmitManifest(sign_change(self.signer.key, self.manifest, self.admin.now.wall_s, change).message)
-        )
+        self.submit(change)
+
+    def submit(self, change: Change) -> None:
+        signed = sign_change(self.signer.key, self.manifest, self.admin.now.wall_s, change)
+        self.admin.ask(SubmitManifest(signed.message))
 
     def prune(self) -> None:
         self.prunes = True
 
-    def move_member(self) -> None:
+    def move_member(self, host: Host | None = None) -> None:
         """A member comes or goes. At first it has no block."""
-        host = self.random.choice(self.members)
+        host = host or self.random.choice(self.members)
         if host.is_running:
             host.crash()
         else:
@@ -239,15 +251,8 @@ class Month:
         for host in self.members:
             if host.is_running and self.random.random() < 0.7:
                 host.crash()
-        path = self.random.choice(sorted(on_disk))
-        shutil.rmtree(self.datadir)
-        self.shell.ok("restore", str(path), "--datadir", str(self.datadir))
-        self.admin.disk.store = on_disk[path].store.copy()
-        self.admin.store.unwritten = []
-        self.restored, self.met_behind = on_disk[path].knowledge, set(on_disk[path].met_behind)
         # An impatient operator mines at once, so the chain may be as long as before when the nightly job runs.
-        self.mines_alone = self.random.random() < 0.5
-        self.start()
+        self.start_restored(self.random.choice(sorted(on_disk)), mines_alone=self.random.random() < 0.5)
         for action in self.random.choices([self.mine, self.sign], [4, 1], k=6 if self.mines_alone else 0):
             action()
             self.settle()
@@ -291,15 +296,57 @@ class Month:
             self.back_up()
 
 
+@pytest.fixture(autouse=True)
+def reliable_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No disk fails here, so the check of the store needs no process of its own, and nothing needs to be synced."""
+    monkeypatch.setattr(inspection, "run_in_child", lambda function, *args, report: function(*args, report))
+    monkeypatch.setattr(os, "fsync", lambda descriptor: None)
+    monkeypatch.setattr(os, "fdatasync", lambda descriptor: None, raising=False)
+
+
 @pytest.mark.parametrize(
     "number", [pytest.param(each, marks=pytest.mark.wide if each < 4 else pytest.mark.long) for each in range(300)]
 )
 def test_operators_month_loses_nothing(
-    number: int, run_seed: int, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    number: int, run_seed: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    # No disk fails here, so the check of the store needs no process of its own, and nothing needs to be synced.
-    monkeypatch.setattr(inspection, "run_in_child", lambda function, *args, report: function(*args, report))
-    monkeypatch.setattr(os, "fsync", lambda descriptor: None)
-    monkeypatch.setattr(os, "fdatasync", lambda descriptor: None, raising=False)
     Month(run_seed * 1000 + number, tmp_path, Shell(capsys)).run()
     shutil.rmtree(tmp_path)
+
+
+@pytest.mark.parametrize("mines_alone", [False, True])
+def test_member_that_has_learned_the_backup_counts_only_with_mine_alone(
+    mines_alone: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    month = Month(1, tmp_path, Shell(capsys))
+    ben = month.members[0]
+    month.mine()
+    month.back_up()
+    month.stop()
+    month.start_restored(*month.list_archives(), mines_alone=mines_alone)
+
+    # Ben comes without a block, goes, and returns with the blocks of the restored node.
+    for _ in range(3):
+        month.move_member(ben)
+        month.settle()
+
+    assert (month.datadir / ".catching-up").exists() != mines_alone
+
+
+def test_informed_member_counts_although_its_manifest_is_slow(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    month = Month(1, tmp_path, Shell(capsys))
+    anna = month.members[0]
+    month.move_member(anna)
+    month.back_up()
+    month.submit(Change(apps={"large": ((1, Random(1).randbytes(150_000)),)}))
+    month.settle()
+    month.stop()
+
+    month.world.network.link = LinkModel(bytes_per_s=15_000)
+    month.start_restored(*month.list_archives(), mines_alone=False)
+    month.world.run_for(60)
+
+    assert month.manifest.serial == read_knowledge(anna).serial
+    assert month.admin.template is not None

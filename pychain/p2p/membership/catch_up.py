@@ -4,7 +4,8 @@ Only an *informed* member can show what happened after the backup. That is one w
 backup's when it connected, and whose newest manifest was not older. Any other member is *behind*.
 
 A member that is behind then downloads the backup's blocks from this node, and looks informed at its next connection.
-So its name is remembered, and it counts only if it returns with a heavier chain than this node has.
+So its name is remembered, and it counts only if it returns with a heavier chain than this node has. With
+`--mine-alone` it counts all the same, because the operator has decided that no member has later blocks.
 """
 
 from __future__ import annotations
@@ -18,15 +19,17 @@ from pychain.p2p.blocks.outage import PeerOutage
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.connections.streams import CaughtUp, MemberBehind
 from pychain.p2p.manager import Manager
-from pychain.p2p.membership.roster import Backup, Roster
+from pychain.p2p.membership.roster import Backup, Membership, Roster
 
 
 class CatchUp(Manager):
     """Publishes `CaughtUp` once all blocks and manifests of an informed member are stored."""
 
     def __init__(
-        self, backup: Backup, ledger: Ledger, outage: PeerOutage, roster: Roster, on_done: Callable[[], None]
+        self, membership: Membership, ledger: Ledger, outage: PeerOutage, roster: Roster, on_done: Callable[[], None]
     ) -> None:
+        backup = membership.backup or Backup()
+        self._mines_alone = not membership.must_catch_up
         self._ledger = ledger
         self._outage = outage
         self._roster = roster
@@ -51,7 +54,7 @@ class CatchUp(Manager):
         weight = self._ledger.claimed_weight(int.from_bytes(hello.tip_work, "big"), hello.tip_height)
         if weight < self._backup_weight:
             self._record_behind(name)
-        elif name not in self._behind or weight > tree.weight(durable):
+        elif self._mines_alone or name not in self._behind or weight > tree.weight(durable):
             self._candidates[peer.peer_id] = name, weight
 
     def peer_closed(self, peer: Peer, now: Now) -> None:

@@ -51,7 +51,7 @@ class Exchange:
         return bool(self._awaited)
 
     def stop_waiting(self) -> None:
-        self._awaited = []
+        """Do nothing, because a late manifest still shows what the peer knew, and `pop_due` does not wait for it."""
 
     def held(self, ours: ManifestSet) -> list[bytes]:
         """Returns the ids of those of our manifests that the peer has too, in the order in which it got them."""
