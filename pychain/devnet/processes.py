@@ -19,6 +19,7 @@ import msgspec
 
 from pychain.client import Client, Endpoint, endpoint_of
 from pychain.devnet.errors import DevnetError
+from pychain.devnet.fork_server import FORK_SERVER, ForkedChild, node_environment
 from pychain.devnet.identity import Identity, identify
 from pychain.devnet.programs import Program
 from pychain.system.files import make_directory
@@ -36,8 +37,9 @@ PAUSE_TIMEOUT_S = 10.0
 """The timeout for pausing a process, which is immediate unless the process is waiting for a disk."""
 LOG_TAIL_BYTES = 4096
 _POLL_S = 0.01
-_KEPT_VARIABLES = ("PYCHAIN_KERNEL",)
-"""The only PYCHAIN_* variable that is passed to the nodes; others would override the options given here."""
+_EXPLAINED_CODES = (1, 2)
+"""The exit codes with which a command has printed its error."""
+_Child = subprocess.Popen[bytes] | ForkedChild
 
 
 class Ready(msgspec.Struct, frozen=True):
@@ -86,7 +88,7 @@ class Process:
     `child` is set if this process started it, and otherwise it is known only by its identity.
     """
 
-    def __init__(self, identity: Identity, log: Log, child: subprocess.Popen[bytes] | None = None) -> None:
+    def __init__(self, identity: Identity, log: Log, child: _Child | None = None) -> None:
         self.identity = identity
         self.log = log
         self._child = child
@@ -97,15 +99,16 @@ class Process:
         return self.identity.is_running if self._child is None else self._child.poll() is None
 
     def describe_exit(self) -> str:
-        """Returns the last line that the process printed, and the signal that killed it if that is known, for an error
-        message.
-        """
+        """Returns the last line that the process printed, and its signal or unusual exit code, for an error message."""
         last_line = self.log.last_line()
         code = None if self._child is None else self._child.poll()
+        when = f" after: {last_line}" if last_line else " before it printed anything"
         # A negative return code is the number of the signal that killed the process.
         if code is not None and code < 0:
             name = signal.Signals(-code).name if -code in set(signal.Signals) else f"signal {-code}"
-            return f"killed by {name}" + (f" after: {last_line}" if last_line else " before it printed anything")
+            return f"killed by {name}{when}"
+        if code and not (last_line and code in _EXPLAINED_CODES):
+            return f"exited with code {code}{when}"
         return last_line or "it printed nothing"
 
     def kill(self) -> None:
@@ -147,9 +150,7 @@ class Process:
 class NodeProcess(Process):
     """The process of one devnet node."""
 
-    def __init__(
-        self, identity: Identity, datadir: Path, log_start: int = 0, child: subprocess.Popen[bytes] | None = None
-    ) -> None:
+    def __init__(self, identity: Identity, datadir: Path, log_start: int = 0, child: _Child | None = None) -> None:
         super().__init__(identity, Log(datadir / LOG_FILE, log_start), child)
         self.datadir = datadir
 
@@ -221,7 +222,7 @@ class NodeProcess(Process):
 
 def start_python(
     module: str, arguments: Sequence[str], log: Log, pipe: int | None = None, kept: Collection[int] = ()
-) -> tuple[Identity, subprocess.Popen[bytes]]:
+) -> tuple[Identity, _Child]:
     """Start `python -m module` with `start_process`.
 
     Unless it is detached, it gets the option to exit when the pipe closes.
@@ -236,7 +237,7 @@ def _stop_on_eof_option(pipe: int | None) -> list[str]:
 
 def start_process(
     command: Sequence[str], log: Log, pipe: int | None = None, kept: Collection[int] = ()
-) -> tuple[Identity, subprocess.Popen[bytes]]:
+) -> tuple[Identity, _Child]:
     """Start a command in its own session, out of reach of this terminal's signals, and append its output to `log`.
 
     pipe: the child's standard input, whose closing tells it to exit (see `system.processes`), or DETACHED. The default
@@ -245,17 +246,15 @@ def start_process(
 
     Returns the child's identity and handle. Raises DevnetError if it exits immediately.
     """
-    environment = {
-        name: value for name, value in os.environ.items() if not name.startswith("PYCHAIN_") or name in _KEPT_VARIABLES
-    }
-    environment.pop("NOTIFY_SOCKET", None)  # a service manager waits for the devnet, not for one of its nodes
+    stdin = parent_pipe() if pipe is None else pipe
     with log.path.open("ab") as output:
-        child = subprocess.Popen(
+        descriptors = {0: stdin, 1: output.fileno(), 2: output.fileno()} | {each: each for each in kept}
+        child = (None if pipe == DETACHED else FORK_SERVER.fork(command, descriptors)) or subprocess.Popen(
             command,
-            stdin=parent_pipe() if pipe is None else pipe,
+            stdin=stdin,
             stdout=output,
             stderr=output,
-            env=environment,
+            env=node_environment(),
             start_new_session=True,
             pass_fds=kept,
         )

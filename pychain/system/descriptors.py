@@ -73,6 +73,7 @@ def _drop_inherited() -> None:
     """Put a dead socket in place of each descriptor. Closing would free a number that its object closes again later."""
     inherited = [resource.fileno() for resource, _ in _held.values() if _is_open(resource)]
     _held.clear()
+    _Process.has_forked = False  # only the parent has
     if inherited:
         with socket.socket(socket.AF_UNIX) as dead:
             for descriptor in inherited:

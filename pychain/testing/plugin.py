@@ -12,7 +12,7 @@ import os
 import sys
 import zlib
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from importlib.machinery import ModuleSpec, PathFinder
 from typing import TYPE_CHECKING, Any, Literal, cast
 
@@ -229,6 +229,11 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     """Record the test's folder, and hide what shared networks have logged in earlier tests."""
     from pychain.testing.current_test import CURRENT_TEST
 
+    with suppress(pytest.UsageError):  # the fixture reports a wrong marker
+        if "pychain_network" in getattr(item, "fixturenames", ()) and world_of(item) == "real":
+            from pychain.devnet.fork_server import FORK_SERVER
+
+            FORK_SERVER.enable()  # now, so that the server imports the daemon while the fixtures import the kit
     CURRENT_TEST.folder, CURRENT_TEST.last_states = str(item.path.parent), []
     for net in item.config.stash.get(NETWORKS, []):
         net._skip_logs()

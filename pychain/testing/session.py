@@ -19,6 +19,7 @@ from pychain.base.errors import ConfigError
 from pychain.chain.spec import PACKAGED_NETWORKS, ChainSpec, packaged_text
 from pychain.client.arguments import check_type
 from pychain.daemon.settings import load_spec
+from pychain.devnet.fork_server import FORK_SERVER
 from pychain.devnet.network import Plan
 from pychain.devnet.pooled import PooledDevnet
 from pychain.devnet.programs import PLAIN, detect_features, write_plain_spec
@@ -97,6 +98,7 @@ class Session:
         world = resolve_world(world)
         if world == "real":
             check_not_forked(self._owner_pid)
+            FORK_SERVER.enable()
         spec, rules = self._dev_spec(os.fspath(spec))
         links = links_of(topology, count, seed)
         admin = _new_administrator(spec, rules, seed) if closed else None

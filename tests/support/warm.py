@@ -3,16 +3,15 @@
 Such a warm start takes a fraction of the CPU time of a new interpreter and its imports. The result is a real process,
 with the same parent, streams, session and arguments as after a cold start.
 
+The mechanism is the test kit's (`pychain.system.forks`), but this server starts any pychain program.
 `install` replaces `subprocess.Popen`, so neither tests nor the product need to know about it. Shell scripts use
 `command`. Other programs start cold, and with pytest's option `--cold` all programs do.
 """
 
 from __future__ import annotations
 
-import ctypes
 import fcntl
 import inspect
-import json
 import os
 import shlex
 import signal
@@ -24,20 +23,16 @@ import threading
 from pathlib import Path
 from typing import Any, Final
 
-MAX_REQUEST: Final = 1024 * 1024
-MAX_DESCRIPTORS: Final = 64
+from pychain.system import forks
+
 _SERVER: Final = Path(__file__).with_name("warm_server.py")
 _COMMAND: Final = Path(__file__).with_name("warm_command.py")
-_PADDING: Final = "." * 4096
-"""Reserves room for the command line that `ps` shows. A longer command line is truncated only there."""
 _FLAGS: Final = {"-I", "-E", "-P", "-u", "-B"}
 """Options of the interpreter with which a process can start warm."""
 _STARTUP_VARIABLES: Final = ("PYTHON", "LC_", "LANG", "PYCHAIN_KERNEL", "TZ", "LD_", "MALLOC")
 """The prefixes of variables that are read at startup. A process with other values than the server's must start cold."""
 _STARTS_OTHERS: Final = {"devnet", "unlock", "-c"}
 """Arguments that indicate that a process starts further pychain processes."""
-_SUBREAPER: Final = 36
-"""PR_SET_CHILD_SUBREAPER of <linux/prctl.h>."""
 ColdPopen: Final = subprocess.Popen
 
 
@@ -48,15 +43,13 @@ class _Server:
         """`address` is where the server accepts shell scripts' requests, as long as the socket `lifeline` is open."""
         self.address = address
         self._lifeline = lifeline
-        self._requests = requests
-        self._lock = threading.Lock()
-        self._prctl = ctypes.CDLL(None).prctl
+        self.requests = requests
         self._owner = os.getpid()
         self._environment = _startup_variables(os.environ)
 
     def close(self) -> None:
         """Stop the server, and the processes that it has started for shell scripts."""
-        self._requests.close()
+        self.requests.close()
         if self._lifeline is not None:
             self._lifeline.close()
 
@@ -72,7 +65,7 @@ class _Server:
         with server_requests, listener, server_lifeline:
             passed = [server_requests.fileno(), listener.fileno(), server_lifeline.fileno()]
             process = ColdPopen(
-                [sys.executable, str(_SERVER), *map(str, passed), _PADDING],
+                [sys.executable, str(_SERVER), *map(str, passed), forks.PADDING],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 pass_fds=passed,
@@ -85,16 +78,6 @@ class _Server:
     def can_start(self, environment: dict[str, str]) -> bool:
         """Returns whether the server was started with the same startup variables as `environment` has."""
         return self._owner == os.getpid() and _startup_variables(environment) == self._environment
-
-    def fork(self, job: dict[str, Any], descriptors: list[int]) -> int:
-        """Start a process as a child of this process, and return its id."""
-        with self._lock:
-            self._prctl(_SUBREAPER, 1, 0, 0, 0)
-            try:
-                socket.send_fds(self._requests, [json.dumps(job).encode()], descriptors)
-                return int(self._requests.recv(32))
-            finally:
-                self._prctl(_SUBREAPER, 0, 0, 0, 0)
 
 
 class _WarmStarts:
@@ -154,7 +137,6 @@ class WarmPopen(subprocess.Popen[Any]):
         passed |= {number: number for number in options["pass_fds"]}
         passed = {number: source for number, source in passed.items() if is_open(source)}
         job = {
-            "parent": os.getpid(),
             "argv": argv,
             "program": program,
             "is_isolated": not {"-I", "-P"}.isdisjoint(argv[: -len(program)]),
@@ -168,7 +150,7 @@ class WarmPopen(subprocess.Popen[Any]):
             "starts_others": not _STARTS_OTHERS.isdisjoint(program),
         }
         try:
-            self.pid = _STARTS.server.fork(job, [*passed.values()])
+            self.pid = forks.request_fork(_STARTS.server.requests, job, passed)
         finally:
             self._close_pipe_fds(*(options[name] for name in names[names.index("p2cread") :][:6]))  # type: ignore[attr-defined]
         self._child_created = True

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import multiprocessing
 import os
+import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing
@@ -12,15 +13,27 @@ from typing import Any
 
 import pytest
 
+from pychain.devnet.fork_server import FORK_SERVER
 from pychain.testing import Network, Node, WaitError, network
 from pychain.testing.puppet import puppet
 from pychain.testing.run_directory import RunDirectory
 from pychain.testing.runtime import World
 from pychain.testing.session import Session
+from tests.support import warm
+
+
+@pytest.fixture(scope="module", params=["forked", pytest.param("fresh", marks=pytest.mark.wide)])
+def _starts(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Run a test with nodes that are forked where the system allows it, and with nodes in new interpreters."""
+    with pytest.MonkeyPatch.context() as patch:
+        if request.param == "fresh":
+            patch.setattr(FORK_SERVER, "fork", lambda *_: None)
+            patch.setattr(subprocess, "Popen", warm.ColdPopen)
+        yield
 
 
 @pytest.fixture(scope="module")
-def session() -> Iterator[Session]:
+def session(_starts: None) -> Iterator[Session]:
     """A pool whose nodes each test of this file uses twice."""
     with closing(Session()) as pool:
         yield pool
@@ -118,6 +131,7 @@ def test_node_with_settings_is_not_reused(session: Session, is_added: bool) -> N
 
 
 @pytest.mark.wide
+@pytest.mark.usefixtures("_starts")
 @pytest.mark.parametrize("world", ["real", "virtual"])
 @pytest.mark.parametrize("tick_s", [0, 100], ids=["frozen", "jumping"])
 def test_kit_works_under_freezegun(world: World, tick_s: int) -> None:

@@ -34,7 +34,7 @@ def test_wait_times_out(pychain_network):
 """
 
 SELF_KILLING_TEST = """
-import multiprocessing, os, signal, time
+import multiprocessing, os, psutil, signal, time
 from pathlib import Path
 
 def outlive_pytest():
@@ -46,10 +46,10 @@ def outlive_pytest():
 def test_pytest_is_killed(pychain_network):
     net = pychain_network(2)
     net[1].pause()
+    pids = [child.pid for child in psutil.Process().children(recursive=True)]
     program = multiprocessing.get_context("fork").Process(target=outlive_pytest)
     program.start()
     devnet = net._runtime._devnet
-    pids = [node.process.identity.pid for node in devnet.nodes]
     Path("processes").write_text("\\n".join([str(devnet.plan.directory.parent), *map(str, pids)]))
     os.kill(os.getpid(), signal.SIGKILL)
 """
@@ -81,7 +81,7 @@ def test_failed_wait_shows_the_state_once(pytester: pytest.Pytester) -> None:
 
 @pytest.mark.wide
 def test_no_node_outlives_a_killed_pytest(pytester: pytest.Pytester, request: pytest.FixtureRequest) -> None:
-    """No node survives, even if it is paused or a forked child of pytest is still alive.
+    """No node, relay or fork server survives, even if a node is paused or a forked child of pytest is still alive.
 
     The next run removes their files.
     """
@@ -90,7 +90,7 @@ def test_no_node_outlives_a_killed_pytest(pytester: pytest.Pytester, request: py
     pytest_output(pytester, "--pychain-world=real", "--capture=no", "-p", "no:faulthandler")
     directory, *pid_lines = (pytester.path / "processes").read_text().splitlines()
     pids = [int(pid) for pid in pid_lines]
-    assert len(pids) >= 2
+    assert len(pids) >= 3
     wait_until(lambda: not any(identify(pid) for pid in pids), "the nodes still run")
     with testing.network(1):
         assert not Path(directory).exists()
