@@ -33,6 +33,7 @@ from pychain import NodeError, open_node
 from pychain.client import ClientError
 from pychain.daemon.net import connection
 from pychain.wallet import dev_key
+from tests.support.ports import reserve_port
 
 PACKAGE = os.path.dirname(pychain.__file__)
 _API = ("connection", "server")
@@ -52,6 +53,8 @@ POINTS = {"start": 6_000, "pay": 6_000, "mine": 6_000, "stop": 2_500}
 """About how many points each stage has."""
 HANG_S = 45
 """A round that takes longer hangs. This is below the time after which a node gives up its stop."""
+PORTS = [reserve_port() for _ in range(4)]
+"""Every round uses these, because another test could take a freely chosen port between the stop and the check."""
 _RESUMABLE = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 
 
@@ -70,7 +73,6 @@ class Round:
         self._interrupts = 0
         self._is_cancelled = False
         self._txids: list[str] = []
-        self._ports: list[int] = []
         self._visitors: list[socket.socket] = []
         print(f"seed {seed}: {self._fault} at point {self._left} of '{self._stage}'", flush=True)
 
@@ -105,7 +107,7 @@ class Round:
 
     def check(self) -> None:
         gc.collect()  # an interrupt can come between the opening of a file and the line that keeps it
-        for port in self._ports:
+        for port in PORTS:
             socket.create_server(("127.0.0.1", port)).close()
         for visitor in self._visitors:
             with suppress(ConnectionError):
@@ -128,9 +130,11 @@ class Round:
 
     async def _use_nodes(self) -> None:
         self._begin("start")
-        async with open_node(datadir=self._datadir) as a, open_node(connect=[a.p2p]) as b:
-            self._ports = [int(each.rpartition(":")[2]) for each in (a.p2p, a.api, b.p2p, b.api)]
-            for port in self._ports[:2]:
+        async with (
+            open_node(datadir=self._datadir, p2p_port=PORTS[0], api_port=PORTS[1]) as a,
+            open_node(connect=[a.p2p], p2p_port=PORTS[2], api_port=PORTS[3]) as b,
+        ):
+            for port in PORTS[:2]:
                 self._visitors.append(self._leftovers.enter_context(socket.create_connection(("127.0.0.1", port))))
             address = await a.client.address(dev_key(1))
             for stage in ("pay", "mine"):

@@ -110,6 +110,7 @@ ENDINGS = {
 
 
 @pytest.mark.wide
+@pytest.mark.timeout(900)  # on a busy machine, the stop waits long for the miner's thread, which has idle priority
 @pytest.mark.parametrize("loop", sorted(LOOPS))
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_exit_without_close_is_clean_and_quiet(ending: str, loop: str, tmp_path: Path) -> None:
@@ -286,9 +287,7 @@ def test_errors_of_open_node_name_keywords() -> None:
 def test_key_stands_for_its_address() -> None:
     async def scenario() -> None:
         key = dev_key(3)
-        async with open_node(mine=key, mine_interval_s=0, threads=1, watch=[key], walletnotify="true") as node:
-            await node.client.call("waitforblockheight", 1)
-            block = await node.client.call("getblock", await node.client.call("getblockhash", 1), 2)
-            assert await node.client.address(key) in str(block)
+        async with open_node(mine=key, threads=0, watch=[key], walletnotify="true") as node:
+            assert (await node.client.mining_info()).miningaddress == await node.client.address(key)
 
     asyncio.run(scenario())

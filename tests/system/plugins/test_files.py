@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import sys
 from pathlib import Path
 
@@ -186,6 +187,17 @@ def test_broken_file_gives_one_line_with_its_location(
         load_plugins([f"{path}:{name}" if name else str(path)], RETARGET_RULES, FORK_CHOICE_RULES)
     assert str(refused.value).startswith(f"{path}:{line_and_error}")
     assert "\n" not in str(refused.value)
+
+
+def test_exit_of_a_signal_handler_is_no_error_of_the_file(tmp_path: Path) -> None:
+    path = tmp_path / "slow.py"
+    path.write_text("import signal\nsignal.raise_signal(signal.SIGUSR1)\n")
+    before = signal.signal(signal.SIGUSR1, lambda number, frame: sys.exit(3))
+    try:
+        with pytest.raises(SystemExit):
+            load_plugins([str(path)], RETARGET_RULES)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
 
 
 def test_failed_file_is_not_cached(tmp_path: Path) -> None:
