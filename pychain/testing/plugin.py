@@ -268,8 +268,8 @@ def pytest_runtest_makereport(
     it.
     """
     report = yield
-    if report.when == "call" and report.failed:
-        from pychain.testing.current_test import CURRENT_TEST
+    if report.when != "teardown" and report.failed:
+        from pychain.testing.current_test import CURRENT_TEST, name_on_command_line
 
         error = None if call.excinfo is None else call.excinfo.value
         others = [net for net in CURRENT_TEST.open_networks if getattr(error, "network", None) is not net]
@@ -279,7 +279,8 @@ def pytest_runtest_makereport(
             is_described = getattr(error, "network", None) is net  # a WaitError already includes the state
             lines = [] if is_described else [net.describe()]
             if net.world == "virtual":
-                lines.append(f"repeat it: pytest '{item.nodeid}' --pychain-world=virtual --pychain-seed={net.seed}")
+                name = name_on_command_line(item).replace("'", "'\\''")
+                lines.append(f"repeat it: pytest '{name}' --pychain-world=virtual --pychain-seed={net.seed}")
             if lines:
                 report.sections.append(("pychain network", "\n".join(lines)))
     return report

@@ -302,7 +302,8 @@ class NetworkContext:
             if net is not None:
                 CURRENT_TEST.open_networks.remove(net)
                 is_described = getattr(error, "network", None) is net  # a WaitError already includes the state
-                if CURRENT_TEST.folder and net._is_open and isinstance(error, Exception) and not is_described:
+                has_failed = error is not None and not isinstance(error, KeyboardInterrupt)  # also by `pytest.fail`
+                if CURRENT_TEST.folder and net._is_open and has_failed and not is_described:
                     with suppress(RuntimeError):  # a forked child cannot call the nodes
                         CURRENT_TEST.last_states.append(net.describe())
                 # Closing real nodes would reset them for another test, although the session ends.

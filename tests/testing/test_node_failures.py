@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -133,6 +134,33 @@ def test_report_has_the_exception_the_mempool_and_only_lines_of_its_test(world: 
     for report in (shared, own):
         assert re.search(r"node 0: height \d, .*\n    mempool: [0-9a-f]{64}\n", report)
         assert "listening" not in report
+
+
+OTHER_FAILURES = """
+import pytest
+from pychain.testing import network
+
+def test_fail():
+    with network(1):
+        pytest.fail("no")
+
+@pytest.fixture(params=["it's"])
+def prepared(pychain_node):
+    assert not pychain_node.mine()
+
+def test_fixture(prepared): pass
+"""
+
+
+@pytest.mark.wide
+def test_report_of_a_fixture_or_of_pytest_fail_has_the_state_and_a_command_for_this_folder(folder: Path) -> None:
+    (folder / "test_it.py").write_text(OTHER_FAILURES)
+    (folder.parent / "pytest.ini").touch()
+    output = run_pytest(folder, "--pychain-world=virtual").stdout
+    assert re.findall(r"node 0: height (\d)", output) == ["1", "0"]
+
+    (command,) = re.findall("repeat it: pytest (.*)", output)
+    assert "node 0: height 1" in run_pytest(folder, *shlex.split(command)).stdout
 
 
 @pytest.mark.parametrize(

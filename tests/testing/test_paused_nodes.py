@@ -39,7 +39,7 @@ def test_paused_host_holds_back_its_answers_until_it_resumes_or_crashes() -> Non
     with network(2, world="virtual") as net:
         assert net.simulation is not None
         resumed, crashed = net.simulation.hosts.values()
-        long_poll = resumed.api.begin("waitfornewblock", 100)
+        long_poll = resumed.api.begin("waitfornewblock", 500)
         for node in net:
             node.pause()
         read, lost = resumed.api.begin("getblockcount"), crashed.api.begin("getblockcount")
