@@ -21,7 +21,7 @@ from typing import Any
 
 from setuptools import Extension
 from setuptools.command.build_ext import build_ext
-from setuptools.errors import CompileError
+from setuptools.errors import CompileError, LinkError
 
 HERE = Path(__file__).resolve().parent
 OBJECTS = Path("build", "objects")
@@ -126,7 +126,12 @@ class BuildCore(build_ext):
         return [made]
 
     def build_extension(self, ext: Extension) -> None:
-        super().build_extension(ext)
+        try:
+            super().build_extension(ext)
+        except LinkError:
+            if self.had_core and self.keeps_objects:  # as for an error of the compiler
+                raise SystemExit("the C core does not link, so the earlier core is still in place") from None
+            raise
         if "_PYTHON_HOST_PLATFORM" in os.environ:  # a cross-compiled module cannot be loaded here
             return
         try:

@@ -213,11 +213,21 @@ def test_rebuild_compiles_exactly_what_an_edit_affects(tmp_path: Path, build_com
     assert (compiled(), read_answer()) == ([], "1\n")
     assert len(compiled(CFLAGS="-fno-inline")) == 7
 
+    upgraded = tmp_path / "compiler"
+    upgraded.write_text('#!/bin/sh\ncase "$*" in *--version) echo "$RELEASE" ;; *) exec cc "$@" ;; esac\n')
+    upgraded.chmod(0o755)
+    assert [len(compiled(CC=str(upgraded), RELEASE=release)) for release in "112"] == [7, 0, 7]
+
     # The module is optional, but an edit that does not compile must not pass for a successful rebuild.
     write_header("#define ANSWER }\n")
     failed = build()
     assert failed.returncode == 1
     assert "part1.c does not compile" in failed.stderr
+    write_header("#define ANSWER 1\n")
+    shutil.copy(tmp_path / "part1.c", tmp_path / "part2.c")  # a second definition of the function
+    failed = build()
+    assert failed.returncode == 1
+    assert "does not link" in failed.stderr
 
 
 @pytest.mark.parametrize("name", [None, *SHA256_KERNELS])
