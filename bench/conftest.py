@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 
 import pytest
@@ -23,6 +24,12 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_report_header() -> str:
     return f"C core: {native.fallback_reason or f'built from the sources {sources_digest()}'}"
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_benchmark_update_machine_info(machine_info: dict[str, object]) -> None:
+    """Record what selects the measured code, so that `--benchmark-compare` warns if the two runs differ in it."""
+    machine_info["pychain"] = {"compiled": native.compiled, "PYCHAIN_KERNEL": os.environ.get("PYCHAIN_KERNEL", "")}
 
 
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:

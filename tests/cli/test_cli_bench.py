@@ -87,6 +87,7 @@ def test_suites_can_be_chosen(shell: Shell) -> None:
 def test_table_names_the_cpu_and_every_row(shell: Shell) -> None:
     shown = shell.ok("bench", "mining").out
     assert native.cpu().name in shown
+    assert "unreliable: each row ran for 0.005 s" in shown
     in_c = [f"C core, {name}" for name in kernels("sha256:")]
     for name in ("simple loop with hashlib", "Python fallback", "SHA-256 written in Python", *in_c):
         assert f"\n  {name} " in shown
@@ -171,6 +172,22 @@ def test_rate_counts_whole_calls_however_long_they_take() -> None:
     rate = measure(work, 1000, 0.001)
     assert calls == [1] * (1 + REPEATS)
     assert 0 < rate.least <= rate.median <= rate.most <= 1000 / 0.002
+
+
+def test_slow_first_call_does_not_lower_the_rate(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On this clock, the first call takes a second, each call a microsecond, and each unit a nanosecond."""
+    now_ns = [0]
+    monkeypatch.setattr(time, "thread_time_ns", lambda: now_ns[-1])
+
+    def work(count: int) -> None:
+        now_ns.append((now_ns[-1] or 10**9) + 1000 + count)
+
+    assert measure(work, 1, 1.0).median == pytest.approx(1e9, rel=0.01)
+
+
+def test_duration_that_is_no_number_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
+    result = Shell(capsys, "--seconds", "nan")("bench", "mining")
+    assert (result.code, "nan is not a duration" in result.err) == (2, True)
 
 
 def test_rate_of_several_threads_is_their_sum_in_wall_time(monkeypatch: pytest.MonkeyPatch) -> None:

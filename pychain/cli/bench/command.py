@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from itertools import groupby
 from pathlib import Path
@@ -22,6 +23,9 @@ from pychain.cli.output import print_facts, print_json, print_table
 from pychain.system.core_check import require_sound_core, sources_digest
 
 COLUMNS = ["", "rate", "vs fallback", "spread", "cycles", "of limit"]
+LEAST_RELIABLE_S = 0.1
+"""With shorter rows, starting threads and calling the core take much of each run."""
+MOST_RELIABLE_SPREAD = 0.25
 
 
 class Report(Struct):
@@ -65,6 +69,8 @@ def command(context: Context, suites: tuple[str, ...], seconds: float, plot: Pat
 
     It fails if the C core fails its self-test, or if it was not rebuilt after an edit of its sources.
     """
+    if math.isnan(seconds):  # click's range lets it pass
+        raise click.BadParameter("nan is not a duration", param_hint="'--seconds'")
     require_sound_core()
     draw = None if plot is None else _make_plotter(plot)
     cpu, at_start = native.cpu(), load_average()
@@ -77,7 +83,7 @@ def command(context: Context, suites: tuple[str, ...], seconds: float, plot: Pat
     if context.json:
         print_json(report)
     else:
-        _print_report(report)
+        _print_report(report, seconds)
 
 
 def _make_plotter(path: Path) -> Callable[[Report], None]:
@@ -100,7 +106,7 @@ def _title(report: Report) -> str:
     return f"{report.cpu}{threads} ({report.compiler}{busy})"
 
 
-def _print_report(report: Report) -> None:
+def _print_report(report: Report, seconds: float) -> None:
     print_facts(
         [
             ("processor", report.cpu),
@@ -117,8 +123,18 @@ def _print_report(report: Report) -> None:
         table += [_format_row(row, report.rows) for row in rows]
     print_table(COLUMNS, table, right=COLUMNS[1:], spare=["spread", "cycles", "of limit"])
     click.echo()
+    spread = max(map(_spread, report.rows))
+    if seconds < LEAST_RELIABLE_S or spread > MOST_RELIABLE_SPREAD:
+        click.echo(
+            f"These results are unreliable: each row ran for {seconds:g} s, with a spread of up to {spread:.0%}."
+        )
+        click.echo("Close other programs, or increase --seconds.\n")
     for sentence in conclusions(report.rows):
         click.echo(sentence)
+
+
+def _spread(row: Row) -> float:
+    return (row.max - row.min) / row.median
 
 
 def _format_row(row: Row, rows: list[Row]) -> list[str]:
@@ -127,7 +143,7 @@ def _format_row(row: Row, rows: list[Row]) -> list[str]:
         f"  {row_label(row)}",
         f"{format_si(row.median)} {row.unit}",
         f"{format_factor(speedup(row, rows))}x",
-        f"{(row.max - row.min) / row.median:.1%}",
+        f"{_spread(row):.1%}",
         "" if row.cycles is UNSET else f"{row.cycles:,.0f}",
         "" if row.share_of_bound is UNSET else f"{row.share_of_bound:.0%}",
     ]

@@ -49,13 +49,16 @@ def _measure(run: Callable[[int], float], units: int, seconds: float) -> Rate:
     """Returns the rate of `run`, which processes its argument times `units` units and returns the seconds for that."""
     amount, elapsed = 1, run(1)
     share = seconds / REPEATS
-    # Calibrate n first, because a very short run is too imprecise to extrapolate from.
-    while elapsed < share / 4:
-        amount *= max(2, min(16, int(share / max(elapsed, 1e-9)) // 2))
-        elapsed = run(amount)
-    amount = max(1, int(amount * share / elapsed))
-    rates = [units * amount / run(amount) for _ in range(REPEATS)]
-    return Rate(statistics.median(rates), min(rates), max(rates))
+    while True:
+        # Calibrate n first, because a very short run is too imprecise to extrapolate from.
+        while elapsed < share / 4:
+            amount *= max(2, min(16, int(share / max(elapsed, 1e-9)) // 2))
+            elapsed = run(amount)
+        amount = max(1, int(amount * share / elapsed))
+        times = [run(amount) for _ in range(REPEATS)]
+        # One slow run, such as the first, ends the calibration too early. The runs then measure only their overhead.
+        if (elapsed := statistics.median(times)) >= share / 4:
+            return Rate(*[units * amount / each for each in (elapsed, max(times), min(times))])
 
 
 def load_average() -> float | None:
