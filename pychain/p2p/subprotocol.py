@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import inspect
 import re
+import warnings
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, Final, get_type_hints
 
@@ -138,6 +139,19 @@ def _check_class(protocol: Any) -> None:
             _check_hook(protocol, method)
         else:
             _check_rpc(f"{title}.{method}", inspect.getattr_static(protocol, method))
+    _warn_of_misspelt_hooks(protocol)
+
+
+def _warn_of_misspelt_hooks(protocol: type[Subprotocol]) -> None:
+    """Warn of a method that is named nearly like a hook that the class lacks. It may also be a helper."""
+    for name in dir(protocol):
+        if name.lower().startswith(("on", "handle")) and name not in _HOOKS:
+            from difflib import get_close_matches  # imported late, because few classes have such a method
+
+            for hook in get_close_matches(name.lower(), _HOOKS, n=1, cutoff=0.75):
+                if getattr(protocol, hook) is getattr(Subprotocol, hook):
+                    text = f"the node never calls {protocol.__qualname__}.{name}: the hook's name is {hook}"
+                    warnings.warn(text, RuntimeWarning, stacklevel=1)
 
 
 def is_async(function: object) -> bool:
@@ -162,10 +176,12 @@ def _check_messages(title: str, messages: Any) -> None:
 
 
 def _check_hook(protocol: type[Subprotocol], name: str) -> None:
-    """Raises ConfigError if a hook is a plain method that does not accept the node's arguments."""
+    """Raises ConfigError if a hook is a plain method that yields, or does not accept the node's arguments."""
     function = inspect.getattr_static(protocol, name)
     if not inspect.isfunction(function):
         return
+    if inspect.isgeneratorfunction(function):
+        raise ConfigError(f"{protocol.__qualname__}.{name} would never run, because it has `yield`: use `self.send`")
     expected = inspect.signature(getattr(Subprotocol, name)).parameters
     try:
         inspect.signature(function, follow_wrapped=False).bind(*expected)

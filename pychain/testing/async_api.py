@@ -9,13 +9,13 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from functools import partial
+from functools import partial, update_wrapper
 from queue import SimpleQueue
 from typing import Any, TypeVar
 
 from pychain.client import Event
 from pychain.testing.awaitables import Call, ReadyBytes, finish_within, in_thread
-from pychain.testing.conditions import check_wait, is_met
+from pychain.testing.conditions import Query, check_wait, is_met
 from pychain.testing.errors import WaitError
 from pychain.testing.explore.timing import keep_line
 from pychain.testing.listening import Listener
@@ -118,7 +118,11 @@ class AsyncProxy:
         if name in NON_BLOCKING:
             return lambda *arguments, **named: waiting.wrap(value(*arguments, **named))
         start = self._wait if name == "wait" else partial(self._call_in_thread, value)
-        return lambda *arguments, **named: Call(f"{title}()", start(*arguments, **named))
+
+        def call(*arguments: Any, **named: Any) -> Call:
+            return Call(f"{title}()", start(*arguments, **named))
+
+        return update_wrapper(Query(call), value) if isinstance(value, Query) else call
 
     async def _wait(self, condition: Callable[[], Any], timeout: float = WAIT_S, what: str = "") -> None:  # noqa: ASYNC109
         """Run the plain wait, and check `condition` on its behalf.

@@ -19,7 +19,7 @@ from pychain.daemon.chain_files.format import read_chain, write_chain
 from pychain.devnet.links import Groups, Quality, check_index, complete_groups
 from pychain.devnet.topology import links_of
 from pychain.system.files import open_input, open_output
-from pychain.testing.conditions import check_wait, is_met
+from pychain.testing.conditions import check_wait, is_met, query, warn_of_mistake
 from pychain.testing.current_test import CURRENT_TEST
 from pychain.testing.divergence import explain_divergence, split
 from pychain.testing.errors import RpcError, UnansweredError, WaitError
@@ -216,6 +216,8 @@ class Network:
         """
         named = [map(self._index_of, as_list("group", group, "[0] or [1, 2]")) for group in groups]
         self._groups = complete_groups(named, len(self))
+        if len(self._groups) == 1 < len(self):
+            warn_of_mistake("this partition splits nothing, because one group has all nodes: give a list for each side")
         self._partition_resets = reset
         self._runtime.partition(self._groups, reset)
         if reset:
@@ -268,6 +270,8 @@ class Network:
         """
         for name, value in (("ms", ms), ("jitter", jitter), ("loss", loss), ("bandwidth", bandwidth or 0)):
             check_type(name, value, Number, "a number")
+        if 0 < ms < 1:
+            warn_of_mistake(f"this lag is only {ms} milliseconds: for {ms} seconds, write {ms * 1000:g}")
         to = None if to is None else self._index_of(to)
         # `pairs` lists the affected directions as (sender, receiver). None stands for all of them.
         if between is None:
@@ -304,6 +308,9 @@ class Network:
         # An item as long as a hash in hex is a txid. Anything else is a signed transfer already.
         instead = [text if len(text) != 2 * HASH_BYTES else self._sign_double_spend(node, text) for text in replace]
         done = node.call("dev_reorg", depth, add, drop, instead)
+        if absent := [txid for txid in drop if txid.lower() not in done["left_out"]]:
+            where = f"the last {depth} blocks of node {node.index}"
+            warn_of_mistake(f"{absent[0]} was not dropped, because it is not in {where}: check the depth")
         return Reorg(done["blocks"], done["left_out"])
 
     def _sign_double_spend(self, node: Node, txid: str) -> str:
@@ -439,6 +446,8 @@ class Network:
                 return False
             return not mempools or len({frozenset(node.call("getrawmempool")) for node in chosen()}) <= 1
 
+        if not chosen():
+            warn_of_mistake("no node is compared, because none is running or `nodes` is empty")
         if not self._runtime.wait(agree, timeout):
             cause = explain_divergence(self._runtime, chosen(), self._groups, mempools=mempools)
             raise self._timeout_error(timeout, f"one tip for all\n{cause}")
@@ -459,12 +468,15 @@ class Network:
 
     # --- checks and load
 
+    @query
     def supply_is_exact(self) -> bool:
         """Returns True if, on every running node, the balances add up to the issued supply, and nodes with the same tip
         have the same state hash.
 
         Nodes of version 0.2.0 are skipped because they have no `getstatehash`.
         """
+        if not self.awake:
+            warn_of_mistake("no supply is checked, because no node is running: restart or resume one")
         states = [state for node in self.awake if (state := _read_state_hash(node)) is not None]
         by_tip = {state["bestblock"]: state["statehash"] for state in states}
         return all(
@@ -477,8 +489,10 @@ class Network:
         The funded wallets take turns, each paying the next one, and are spread over the running nodes. Raises RpcError
         if a node rejects a transfer, and UnansweredError if no node is running.
         """
-        txids = []
-        for number in range(round(tps * seconds)):
+        txids, count = [], round(tps * seconds)
+        if count < 1:
+            warn_of_mistake(f"{tps} transfers a second for {seconds} s are no transfer: increase `tps` or `seconds`")
+        for number in range(count):
             awake = self._awake_members
             if not awake:
                 raise UnansweredError("no node is running, so no transfer can be sent: restart or resume one")

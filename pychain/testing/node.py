@@ -6,10 +6,12 @@ from collections.abc import Callable, Iterable, Sequence
 from numbers import Integral
 from typing import TYPE_CHECKING, Any
 
+from pychain.base.text import did_you_mean
 from pychain.chain.condition import Way, payable_condition
 from pychain.chain.spec import ChainSpec
 from pychain.client.arguments import check_type, replace_keys
 from pychain.devnet.keys import node_address
+from pychain.testing.conditions import warn_of_mistake
 from pychain.testing.listening import Listener
 from pychain.testing.rpc import Rpc
 from pychain.testing.runtime import CALL_TIMEOUT_S, WAIT_S, Runtime, Tip
@@ -244,6 +246,11 @@ class Node:
         seed: seeds the random choices. The default is the network's seed, so the same requests in the same order fail
             in every run.
         """
+        # Only the methods of plugins have a dot.
+        if isinstance(method, str) and "." not in method and method not in (known := dir(self.rpc)):
+            warn_of_mistake(
+                f"no call will fail, because no node has the method '{method}'{did_you_mean(method, known)}"
+            )
         chosen_seed = self._runtime.seed if seed is None else seed
         self.call("dev_misbehave", rpc_errors, latency_ms, drop_connections, stale, [*next], method, chosen_seed)
 

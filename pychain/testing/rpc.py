@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import msgspec
 
 from pychain.base.text import did_you_mean
+from pychain.testing.conditions import query
 from pychain.testing.runtime import CALL_TIMEOUT_S
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ class Rpc:
             return msgspec.convert(self._call(method.name, params, timeout_s), method.result)
 
         invoke.__name__, invoke.__doc__ = method.name, f"{method.signature}\n\n{method.summary}\n\n{method.description}"
-        return invoke
+        return query(invoke)
 
     def call(self, method: str, *params: Any, timeout_s: float = CALL_TIMEOUT_S) -> Any:
         """Call any JSON-RPC method by name and return its result as decoded JSON."""

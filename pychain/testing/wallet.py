@@ -13,6 +13,7 @@ from pychain.chain.condition import Condition
 from pychain.chain.spec import ChainSpec
 from pychain.chain.transaction import Transfer
 from pychain.client.arguments import address_of, check_type
+from pychain.testing.conditions import query
 from pychain.wallet.document import Draft, Spend
 from pychain.wallet.keys import DEV_KEY_COUNT, PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
@@ -59,6 +60,7 @@ class Wallet:
         """Returns `draft`, a payment from a multisig account, with this wallet's signature added."""
         return draft.with_signature(self._key, self._node.spec.genesis_hash)
 
+    @query
     def balance(self) -> int:
         """Returns the confirmed balance in base units. Transfers in the mempool are not counted."""
         return int(self._node.call("getaccount", self.address)["balance"])
