@@ -3,14 +3,19 @@
 The file is a plugin, so running it as a program prints nothing.
 """
 
+from typing import Annotated
+
+from msgspec import Meta
+
 from pychain.node import Fields, Subprotocol
 
 KEPT_LINES = 1000
+Text = Annotated[str, Meta(max_length=1000)]
 
 
 class Line(Fields, frozen=True):
     id: int
-    text: str
+    text: Text
     time_ms: int = 0
 
 
@@ -25,7 +30,7 @@ class Chat(Subprotocol):
         self.seen = {}
         self.latest_ms = 0
 
-    def rpc_say(self, text: str):
+    def rpc_say(self, text: Text):
         """Sends a line to all nodes."""
         time_ms = max(int(self.now() * 1000), self.latest_ms + 1)
         self.on_message(None, Line(self.random.getrandbits(63), text, time_ms))

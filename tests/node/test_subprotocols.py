@@ -111,6 +111,20 @@ def test_chat_reaches_every_node_that_runs_it_and_no_other() -> None:
     assert 28 not in peer.received.messages
 
 
+def test_chat_keeps_no_line_that_it_cannot_send() -> None:
+    world = line_of_chats()
+    a = world.hosts["a"]
+
+    with pytest.raises(RpcError):
+        a.api.call("chat.say", "x" * 70_000)
+    a.api.call("chat.say", "hi")
+    late = world.add("late", ["a"], config=NodeConfig(RULEBOOK, subprotocols=[CHAT]))
+    late.start()
+    world.run_for(5)
+
+    assert a.api.call("chat.history") == late.api.call("chat.history") == ["hi"]
+
+
 def test_simulation_with_a_subprotocol_repeats_for_its_seed() -> None:
     def digest(seed: int) -> object:
         world = line_of_chats(seed)
