@@ -36,6 +36,8 @@ def check_names(keywords: Mapping[str, object]) -> None:
 
 def to_settings(keywords: Mapping[str, object]) -> Settings:
     """Combine the keywords, the directory's `pychain.toml` and the defaults. Raises ConfigError for a bad value."""
+    if isinstance(watched := keywords.get("watch"), set | frozenset):  # keys are only found in lists
+        keywords = {**keywords, "watch": list(watched)}
     if keys := {name: keywords[name] for name in ("mine", "watch") if contains_key(keywords.get(name))}:
         # An address begins with the network's prefix, which only the other settings reveal.
         others = {name: value for name, value in keywords.items() if name not in ("mine", "watch", "walletnotify")}

@@ -18,8 +18,10 @@ import psutil
 import pytest
 
 from pychain import NodeError, RunningNode, open_node
+from pychain.chain.address import encode_address
 from pychain.cli.main import run as run_command
 from pychain.daemon import notify
+from pychain.daemon.keywords import to_settings
 from pychain.daemon.store.lmdb_store import LmdbStore
 from pychain.node import Subprotocol
 from pychain.wallet import dev_key
@@ -127,6 +129,12 @@ def test_taken_port_or_directory_fails_only_the_second_node(run: Run[None]) -> N
             await mine(node)
 
     run(scenario())
+
+
+def test_watch_takes_a_set_of_keys() -> None:
+    settings = to_settings({"datadir": "missing", "watch": {dev_key(1)}, "walletnotify": "true"})
+
+    assert list(settings.options.watch) == [encode_address("dpyc", dev_key(1).public_key)]
 
 
 def test_closed_network_needs_its_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
