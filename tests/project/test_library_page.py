@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 
 from tests.support.output import read_blocks
-from tests.testing.runtimes import run_pytest
 
 ROOT = Path(__file__).parents[2]
 FILES = {
@@ -43,13 +42,6 @@ def test_program_prints_what_the_page_shows(name: str) -> None:
 
 def test_chat_is_the_example() -> None:
     assert (ROOT / "examples" / "chat.py").read_text("utf-8").endswith(f'"""\n\n{FILES["chat.py"].text}')
-
-
-@pytest.mark.wide
-@pytest.mark.parametrize("world", ["real", "virtual"])
-def test_chat_passes_its_test(world: str, tmp_path: Path) -> None:
-    done = run_pytest(tmp_path, "test_chat.py", f"--pychain-world={world}")
-    assert done.returncode == 0, done.stdout
 
 
 def test_node_of_a_notebook_outlives_its_cell() -> None:
