@@ -33,11 +33,9 @@ _DEFAULT_PORT: Final = 1080
 ISOLATION_BYTES: Final = 16
 """The number of random bytes in the per-connection credentials that give Tor stream isolation."""
 _FORM: Final = "expected socks5://[user:password@]host:port, or the same with http://"
-_HTTP_ADVICE: Final = {
-    403: "; its rules forbid this host or port",
-    407: "; give the right login as http://user:password@host:port",
-}
-"""The likely cause of each refusal of an HTTP proxy."""
+_LOGIN_ADVICE: Final = "; give the right login as http://user:password@host:port"
+_HTTP_ADVICE: Final = {401: _LOGIN_ADVICE, 403: "; its rules forbid this host or port", 407: _LOGIN_ADVICE}
+"""The likely cause of each lasting refusal of an HTTP proxy. tinyproxy answers a wrong password with 401."""
 _MAX_REASON: Final = 80
 """The most characters of a proxy's refusal that are quoted."""
 _MAX_HEAD_BYTES: Final = 32 * 1024
@@ -53,6 +51,10 @@ _SOCKS_REFUSALS: Final = {
     6: "TTL expired",
     8: "address type not supported",
 }
+
+
+class LastingDialError(OSError):
+    """A dial would fail again in the same way, for example because of a wrong login or a refused certificate."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,8 +76,11 @@ class Proxy:
 
         Raises ConfigError if it is invalid. The message never contains a part of the login.
         """
+        # The login is cut out first, because `urlsplit` would give characters such as `#`, `/` and `[` a meaning.
+        scheme, _, rest = url.partition("://")
+        login, has_login, location = rest.rpartition("@")
         try:
-            parts = urlsplit(url)
+            parts = urlsplit(f"{scheme}://{location}")
             host, port = parts.hostname, _DEFAULT_PORT if parts.port is None else parts.port
         except ValueError:
             raise ConfigError(_FORM) from None
@@ -83,11 +88,9 @@ class Proxy:
         if parts.scheme not in _SCHEMES or not host or not port or others:
             raise ConfigError(_FORM)
         is_http = parts.scheme == "http"
-        if "@" not in parts.netloc:
+        if not has_login:
             return cls(host, port, is_http=is_http)
-        username, password = (
-            unquote(text or "", errors="surrogateescape") for text in (parts.username, parts.password)
-        )
+        username, password = (unquote(text, errors="surrogateescape") for text in login.partition(":")[::2])
         if is_http and ":" in username:
             raise ConfigError(f"{_FORM}; HTTP cannot send a user name with a colon (%3A)")
         if not is_http and not all(0 < len(_to_bytes(text)) <= MAX_CREDENTIAL_BYTES for text in (username, password)):
@@ -186,7 +189,7 @@ async def _open_http_tunnel(stream: socket.socket, proxy: Proxy, host: str, port
         # Some proxies repeat the login in their refusal.
         reason = b"" if any(each and each in answer.reason for each in secrets) else answer.reason[:_MAX_REASON]
         status = f"{answer.status_code} {re.sub(rb'[^ -~]', b'?', reason).decode()}".strip()
-        raise _refusal(status + _HTTP_ADVICE.get(answer.status_code, ""))
+        raise _refusal(status + _HTTP_ADVICE.get(answer.status_code, ""), lasts=answer.status_code in _HTTP_ADVICE)
 
 
 async def _open_socks_tunnel(stream: socket.socket, proxy: Proxy, host: str, port: int) -> None:
@@ -206,9 +209,9 @@ async def _open_socks_tunnel(stream: socket.socket, proxy: Proxy, host: str, por
         username = proxy.username or os.urandom(ISOLATION_BYTES).hex()
         _, status = await ask(b"\x01" + _with_length(username) + _with_length(proxy.password or username))
         if status:
-            raise _refusal("it refused the login; give the right one as socks5://user:password@host:port")
+            raise _refusal("it refused the login; give the right one as socks5://user:password@host:port", lasts=True)
     elif method != _NO_LOGIN:
-        raise _refusal("it needs another kind of login than a user and a password")
+        raise _refusal("it needs another kind of login than a user and a password", lasts=True)
 
     _, code = await ask(bytes((5, 1, 0)) + _socks_address(host) + port.to_bytes(2, "big"))
     if code:
@@ -241,8 +244,8 @@ async def _receive(stream: socket.socket, size: int) -> bytes:
     return data
 
 
-def _refusal(cause: str) -> OSError:
-    return OSError(f"the proxy did not connect: {cause}")
+def _refusal(cause: str, *, lasts: bool = False) -> OSError:
+    return (LastingDialError if lasts else OSError)(f"the proxy did not connect: {cause}")
 
 
 def _join(host: str, port: int) -> str:

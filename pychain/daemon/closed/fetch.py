@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 from pychain.base.errors import DecodeError
 from pychain.client.errors import UnreachableError
 from pychain.daemon.net.connection import describe_network_error
-from pychain.daemon.net.dial import RefusedCertificateError, connect
+from pychain.daemon.net.dial import connect
 from pychain.node.config import AGENT
 from pychain.p2p.membership.certificates import NetworkKey
 from pychain.p2p.membership.invitation import Invitation
@@ -19,7 +19,7 @@ from pychain.p2p.membership.joining import GenesisConnection, Inquiry, JoinConne
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.netaddress import NO_PROXY, AddressError, NetAddress
 from pychain.system.entropy import SystemEntropy
-from pychain.system.proxy import Proxy, ProxyClient
+from pychain.system.proxy import LastingDialError, Proxy, ProxyClient
 
 JOIN_TIMEOUT_S: Final = 15.0
 RETRY_S: Final = 1.0
@@ -60,7 +60,7 @@ async def _keep_trying(address: NetAddress, proxy: ProxyClient | None, begin: Ca
             while True:
                 try:
                     return await _fetch(address, proxy, begin())
-                except RefusedCertificateError as error:  # another attempt would get the same certificate
+                except LastingDialError as error:  # an office may lock an account after a few wrong logins
                     raise UnreachableError(f"cannot connect to {address.host_port}: {error}") from None
                 except (OSError, UnicodeError) as error:  # UnicodeError: a name that IDNA cannot encode
                     reason = describe_network_error(error)

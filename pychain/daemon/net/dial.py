@@ -16,16 +16,12 @@ from pychain.daemon.net.connection import Connection, describe_network_error
 from pychain.p2p.limits import DIAL_TIMEOUT_NS
 from pychain.p2p.netaddress import NO_PROXY, NetAddress
 from pychain.system.authorities import explain_refusal, load_authorities
-from pychain.system.proxy import Proxy, ProxyClient
+from pychain.system.proxy import LastingDialError, Proxy, ProxyClient
 
 WEBSOCKET_TIMEOUT_S = 15.0
 """The time to connect, including TLS. The WebSocket's handshake gets as much again, since it may pass a tunnel."""
 _FAMILIES: Final = {None: socket.AF_UNSPEC, 4: socket.AF_INET, 6: socket.AF_INET6}
 """The socket address family for each IP version. None allows both."""
-
-
-class RefusedCertificateError(OSError):
-    """The server's certificate is not valid for its name, or no trusted authority has signed it."""
 
 
 async def connect(
@@ -83,7 +79,7 @@ async def _open_tls(protocol: asyncio.Protocol, address: NetAddress, proxy: Prox
     try:
         return await _open_socket(protocol, address, proxy, load_authorities().context, WEBSOCKET_TIMEOUT_S)
     except ssl.SSLCertVerificationError as error:
-        raise RefusedCertificateError(explain_refusal(error)) from None
+        raise LastingDialError(explain_refusal(error)) from None
     except ssl.SSLError as error:
         raise OSError(f"{describe_network_error(error)}; a port without TLS needs ws://") from None
     except ConnectionResetError:
@@ -119,4 +115,4 @@ def _proxy_client(url: str) -> ProxyClient:
     try:
         return ProxyClient(Proxy.parse(url if "://" in url else f"http://{url}"))
     except ConfigError as error:
-        raise OSError(f"HTTPS_PROXY: {error}") from None
+        raise LastingDialError(f"HTTPS_PROXY: {error}") from None

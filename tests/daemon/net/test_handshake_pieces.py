@@ -7,6 +7,9 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
+from pychain.client.errors import UnreachableError
+from pychain.daemon.closed.fetch import fetch_genesis
+from pychain.p2p.netaddress import NetAddress
 from pychain.system.proxy import Proxy, ProxyClient
 from tests.api.visitor import ADMIN
 from tests.cli.run import Shell
@@ -60,7 +63,13 @@ def test_proxys_answer_may_be_cut_at_every_byte(run, scheme, answer):
 
 
 @pytest.mark.parametrize(
-    ("typed", "sent"), [("gr%C3%BCn", "gr\u00fcn".encode()), ("gr%FCn", b"gr\xfcn"), ("\u20ac:1", "\u20ac:1".encode())]
+    ("typed", "sent"),
+    [
+        ("gr%C3%BCn", "gr\u00fcn".encode()),
+        ("gr%FCn", b"gr\xfcn"),
+        ("\u20ac:1", "\u20ac:1".encode()),
+        ("1/[a]#?@\u2100", "1/[a]#?@\u2100".encode()),
+    ],
 )
 def test_proxy_gets_the_bytes_of_the_login(typed, sent):
     request, _ = asyncio.run(dial_through(f"http://anna:{typed}@", ANSWERS[0][1], host="2001:db8::1"))
@@ -88,6 +97,38 @@ def test_proxys_refusal_names_the_cause_but_not_the_login(scheme, answer, cause)
     with pytest.raises(OSError, match=cause) as refused:
         asyncio.run(dial_through(f"{scheme}://anna:secret@", answer))
     assert "secret" not in str(refused.value)
+
+
+@pytest.mark.parametrize(
+    ("scheme", "answer", "advice"),
+    [
+        ("http", b"HTTP/1.0 401 Unauthorized\r\n\r\n", "give the right login"),
+        ("http", b"HTTP/1.1 407 Login\r\n\r\n", "give the right login"),
+        ("socks5", b"\x05\x02\x01\x01", "give the right one"),
+        ("https", b"", "HTTPS_PROXY: expected"),
+    ],
+    ids=range(4),
+)
+def test_join_does_not_repeat_a_wrong_login(monkeypatch, scheme, answer, advice):
+    """An office's directory service locks an account after a few of them."""
+    dials = []
+
+    async def refuse(reader, writer):
+        dials.append(await reader.read(1))
+        writer.write(answer)
+        await reader.read()
+        writer.close()
+
+    async def scenario():
+        async with await asyncio.start_server(refuse, LOOPBACK, 0) as server:
+            port = server.sockets[0].getsockname()[1]
+            monkeypatch.setenv("https_proxy", f"{scheme}://anna:wrong@{LOOPBACK}:{port}")
+            monkeypatch.setenv("no_proxy", "")
+            with pytest.raises(UnreachableError, match=f"^cannot connect to .*{advice}"):
+                await asyncio.to_thread(fetch_genesis, ADMIN.key, NetAddress.parse_given("wss://club.example"))
+
+    asyncio.run(scenario())
+    assert len(dials) <= 1
 
 
 @asynccontextmanager
