@@ -17,6 +17,8 @@ class CurrentTest:
     def __init__(self) -> None:
         self.folder: str | None = None
         """The folder of the test's file, or None outside pytest."""
+        self.item: pytest.Item | None = None
+        """The test whose marker applies, or None outside a test and in a fixture that tests share."""
         self.open_networks: list[Network] = []
         """The networks of `pychain.testing.network` whose blocks have not ended."""
         self.last_states: list[str] = []

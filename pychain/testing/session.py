@@ -352,8 +352,8 @@ def network(
             net[0].mine(2)
             net.wait_converged()
 
-    world: `real` for processes or `virtual` for a simulation. The default is pytest's `--pychain-world`, then the
-        variable PYCHAIN_WORLD, then `real`.
+    world: `real` for processes or `virtual` for a simulation. The default is the test's marker, then pytest's
+        `--pychain-world`, then the variable PYCHAIN_WORLD, then `real`.
     topology: `mesh`, `line`, `ring`, `star`, `apart` (no links), `random:K` (about K links per node), or a list of
         pairs of node indexes.
     spec: the name of a network, or the path of a chain spec. Without `dev = true`, a development copy is run.
@@ -364,6 +364,10 @@ def network(
     settings: settings for all nodes, named as in `pychain.toml`, such as `{"plugins": ["chat.py"]}`. An unknown name
         raises TypeError. A bad value raises ValueError, as does a setting that the kit owns or the world lacks.
     """
+    if world is None and CURRENT_TEST.item is not None:
+        from pychain.testing.plugin import _marker_argument  # imported late, because it needs pytest
+
+        world = _marker_argument(CURRENT_TEST.item, "world")
     chosen = resolve_world(world)
     return NetworkContext(
         lambda session: session.network(

@@ -100,3 +100,24 @@ def test_hook_that_yields_is_refused(tmp_path: Path) -> None:
     settings = write_plugin(tmp_path, "on_connect(self, peer): yield peer")
     with pytest.raises(ValueError, match="on_connect would never run"), network(1, world="virtual", settings=settings):
         pass
+
+
+@pytest.fixture(scope="module")
+def shared_network() -> Iterator[Network]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYCHAIN_WORLD", "virtual")
+        context = network(1)
+    with context as net:
+        yield net
+
+
+@pytest.mark.pychain(world="real")
+def test_marker_does_not_reach_a_shared_fixture(shared_network: Network) -> None:
+    assert shared_network.world == "virtual"
+
+
+@pytest.mark.pychain(world="virtual")
+def test_marker_chooses_the_world_without_a_fixture(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYCHAIN_WORLD", "real")
+    with network(1) as net:
+        assert net.world == "virtual"
