@@ -147,10 +147,16 @@ class AsyncProxy:
                 answers.put(answer)
             return stops.get()
 
+        def check(checked: Future[Any]) -> None:
+            checked.set_result(condition())
+
+        checked: Future[Any] = Future()
         try:
             answer = None
             while (ended := await self._worker.run(step, answer)) is None:
-                result = await self._worker.run(condition)  # a plain condition may block
+                checked = Future()
+                await self._worker.run(check, checked)  # a plain condition may block
+                result = checked.result()
                 while inspect.isawaitable(result):
                     stuck = WaitError(
                         f"timed out after {timeout:g} s: the function for {what or 'the condition'} hangs"
@@ -159,6 +165,8 @@ class AsyncProxy:
                 answer = is_met(result)
         finally:
             answers.put(True)  # ends the plain wait after a cancellation or an exception
+            # After a cancellation during a check, Python would warn that its coroutine was never awaited.
+            checked.add_done_callback(lambda done: inspect.iscoroutine(done.result()) and done.result().close())
         ended.result()
 
     async def _call_in_thread(self, function: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:

@@ -74,6 +74,26 @@ def test_cancelled_or_stuck_wait_ends_and_frees_the_network(monkeypatch: pytest.
     wait_until(lambda: not any(each.name.startswith("pychain-wait") for each in threading.enumerate()), "a thread runs")
 
 
+def test_wait_that_is_cancelled_during_a_check_closes_the_coroutine() -> None:
+    coroutine, is_cancelled = never(), threading.Event()
+
+    async def run() -> None:
+        loop = asyncio.get_running_loop()
+        async with network(1, world="virtual") as net:
+
+            def condition() -> object:
+                loop.call_soon_threadsafe(task.cancel)
+                is_cancelled.wait(60)
+                return coroutine
+
+            task = asyncio.create_task(net.wait(condition))
+            await asyncio.wait([task])
+            is_cancelled.set()
+
+    asyncio.run(run())
+    assert inspect.getcoroutinestate(coroutine) == inspect.CORO_CLOSED
+
+
 @pytest.mark.parametrize(
     ("condition", "message"),
     [(never, "returned an awaitable"), (lambda: (False for _ in "a"), "a generator"), (False, "must be a function")],
