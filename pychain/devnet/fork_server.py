@@ -117,7 +117,7 @@ class _ForkServer:
                 theirs.setblocking(True)  # in spite of `socket.setdefaulttimeout`
                 process = subprocess.Popen(
                     [*isolated_python(__name__), forks.PADDING],
-                    stdin=theirs,
+                    stdin=theirs.fileno(),
                     stdout=subprocess.DEVNULL,
                     stderr=subprocess.DEVNULL,  # if an import fails, the fresh start reports it
                     env=environment,

@@ -90,8 +90,8 @@ def serve(requests: socket.socket, can_fork: Callable[[], bool] = lambda: True) 
     between = os.getpid()
     if os.fork():
         os._exit(0)
-    job: Job
-    job, numbers = json.loads(content)
+    request: tuple[Job, list[int]] = json.loads(content)
+    job, numbers = request
     reply = max([2, *numbers]) + 1
     apply_job(job, dict(zip([*numbers, reply], descriptors, strict=True)))
     while os.getppid() == between:

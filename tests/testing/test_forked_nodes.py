@@ -175,4 +175,4 @@ def test_node_gets_another_interpreter_and_changed_modules(tmp_path: Path, monke
 @pytest.mark.skipif(sys.platform == "linux", reason="Linux forks")
 def test_other_systems_start_no_server() -> None:
     with network(1):
-        assert FORK_SERVER._running is None
+        assert not FORK_SERVER._is_enabled
