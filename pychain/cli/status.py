@@ -10,6 +10,7 @@ import click
 import msgspec
 
 from pychain.base.text import format_age, format_hash_rate, format_offset, format_span
+from pychain.base.warnings import WarningCode
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.node_warnings import ChainHealth, read_health
 from pychain.cli.output import print_facts, print_json
@@ -61,7 +62,7 @@ def command(context: Context) -> None:
                 ("height", f"{chain.blocks:,}, last block {_describe_age(int(time.time()) - chain.time)}"),
                 ("sync", describe_sync(chain, has_peers=network.connections > 0)),
                 ("peers", f"{network.connections_out} out, {network.connections_in} in"),
-                ("mining", _describe_mining(mining, network)),
+                ("mining", _describe_mining(mining, network, chain)),
                 ("mempool", f"{mempool.size:,} transfers, {mempool.bytes:,} bytes"),
                 ("explorer", explorer if remote is None else f"{explorer}, from other machines {remote}"),
                 *([("backup", _describe_backup(context.datadir))] if holds_network_key(context.datadir) else []),
@@ -90,11 +91,13 @@ def describe_sync(chain: ChainHealth, *, has_peers: bool) -> str:
     return f"{chain.verificationprogress:.2%}, block {chain.blocks:,} of {chain.headers:,}{left}"
 
 
-def _describe_mining(mining: MiningInfo, network: Connections) -> str:
+def _describe_mining(mining: MiningInfo, network: Connections, chain: ChainHealth) -> str:
     if mining.miningaddress is None:
         return "off"
     if not mining.mining and not network.connections:
         return f"paused, with no peer; to {mining.miningaddress}"
+    if any(warning.code == WarningCode.MINING_WAITS for warning in chain.coded_warnings):
+        return f"paused after a restore; to {mining.miningaddress}"
     how = format_hash_rate(mining.hashespersec) if mining.threads else "by other programs"
     return f"{how}, to {mining.miningaddress}"
 

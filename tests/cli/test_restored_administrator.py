@@ -103,6 +103,22 @@ def test_refusal_names_the_directory_behind_a_link(shell: Shell, tmp_path: Path)
 
 
 @pytest.mark.wide
+def test_commands_show_the_wait_while_only_a_lagging_member_is_connected(shell: Shell, tmp_path: Path) -> None:
+    payee = encode_address(load_settings({"datadir": "admin"}).spec.hrp, dev_key(0).public_key)
+    with Daemon(tmp_path / "admin").wait_ready() as old:
+        shell.ok("network", "join", shell.ok(*INVITE).out.strip(), "--host", old.p2p, "--datadir", "anna")
+        old.rpc("generatetoaddress", 1, payee)
+        back_up_and_restore(shell, "admin", "new")
+    with (
+        Daemon(tmp_path / "new", mine=payee).wait_ready() as node,
+        Daemon(tmp_path / "anna", connect=[node.p2p]).wait_ready() as anna,
+    ):
+        anna.wait_until(lambda: anna.height == 1)
+        assert "paused after a restore" in shell.ok("status", "--datadir", "new").out
+        assert "has not caught up" in shell("network", "name", "boss", payee, "--datadir", "new").err
+
+
+@pytest.mark.wide
 def test_restored_node_mines_on_the_members_chain_also_after_a_restart(shell: Shell, tmp_path: Path) -> None:
     payee = encode_address(load_settings({"datadir": "admin"}).spec.hrp, dev_key(0).public_key)
     Path("invitation").write_text(shell.ok(*INVITE).out)

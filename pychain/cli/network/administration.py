@@ -19,6 +19,7 @@ from pychain.cli.network.member_chains import seen_members
 from pychain.cli.output import note, warn
 from pychain.daemon.closed import holds_network_key, is_closed
 from pychain.daemon.closed.files import has_original_key, read_invited, read_membership, read_own_network_key
+from pychain.daemon.closed.restored import must_catch_up
 from pychain.p2p.membership.certificates import ADMIN, NetworkKey, is_member_name
 from pychain.p2p.membership.manifest import VerifiedManifest
 from pychain.p2p.membership.manifest_set import ManifestSet
@@ -93,6 +94,12 @@ class Administration:
                 "the change has reached 0 members, so it applies only to this node for now. If the network has other "
                 "nodes, leave this one running, or connect it to a member with `pychain peers add HOST`, and then "
                 "check `pychain status`"
+            )
+            warn(self.context.add_options_to_hints(text))
+        elif reached and must_catch_up(self.context.datadir):
+            text = (
+                "this restored node has not caught up with a member, so the change may conflict with one that was "
+                "signed after the backup. If `pychain status` reports that later, run `pychain network resolve`"
             )
             warn(self.context.add_options_to_hints(text))
         return Reach(len(reached), is_only_node)
