@@ -40,6 +40,8 @@ from pychain.ledger.store import Batch
 from pychain.node.config import NodeConfig
 from pychain.node.events import PeerUp
 from pychain.node.requests import SubmitManifest, SubmitTransfer
+from pychain.p2p.endpoint import Endpoint
+from pychain.p2p.membership.attendance import ONLINE_S
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.signing import Change, sign_change
 from pychain.sim.host import Host, reconfigure
@@ -155,6 +157,7 @@ class Month:
         self.at_connection = {host.name: read_knowledge(host) for host in self.members}
 
     def start_restored(self, path: Path, *, mines_alone: bool) -> None:
+        self.world.run_for(ONLINE_S)  # in real life, the members' reports are outdated before a restore is done
         archive = self.list_archives()[path]
         shutil.rmtree(self.datadir)
         self.shell.ok("restore", str(path), "--datadir", str(self.datadir))
@@ -315,6 +318,7 @@ def test_operators_month_loses_nothing(
 
 
 @pytest.mark.parametrize("mines_alone", [False, True])
+@pytest.mark.wide
 def test_member_that_has_learned_the_backup_counts_only_with_mine_alone(
     mines_alone: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -333,6 +337,29 @@ def test_member_that_has_learned_the_backup_counts_only_with_mine_alone(
     assert (month.datadir / ".catching-up").exists() != mines_alone
 
 
+def test_member_that_has_learned_the_backup_through_another_does_not_count(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    month = Month(1, tmp_path, Shell(capsys))
+    ben, carl = month.members[:2]
+    month.mine()
+    month.back_up()
+    month.stop()
+    reconfigure(carl, connect=(Endpoint(month.admin.address), Endpoint(ben.address)))
+    month.move_member(ben)
+    month.move_member(carl)
+
+    # The restored node meets Ben first, who passes its blocks on to Carl.
+    month.world.cut([month.admin], [carl])
+    month.start_restored(*month.list_archives(), mines_alone=False)
+    month.world.run_until(month.world.agree, 300)
+    month.world.heal()
+    month.settle()
+
+    assert month.admin.template is None
+
+
+@pytest.mark.wide
 def test_informed_member_counts_although_its_manifest_is_slow(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
