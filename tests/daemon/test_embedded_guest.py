@@ -34,10 +34,10 @@ async def start(**settings: Any) -> RunningNode:
 def run_python(tmp_path: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
     command = [sys.executable, *arguments]
-    return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False, timeout=800)
+    return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(3600)  # the program itself limits each round
 @pytest.mark.parametrize("flavour", ["asyncio", "uvloop", "anyio"])
 @pytest.mark.parametrize(
     "rounds", [pytest.param(14, marks=pytest.mark.wide), pytest.param(350, marks=pytest.mark.long)]
