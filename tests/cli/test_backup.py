@@ -92,7 +92,9 @@ def test_restored_node_gives_the_same_answers(shell: Shell) -> None:
 
 
 def test_every_file_is_kept_with_its_mode_except_those_that_the_node_makes(shell: Shell) -> None:
-    odd = ["backup.json", "SHA256SUMS", "a\nb\\c", os.fsdecode(b"\xff"), "long/" + "n" * 200]
+    odd = ["backup.json", "SHA256SUMS", "a\nb\\c", "long/" + "n" * 200]
+    if sys.platform == "linux":  # macOS refuses a name that is not UTF-8
+        odd.append(os.fsdecode(b"\xff"))
     write_files("node", "wallets/a.json", "site/yarn.lock", "site/node.log", "apps/shop/shop@1.py", "run.sh", *odd)
     Path("node/empty").mkdir(mode=0o750)
     Path("node/run.sh").chmod(0o755)
