@@ -64,10 +64,11 @@ def is_met(result: Any) -> bool:
         advice = "use `def`, or `await net.wait(...)` inside `async with pychain.testing.network(...) as net`"
         raise TypeError(f"the condition returned an awaitable, which this wait cannot await: {advice}")
     if inspect.isgenerator(result) or inspect.isasyncgen(result) or isinstance(result, (map, filter)):
-        kind = type(result).__name__
+        kind = type(result).__name__.removeprefix("async_")
         raise TypeError(f"the condition returned a {kind}, which is always true: use `all(...)` or `any(...)`")
     has_false_item = type(result) in (list, tuple, set) and any(each is False for each in result)
-    if has_false_item or inspect.isroutine(result) or isinstance(result, (Tip, Listener)):
+    is_function = inspect.isroutine(result) and not isinstance(result, Query)  # a query warns by itself
+    if has_false_item or is_function or isinstance(result, (Tip, Listener)):
         advice = "use `all(...)`" if has_false_item else "call it or compare it"
         warnings.warn(f"the condition returned {result!r:.80}, which is true: {advice}", RuntimeWarning, stacklevel=1)
     return bool(result)
