@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     import pytest
@@ -17,8 +18,8 @@ class CurrentTest:
     def __init__(self) -> None:
         self.folder: str | None = None
         """The folder of the test's file, or None outside pytest."""
-        self.item: pytest.Item | None = None
-        """The test whose marker applies, or None outside a test and in a fixture that tests share."""
+        self.read_marker: Callable[[str], Any] | None = None
+        """Returns an argument of the test's marker. It is None outside a test, and in a fixture that tests share."""
         self.open_networks: list[Network] = []
         """The networks of `pychain.testing.network` whose blocks have not ended."""
         self.last_states: list[str] = []

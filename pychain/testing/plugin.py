@@ -226,7 +226,7 @@ def _marker_argument(item: pytest.Item, name: str) -> Any:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Record the test and its folder, and hide what shared networks have logged in earlier tests."""
+    """Record the test's marker and folder, and hide what shared networks have logged in earlier tests."""
     from pychain.testing.current_test import CURRENT_TEST
 
     with suppress(pytest.UsageError):  # the fixture reports a wrong marker
@@ -234,7 +234,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
             from pychain.devnet.fork_server import FORK_SERVER
 
             FORK_SERVER.enable()  # now, so that the server imports the daemon while the fixtures import the kit
-    CURRENT_TEST.item, CURRENT_TEST.folder, CURRENT_TEST.last_states = item, str(item.path.parent), []
+    CURRENT_TEST.read_marker = lambda name: _marker_argument(item, name)
+    CURRENT_TEST.folder, CURRENT_TEST.last_states = str(item.path.parent), []
     for net in item.config.stash.get(NETWORKS, []):
         net._skip_logs()
     for node in [node for net in CURRENT_TEST.open_networks if net._is_open for node in net]:
@@ -246,12 +247,12 @@ def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, obje
     """Keep one test's marker from choosing the world of a fixture that other tests share."""
     from pychain.testing.current_test import CURRENT_TEST
 
-    item = CURRENT_TEST.item
-    CURRENT_TEST.item = item if request.scope == "function" else None
+    read_marker = CURRENT_TEST.read_marker
+    CURRENT_TEST.read_marker = read_marker if request.scope == "function" else None
     try:
         return (yield)
     finally:
-        CURRENT_TEST.item = item
+        CURRENT_TEST.read_marker = read_marker
 
 
 @pytest.hookimpl(trylast=True)
@@ -265,7 +266,7 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
     """Warn of the remaining exceptions in shared networks, so that they are not attributed to a later test."""
     from pychain.testing.current_test import CURRENT_TEST
 
-    CURRENT_TEST.item = None
+    CURRENT_TEST.read_marker = None
     _warn_of_failures(item)
 
 

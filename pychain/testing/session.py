@@ -364,10 +364,8 @@ def network(
     settings: settings for all nodes, named as in `pychain.toml`, such as `{"plugins": ["chat.py"]}`. An unknown name
         raises TypeError. A bad value raises ValueError, as does a setting that the kit owns or the world lacks.
     """
-    if world is None and CURRENT_TEST.item is not None:
-        from pychain.testing.plugin import _marker_argument  # imported late, because it needs pytest
-
-        world = _marker_argument(CURRENT_TEST.item, "world")
+    if world is None and CURRENT_TEST.read_marker is not None:
+        world = CURRENT_TEST.read_marker("world")
     chosen = resolve_world(world)
     return NetworkContext(
         lambda session: session.network(
