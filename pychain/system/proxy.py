@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 from typing import Final
-from urllib.parse import unquote, urlsplit
+from urllib.parse import quote, unquote, urlsplit
 
 from pychain.base.errors import ConfigError
 from pychain.base.log import get_logger
@@ -165,31 +165,33 @@ async def _connect_socket(host: str, port: int) -> socket.socket:
 
 async def _open_http_tunnel(stream: socket.socket, proxy: Proxy, host: str, port: int) -> None:
     """Send CONNECT and read the answer. Raises OSError unless its status is 2xx."""
-    import h11  # few nodes have a proxy
-
-    target, secrets = _join(host, port), []
-    headers = [("Host", target)]
+    target, secrets = quote(_join(host, port), safe=":[]"), []
+    request = f"CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n"
     if proxy.username is not None:
         token = b64encode(_to_bytes(f"{proxy.username}:{proxy.password}"))
-        headers.append(("Proxy-Authorization", f"Basic {token.decode()}"))
+        request += f"Proxy-Authorization: Basic {token.decode()}\r\n"
         secrets = [token, _to_bytes(proxy.username), _to_bytes(proxy.password or "")]
-    client = h11.Connection(h11.CLIENT)
-    try:
-        request = h11.Request(method="CONNECT", target=target, headers=headers)
-        await asyncio.get_running_loop().sock_sendall(stream, client.send(request) or b"")
-        for _ in range(_MAX_HEAD_BYTES):
-            client.receive_data(await _receive(stream, 1))
-            if isinstance(answer := client.next_event(), h11.Response):
-                break
-        else:
-            raise _refusal("its answer is too long")
-    except h11.ProtocolError:
-        raise _refusal("its answer is not HTTP; check its port, and whether it needs socks5://") from None
-    if answer.status_code // 100 != 2:
+    await asyncio.get_running_loop().sock_sendall(stream, f"{request}\r\n".encode())
+    code, reason = await _receive_status(stream)
+    if code // 100 != 2:
         # Some proxies repeat the login in their refusal.
-        reason = b"" if any(each and each in answer.reason for each in secrets) else answer.reason[:_MAX_REASON]
-        status = f"{answer.status_code} {re.sub(rb'[^ -~]', b'?', reason).decode()}".strip()
-        raise _refusal(status + _HTTP_ADVICE.get(answer.status_code, ""), lasts=answer.status_code in _HTTP_ADVICE)
+        reason = b"" if any(each and each in reason for each in secrets) else reason[:_MAX_REASON]
+        status = f"{code} {re.sub(rb'[^ -~]', b'?', reason).decode()}".strip()
+        raise _refusal(status + _HTTP_ADVICE.get(code, ""), lasts=code in _HTTP_ADVICE)
+
+
+async def _receive_status(stream: socket.socket) -> tuple[int, bytes]:
+    """Returns the code and reason of the final answer. Like curl, this skips the headers, however sloppy they are."""
+    head = b""
+    for _ in range(_MAX_HEAD_BYTES):
+        head += await _receive(stream, 1)
+        if head.endswith((b"\n\n", b"\n\r\n")) or not b"HTTP/".startswith(head[:5]):
+            if (status := re.match(rb"HTTP/\S+ +(\d{3})\b *([^\r\n]*)", head)) is None:
+                raise _refusal("its answer is not HTTP; check its port, and whether it needs socks5://")
+            if not status[1].startswith(b"1"):
+                return int(status[1]), status[2]
+            head = b""
+    raise _refusal("its answer is too long")
 
 
 async def _open_socks_tunnel(stream: socket.socket, proxy: Proxy, host: str, port: int) -> None:

@@ -21,6 +21,7 @@ SOCKS_LOGIN = b"\x05\x02\x01\x00"
 ANSWERS = [
     ("http", b"HTTP/1.1 200 Connection established\r\nVia: 1.1 office\r\n\r\n"),
     ("http", b"HTTP/1.0 204\n\n"),
+    ("http", b"HTTP/1.1  200 OK\r\nContent-Length: -1\r\nTransfer-Encoding: identity\r\nProxy agent : x\r\n\r\n"),
     ("http", b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 299 OK\r\nContent-Length: 4\r\n\r\n"),
     ("socks5", b"\x05\x00\x05\x00\x00\x01" + bytes(4 + 2)),
     ("socks5", SOCKS_LOGIN + b"\x05\x00\x00\x04" + bytes(16 + 2)),
