@@ -103,12 +103,13 @@ class BuildCore(build_ext):
             return [os.stat(path).st_ctime_ns for path in (source, *options["depends"])]
 
         times = read_times()
-        folders = [*options["include_dirs"], *self.compiler.include_dirs]
-        command = [*self.compiler.compiler_so, *(f"-I{folder}" for folder in folders)]
+        command = [*self.compiler.compiler_so]
         for name, *value in [*self.compiler.macros, *options["macros"]]:
             command.append(f"-U{name}" if not value else f"-D{name}={1 if value[0] is None else value[0]}")
         command += options["extra_postargs"]
-        text = read_output([*command, "-E", source])
+        # The folders count only through the text, because uv adds a new temporary one for each build.
+        folders = [*options["include_dirs"], *self.compiler.include_dirs]
+        text = read_output([*command, *(f"-I{folder}" for folder in folders), "-E", source])
         digest = hashlib.sha256(repr((version, command, options["debug"])).encode() + (text or b"")).hexdigest()
         kept = OBJECTS / f"{Path(source).stem}-{digest[:32]}.o"
         if kept.exists():

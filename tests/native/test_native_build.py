@@ -187,13 +187,13 @@ def test_concurrent_builds_wait_for_each_other(tmp_path: Path, build_command: li
 @pytest.mark.wide
 @pytest.mark.skipif(not has_compiler(), reason="no C compiler here: nothing was built")
 def test_rebuild_compiles_exactly_what_an_edit_affects(tmp_path: Path, build_command: list[str]) -> None:
-    def build(**environment: str) -> subprocess.CompletedProcess[str]:
-        command = [word for word in build_command if word != "--force"]
+    def build(*more: str, **environment: str) -> subprocess.CompletedProcess[str]:
+        command = [word for word in (*build_command, *more) if word != "--force"]
         env = os.environ | environment
         return subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, check=False)
 
-    def compiled(**environment: str) -> list[str]:
-        return sorted(re.findall(r" -c (\w+)\.c ", build(**environment).stdout))
+    def compiled(*more: str, **environment: str) -> list[str]:
+        return sorted(re.findall(r" -c (\w+)\.c ", build(*more, **environment).stdout))
 
     def read_answer() -> str:
         return run_python("import ctypes, small; print(ctypes.CDLL(small.__file__).answer())", cwd=tmp_path).stdout
@@ -211,6 +211,7 @@ def test_rebuild_compiles_exactly_what_an_edit_affects(tmp_path: Path, build_com
     assert (compiled(), read_answer()) == (["part1"], "2\n")
     write_header("#define ANSWER 1\n")
     assert (compiled(), read_answer()) == ([], "1\n")
+    assert compiled("--include-dirs=unused") == []
     assert len(compiled(CFLAGS="-fno-inline")) == 7
 
     upgraded = tmp_path / "compiler"
