@@ -159,7 +159,8 @@ def test_doctor_finds_problems_without_a_running_node(capsys: pytest.CaptureFixt
         found = {each["check"]: each for each in result.json if not each["ok"]}
     assert found.keys() == {"data", "wallets", "keys", "last run", f"port {port}"}
     assert all(each["advice"] for each in found.values())
-    assert f"by pid {os.getpid()}" in found[f"port {port}"]["message"]
+    if sys.platform == "linux":  # only /proc names the owner of a port
+        assert f"by pid {os.getpid()}" in found[f"port {port}"]["message"]
 
 
 def test_stop_ends_the_node_and_keeps_its_log(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:

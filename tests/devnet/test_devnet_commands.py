@@ -94,7 +94,8 @@ def test_fault_commands_work_on_a_detached_devnet(tmp_path: Path) -> None:
         assert shell.json("pause", "2") == {"paused": [2]}
         assert [row["state"] for row in shell.json("status")] == ["killed", "killed", "paused"]
         assert not identify(started[0]["pid"])
-        assert not is_port_free(started[0]["stratum"]), "a killed node's ports must stay reserved for its restart"
+        if sys.platform == "linux":  # other systems reserve no ports
+            assert not is_port_free(started[0]["stratum"]), "a killed node's ports must stay reserved for its restart"
         assert "no node is running" in shell.run("load", code=1)
         assert "node1 does not run; `restart` starts it" in shell.run("kill", "1", code=1)
         assert shell.run("pause", "2", "--resume") == "node2 resumed\n"

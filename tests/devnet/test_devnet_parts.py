@@ -211,9 +211,9 @@ def test_plan_makes_its_directory_absolute(tmp_path: Path, monkeypatch: pytest.M
 
 def test_failed_node_start_reports_the_reason(tmp_path: Path) -> None:
     async def run() -> None:
-        process = NodeProcess.start(tmp_path / "node", "nowhere", [])
+        # `start` itself raises the error if the node ends before `ps` has seen it.
         with pytest.raises(DevnetError, match="network 'nowhere' is unknown"):
-            await process.ready()
+            await NodeProcess.start(tmp_path / "node", "nowhere", []).ready()
 
     asyncio.run(run())
 
