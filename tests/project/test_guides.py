@@ -138,12 +138,12 @@ BY_HAND = {
         ],
     },
     "docs/testing.md": {
-        "a program of somebody else: test_chainspec_over_http.py starts ours": [
+        "a program of somebody else: test_conformance_over_http.py starts ours": [
             (
-                "python -m pychain.testing.chainspec --login user:password -- "
+                "python -m pychain.testing.conformance --login user:password -- "
                 "./mynode --spec {spec} --rpcport {port} --datadir {datadir}"
             ),
-            "python -m pychain.testing.chainspec --list --case 'median*'",
+            "python -m pychain.testing.conformance --list --case 'median*'",
         ],
     },
     "docs/install.md": {
