@@ -72,12 +72,12 @@ def _is_open(resource: HasDescriptor) -> bool:
 def _drop_inherited() -> None:
     """Put a dead socket in place of each descriptor. Closing would free a number that its object closes again later."""
     inherited = [resource.fileno() for resource, _ in _held.values() if _is_open(resource)]
-    _held.clear()
     _Process.has_forked = False  # only the parent has
     if inherited:
         with socket.socket(socket.AF_UNIX) as dead:
             for descriptor in inherited:
                 os.dup2(dead.fileno(), descriptor, inheritable=False)
+    _held.clear()  # last, because it closes a socket that nothing else refers to
 
 
 os.register_at_fork(before=lambda: setattr(_Process, "has_forked", True), after_in_child=_drop_inherited)

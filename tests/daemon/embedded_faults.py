@@ -20,6 +20,7 @@ import socket
 import sys
 import tempfile
 import threading
+import warnings
 from contextlib import ExitStack, suppress
 from importlib import import_module
 from pathlib import Path
@@ -214,6 +215,8 @@ class Round:
 
 def main(flavour: str, first_seed: int, rounds: int) -> None:
     logging.basicConfig(level=logging.CRITICAL)  # a bug that stops a node is critical
+    # An interrupt can come between the creation of a coroutine and that of its task.
+    warnings.filterwarnings("ignore", "coroutine .* was never awaited", RuntimeWarning)
     connection.GRACE_S = 0.05  # the visitors never close their side
     faulthandler.register(signal.SIGALRM, chain=True)
     for seed in range(first_seed, first_seed + rounds):

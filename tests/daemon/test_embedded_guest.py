@@ -184,6 +184,15 @@ def test_forked_child_uses_the_client_and_keeps_nothing_of_a_killed_parent(tmp_p
         os.kill(int(child), signal.SIGKILL)
 
 
+def test_fork_drops_a_socket_that_nothing_else_refers_to(tmp_path: Path) -> None:
+    program = (
+        "import os, socket; from pychain.system.descriptors import hold\n"
+        "hold(socket.socket()); os.wait() if os.fork() else os._exit(0)"
+    )
+    done = run_python(tmp_path, "-c", program)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
 @pytest.fixture
 def other_loop() -> Iterator[asyncio.AbstractEventLoop]:
     loop = asyncio.new_event_loop()
