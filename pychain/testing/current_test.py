@@ -19,7 +19,7 @@ class CurrentTest:
         self.folder: str | None = None
         """The folder of the test's file, or None outside pytest."""
         self.read_marker: Callable[[str], Any] | None = None
-        """Returns an argument of the test's marker. It is None outside a test, and in a fixture that tests share."""
+        """Returns an argument of the test's marker. It is None outside a test."""
         self.open_networks: list[Network] = []
         """The networks of `pychain.testing.network` whose blocks have not ended."""
         self.last_states: list[str] = []

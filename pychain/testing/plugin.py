@@ -242,19 +242,6 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         node._begin_test()
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, object, object]:
-    """Keep one test's marker from choosing the world of a fixture that other tests share."""
-    from pychain.testing.current_test import CURRENT_TEST
-
-    read_marker = CURRENT_TEST.read_marker
-    CURRENT_TEST.read_marker = read_marker if request.scope == "function" else None
-    try:
-        return (yield)
-    finally:
-        CURRENT_TEST.read_marker = read_marker
-
-
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
     """Warn of exceptions in nodes when the test has passed, so that the test itself fails if warnings are errors."""

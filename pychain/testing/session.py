@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import warnings
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -352,8 +353,8 @@ def network(
             net[0].mine(2)
             net.wait_converged()
 
-    world: `real` for processes or `virtual` for a simulation. The default is the test's marker, then pytest's
-        `--pychain-world`, then the variable PYCHAIN_WORLD, then `real`.
+    world: `real` for processes or `virtual` for a simulation. The default is pytest's `--pychain-world`, then the
+        variable PYCHAIN_WORLD, then `real`.
     topology: `mesh`, `line`, `ring`, `star`, `apart` (no links), `random:K` (about K links per node), or a list of
         pairs of node indexes.
     spec: the name of a network, or the path of a chain spec. Without `dev = true`, a development copy is run.
@@ -364,9 +365,11 @@ def network(
     settings: settings for all nodes, named as in `pychain.toml`, such as `{"plugins": ["chat.py"]}`. An unknown name
         raises TypeError. A bad value raises ValueError, as does a setting that the kit owns or the world lacks.
     """
-    if world is None and CURRENT_TEST.read_marker is not None:
-        world = CURRENT_TEST.read_marker("world")
     chosen = resolve_world(world)
+    is_default = world is None and not os.environ.get("PYCHAIN_WORLD")
+    if is_default and CURRENT_TEST.read_marker is not None and CURRENT_TEST.read_marker("world") == "virtual":
+        text = 'the marker applies only to fixtures, so these nodes are real: pass world="virtual" to network()'
+        warnings.warn(text, RuntimeWarning, stacklevel=2)
     return NetworkContext(
         lambda session: session.network(
             count, world=chosen, topology=topology, spec=spec, seed=seed, apps=apps, closed=closed, settings=settings

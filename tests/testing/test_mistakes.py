@@ -102,22 +102,8 @@ def test_hook_that_yields_is_refused(tmp_path: Path) -> None:
         pass
 
 
-@pytest.fixture(scope="module")
-def shared_network() -> Iterator[Network]:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("PYCHAIN_WORLD", "virtual")
-        context = network(1)
-    with context as net:
-        yield net
-
-
-@pytest.mark.pychain(world="real")
-def test_marker_does_not_reach_a_shared_fixture(shared_network: Network) -> None:
-    assert shared_network.world == "virtual"
-
-
 @pytest.mark.pychain(world="virtual")
-def test_marker_chooses_the_world_without_a_fixture(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PYCHAIN_WORLD", "real")
-    with network(1) as net:
-        assert net.world == "virtual"
+def test_network_warns_that_it_ignores_the_marker(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("PYCHAIN_WORLD", raising=False)
+    with pytest.warns(RuntimeWarning, match='pass world="virtual"'):
+        network(1)
