@@ -136,7 +136,7 @@ def test_banned_subnet_cannot_connect(node: ApiNode, other: ApiNode) -> None:
 @pytest.mark.parametrize(
     ("method", "params", "code", "message"),
     [
-        ("addnode", ["nowhere", "add", True, "more"], -32602, "too many"),
+        ("addnode", ["nowhere", "add", True, False, "more"], -32602, "too many"),
         ("addnode", ["no where", "add"], -8, "is not an address"),
         ("addnode", ["192.0.2.1:99999", "add"], -8, "is not an address"),
         ("addnode", ["192.0.2.1:1", "befriend"], -8, "Invalid enum value 'befriend'"),
