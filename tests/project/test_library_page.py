@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import asyncio
 import runpy
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -25,6 +26,7 @@ FILES = {
 @pytest.fixture(autouse=True)
 def saved_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
+    shutil.copy(ROOT / "examples" / "chat.py", tmp_path)
     for name, block in FILES.items():
         (tmp_path / name).write_text(block.text)
 
@@ -38,10 +40,6 @@ def test_program_prints_what_the_page_shows(name: str) -> None:
     assert done.returncode == 0, done.stderr
     assert (shown := FILES[name].shown) is not None
     assert done.stdout == shown.text
-
-
-def test_chat_is_the_example() -> None:
-    assert (ROOT / "examples" / "chat.py").read_text("utf-8").endswith(f'"""\n\n{FILES["chat.py"].text}')
 
 
 def test_node_of_a_notebook_outlives_its_cell() -> None:
