@@ -15,7 +15,7 @@ from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
 from pychain.cli.arguments import to_base_units
 from pychain.cli.context import Context
-from pychain.cli.secret import decrypt_wallet
+from pychain.cli.secret import decrypt_wallet, warn_if_unprotected
 from pychain.cli.unused import warn_unused
 from pychain.client import Client
 from pychain.client.payments import FEE_TARGET, is_free
@@ -170,7 +170,7 @@ def signer_for(context: Context, name: str, account: AccountInfo, password_file:
     keystore = context.keystore
     if unlocked_until(keystore.directory, name, account.public_key) is not None:
         return AgentKey(keystore.directory, name, account.public_key)
-    wallet, _password = decrypt_wallet(keystore.load(name), password_file)
+    wallet, _password = decrypt_wallet(warn_if_unprotected(context, name, keystore.load(name)), password_file)
     keys = wallet.keys()
     if account.label not in keys:
         raise KeystoreError(f"wallet '{name}' was changed by another process, and has no account '{account.label}'")

@@ -7,8 +7,10 @@ which may have several.
 
 from __future__ import annotations
 
+import fcntl
 import os
 import sys
+import termios
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
@@ -74,7 +76,7 @@ def get_password(context: Context, file: str | None) -> str:
     if not context.spec.dev:
         return _normalise_new_password(_prompt_hidden("Password of the new wallet", twice=True))
     warn_unused("without a password", "cost")
-    if is_terminal() and not context.json:
+    if (is_terminal() and not context.json) or PASSWORD_VARIABLE in os.environ or _has_unread_input():
         note(context.add_options_to_hints("This wallet gets no password; `pychain wallet password` sets one."))
     return NO_PASSWORD
 
@@ -97,7 +99,7 @@ def decrypt_wallet(wallet: SealedWallet, file: str | None) -> tuple[OpenWallet, 
     WrongPasswordError if it is wrong. A wallet without a password ignores them all.
     """
     if wallet.is_unprotected:
-        return wallet.unlock(NO_PASSWORD), NO_PASSWORD
+        return wallet.unlock(NO_PASSWORD), _skip_password(file)
     text = _read_supplied_password(file)
     if text is not None:
         return _try_candidates(wallet, text)
@@ -119,7 +121,7 @@ def password_for_update(wallet: SealedWallet, file: str | None) -> str:
     if wallet.box is None:
         return ""
     if wallet.is_unprotected:
-        return NO_PASSWORD
+        return _skip_password(file)
     text = _read_supplied_password(file)
     if text is None:
         # This prompts for the password. The second item of the result is the password that worked.
@@ -127,6 +129,13 @@ def password_for_update(wallet: SealedWallet, file: str | None) -> str:
     candidates = password_candidates(text)
     # With several candidates, only decrypting the wallet shows which one is the password.
     return candidates[0] if len(candidates) == 1 else _try_candidates(wallet, text)[1]
+
+
+def warn_if_unprotected(context: Context, name: str, wallet: SealedWallet, *, on_dev: bool = False) -> SealedWallet:
+    """Returns the wallet. Warns if it has no password, but on a development network only with `on_dev`."""
+    if wallet.is_unprotected and (on_dev or not context.spec.dev):
+        warn(context.add_options_to_hints(f"this wallet has no password; `pychain wallet password {name}` sets one"))
+    return wallet
 
 
 def get_passphrase(file: str | None) -> str:
@@ -206,6 +215,22 @@ def is_terminal() -> bool:
 def is_password_supplied(file: str | None) -> bool:
     """Returns True if --password-file or PYCHAIN_PASSWORD gives a password."""
     return file is not None or bool(os.environ.get(PASSWORD_VARIABLE))
+
+
+def _skip_password(file: str | None) -> str:
+    """Returns `NO_PASSWORD`. A password on standard input is consumed, or it would be read as the next secret."""
+    if file in STANDARD_INPUT:
+        read_line("-", "password")
+    warn_unused("on a wallet that has no password", "password_file")
+    return NO_PASSWORD
+
+
+def _has_unread_input() -> bool:
+    """Returns True if bytes wait on standard input. It reads none, because they may be for a later command."""
+    try:
+        return any(fcntl.ioctl(sys.stdin, termios.FIONREAD, bytes(4)))
+    except (OSError, TypeError):  # standard input is closed, or is a device such as /dev/null
+        return False
 
 
 def _read_supplied_password(file: str | None) -> str | None:

@@ -3,6 +3,8 @@
 import re
 import shutil
 import sys
+from io import BytesIO, TextIOWrapper
+from pathlib import Path
 
 import pytest
 
@@ -65,10 +67,52 @@ def test_password_that_is_given_later_protects_the_whole_wallet(shell, protect):
     assert Keystore(data_directory(None, "dev") / "wallets").load("default").box.cost == COSTS["moderate"]
 
 
-def test_wallet_without_a_password_is_reported_on_another_network(shell):
-    shell.ok("wallet", "create", *DEV)
+@pytest.mark.parametrize("network", ["main", "dev"])
+def test_backup_without_a_password_gets_one_if_it_is_given_or_the_network_needs_it(shell, network):
+    phrase = shell.ok("wallet", "create", "--json", *DEV).json["mnemonic"]
     shell.ok("wallet", "backup", "copy.json", *DEV)
-    assert "has no password" in shell("wallet", "restore", "copy.json", "--network", "main").err
+    restore = ("wallet", "restore", "copy.json", "copy", "--network", network)
+    if network == "main":
+        assert shell(*restore).code == EXIT_USAGE
+
+    assert "has no password" in shell(*restore, "--password-file", "password", "--kdf", "interactive").err
+
+    wallet = Keystore(data_directory(None, network) / "wallets").load("copy")
+    assert (wallet.unlock("correct horse").mnemonic, wallet.cost) == (phrase, COSTS["interactive"])
+
+
+def test_wallet_without_a_password_is_reported_on_another_network(shell):
+    shell.ok("wallet", "create", "--datadir", "both", *DEV)
+    assert "has no password" in shell("wallet", "address", "--datadir", "both").err
+
+
+@pytest.mark.parametrize("command", ["export", "address --new rent", f"watch payee {PAYEE}"])
+def test_password_file_for_a_wallet_without_a_password_is_reported(shell, command):
+    shell.ok("wallet", "create", *DEV)
+    result = shell("wallet", *command.split(), "--password-file", "password", *DEV)
+    assert (result.code, "--password-file has no effect" in result.err) == (0, True)
+
+
+def test_locking_a_wallet_without_a_password_says_that_it_still_pays(shell):
+    shell.ok("wallet", "create", *DEV)
+    assert "has no password" in shell("wallet", "lock", *DEV).err
+
+
+def test_unused_old_password_on_standard_input_does_not_become_the_new_one(shell, monkeypatch):
+    shell.ok("wallet", "create", *DEV)
+    monkeypatch.setattr(sys, "stdin", TextIOWrapper(BytesIO(b"old\nnew\n")))
+
+    shell("wallet", "password", "--password-file", "-", "--new-password-file", "-", "--kdf", "interactive", *DEV)
+
+    assert Keystore(data_directory(None, "dev") / "wallets").load("default").unlock("new").mnemonic
+
+
+def test_script_that_seems_to_give_a_password_is_told_that_the_wallet_has_none(shell, monkeypatch):
+    with Path("password").open() as piped, monkeypatch.context() as patch:
+        patch.setattr(sys, "stdin", piped)
+        assert "gets no password" in shell("wallet", "create", "piped", "--json", *DEV).err
+    monkeypatch.setenv("PYCHAIN_PASSWORD", "")
+    assert "gets no password" in shell("wallet", "create", "empty", *DEV).err
 
 
 def test_only_reading_commands_on_a_terminal_use_the_running_network(shell, dev, on_terminal):

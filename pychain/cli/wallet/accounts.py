@@ -17,7 +17,7 @@ from pychain.cli.output import (
     warn,
 )
 from pychain.cli.recipients import names_on_screen
-from pychain.cli.secret import password_for_update, password_option
+from pychain.cli.secret import password_for_update, password_option, warn_if_unprotected
 from pychain.cli.unused import warn_unused
 from pychain.cli.wallet.common import (
     account_option,
@@ -84,13 +84,13 @@ def address(context: Context, name: str, label: str | None, new_label: str | Non
     """
     if new_label is None:
         context.prefer_running(lambda other: has_wallet(other.datadir))
-    keystore = context.keystore
+    wallet = warn_if_unprotected(context, name, context.keystore.load(name))
     if new_label is None:
-        account = keystore.load(name).account(label)
+        account = wallet.account(label)
     else:
         warn_unused("with --new, which creates another account", "label")
-        password = password_for_update(keystore.load(name), password_file)
-        account = add_account(context, name, password, lambda wallet: wallet.with_derived(new_label))
+        password = password_for_update(wallet, password_file)
+        account = add_account(context, name, password, lambda opened: opened.with_derived(new_label))
     if context.json:
         show_account(context, name, account)
     else:

@@ -14,7 +14,13 @@ from pychain.base.text import escape_controls
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.output import format_local_time, print_facts, print_json, warn
-from pychain.cli.secret import decrypt_wallet, get_new_password, new_password_option, password_option
+from pychain.cli.secret import (
+    decrypt_wallet,
+    get_new_password,
+    new_password_option,
+    password_option,
+    warn_if_unprotected,
+)
 from pychain.cli.wallet.common import address_of, complete_wallets, wallet_option
 from pychain.cli.wallet.keys import EXPORT_FORMAT, EXPORT_VERSION
 from pychain.system.files import is_standard_output, write_whole
@@ -214,7 +220,7 @@ def lock(context: Context, name: str) -> None:
     from pychain.wallet.keystore.unlocked import lock as end_agent
 
     keystore = context.keystore
-    _load_named_wallet(keystore, name)
+    warn_if_unprotected(context, name, _load_named_wallet(keystore, name), on_dev=True)
     was_unlocked = end_agent(keystore.directory, name)
     if context.json:
         print_json({"wallet": name, "was_unlocked": was_unlocked})

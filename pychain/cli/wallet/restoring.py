@@ -15,8 +15,8 @@ from pychain.base.input import normalise_name
 from pychain.base.text import escape_controls
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
-from pychain.cli.output import print_json, warn
-from pychain.cli.secret import decrypt_wallet, get_password, passphrase_option, password_option
+from pychain.cli.output import note, print_json, warn
+from pychain.cli.secret import decrypt_wallet, get_password, is_password_supplied, passphrase_option, password_option
 from pychain.cli.unused import refuse_unused, warn_unused
 from pychain.cli.wallet.account_discovery import SearchResult, search_accounts
 from pychain.cli.wallet.common import change_accounts, cost_option, describe_account, show_accounts
@@ -28,6 +28,7 @@ from pychain.wallet.keystore import COSTS, DEFAULT_WALLET, KeystoreError, OpenWa
 from pychain.wallet.keystore.accounts import MAX_ACCOUNTS, free_label
 from pychain.wallet.keystore.errors import WrongPasswordError
 from pychain.wallet.keystore.format import MAX_FILE_BYTES, decode
+from pychain.wallet.keystore.sealed import NO_PASSWORD
 from pychain.wallet.mnemonic import parse_mnemonic, seed_of
 
 MAX_SHARED_ADDED = 100
@@ -84,15 +85,15 @@ def restore(
     name = (*names, DEFAULT_WALLET)[0 if copy is None else 1]
     if copy is not None:
         refuse_unused("with a backup, which has its accounts", "label", "accounts", "mnemonic_file", "passphrase_file")
-        warn_unused("with a backup, which keeps its password", "cost", "password_file")
         refuse_existing(keystore, name)
-        copied = keystore.restore(name, copy)
-        if running := context.running_advice():
-            warn(running)
-        if copied.is_unprotected and not context.spec.dev:
-            warn(
-                context.add_options_to_hints(f"this wallet has no password; `pychain wallet password {name}` sets one")
-            )
+        if (copied := decode(copy)).is_unprotected and (is_password_supplied(password_file) or not context.spec.dev):
+            note("This backup has no password, so the wallet needs a new one.")
+            keystore.create(name, get_password(context, password_file), copied.unlock(NO_PASSWORD), COSTS[cost])
+        else:
+            warn_unused("with a backup, which keeps its password", "cost", "password_file")
+            keystore.restore(name, copy)
+            if running := context.running_advice():
+                warn(running)
         show_accounts(context, name, copied.accounts)
         return
     # Restoring into an existing wallet of the same phrase continues an earlier, incomplete search.

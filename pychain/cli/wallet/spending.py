@@ -20,7 +20,7 @@ from pychain.cli.payments import (
     require_same_chain,
 )
 from pychain.cli.recipients import names_by_address
-from pychain.cli.secret import decrypt_wallet
+from pychain.cli.secret import decrypt_wallet, warn_if_unprotected
 from pychain.client import Client
 from pychain.client.results import PendingPayment
 from pychain.wallet.conditions import condition_text, lock_text, time_text, way_text
@@ -152,7 +152,7 @@ def signers_of(context: Context, name: str, members: Sequence[AccountInfo], pass
     directory = context.keystore.directory
     if all(unlocked_until(directory, name, each.public_key) is not None for each in members):
         return [AgentKey(directory, name, each.public_key) for each in members]
-    wallet, _password = decrypt_wallet(context.keystore.load(name), password_file)
+    wallet, _password = decrypt_wallet(warn_if_unprotected(context, name, context.keystore.load(name)), password_file)
     keys = wallet.keys()
     return [keys[each.label] for each in members]
 
