@@ -18,6 +18,7 @@ from pychain.cli.bench.labels import conclusions
 from pychain.cli.bench.measure import REPEATS, measure
 from pychain.cli.bench.rows import Row
 from pychain.cli.bench.scale import format_si
+from pychain.cli.bench.suites import ALL_CORES, VERSION_ROLLING
 from pychain.native.mining import forced_kernel, using_kernel
 from pychain.system.cpus import usable_cpus
 from tests.cli.run import Shell
@@ -122,6 +123,21 @@ def test_conclusions_give_the_rate_that_a_miner_gets(forced: str | None, last: s
         signatures, _, mining = conclusions(rows)
     assert signatures == "Single signatures in the C core: 25.0 k checks/s, 2.5 times the fallback."
     assert mining == last
+
+
+@pytest.mark.skipif(not native.compiled, reason="only the C core has rows for all cores")
+@pytest.mark.parametrize(("rate", "is_busy"), [(38e6, False), (12e6, True)])
+def test_conclusions_name_a_busy_machine_if_threads_in_c_gain_little(rate: float, is_busy: bool) -> None:
+    def row(benchmark: str, name: str, rate: float, threads: int | None = None) -> Row:
+        return Row(benchmark=benchmark, name=name, unit="hashes/s", median=rate, min=rate, max=rate, threads=threads)
+
+    best = native.kernels()[0]
+    rows = [row("mining", "reference", 5e5), row("mining", best, 20e6), row(VERSION_ROLLING, best, 30e6)]
+    rows += [row(ALL_CORES, "reference", 4e5, threads=2), row(ALL_CORES, best, rate, threads=2)]
+
+    text = " ".join(conclusions(rows))
+    assert "and Python 0.80 times" in text
+    assert ("busy" in text) == is_busy
 
 
 @pytest.mark.wide

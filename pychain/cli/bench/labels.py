@@ -83,9 +83,11 @@ def _scaling_conclusions(rows: Sequence[Row]) -> Iterator[str]:
     """Yields how much C and Python gain from all cores, if that was measured."""
     alone = {row.name: row.median for row in rows if row.benchmark == "mining"}
     if together := [row for row in rows if row.benchmark == ALL_CORES]:
-        in_python, in_c = (format_factor(row.median / alone[row.name]) for row in together)
-        threads = together[0].threads
+        threads, gains = together[0].threads or 1, [row.median / alone[row.name] for row in together]
+        in_python, in_c = map(format_factor, gains)
         yield f"With {threads} threads, C mines {in_c} times as fast as with one, and Python {in_python} times."
+        if gains[1] < threads * 0.8:  # threads in C share nothing, so only the machine can hold them back
+            yield "Both figures are too low, because the cores are busy, are hyper-threads, or have a CPU quota."
 
 
 def _mining_conclusions(rows: Sequence[Row]) -> Iterator[str]:
