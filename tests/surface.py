@@ -346,6 +346,8 @@ def _signature(function: Any, *, bound: bool = False) -> list[str]:
     notes = {name: text for each in reversed(getattr(function, "__mro__", ())) for name, text in _notes(each).items()}
     facts = ["async"] if inspect.iscoroutinefunction(function) else []
     for place, parameter in enumerate(list(signature.parameters.values())[bound:], 1):
+        if parameter.name.startswith("_"):
+            continue
         kind, default = parameter.kind, parameter.default
         word = {kind.KEYWORD_ONLY: "", kind.VAR_POSITIONAL: "*", kind.VAR_KEYWORD: "**"}.get(kind, f"{place} ")
         note = notes.get(parameter.name, parameter.annotation)

@@ -25,7 +25,7 @@ ARGUMENTS = re.compile(r"^[a-z_]\w*(, \w+)*: ", re.MULTILINE)
 FIXTURES = "pychain.testing.plugin"
 MOVED = {"pychain.netview.simulated.record": "pychain.testing.netview.simulated.record"}
 """Public names whose module exists only at run time, through pychain/moved.py."""
-HIDDEN_BASES = ("_", "ABC", "Struct", "msgspec.Struct")
+HIDDEN_BASES = ("_", "ABC", "Struct", "msgspec.Struct", "FeatureQueries")
 """The prefixes of base classes that are details of the implementation."""
 OTHER = "Other modules"
 PROMISES = (ROOT / "docs" / "promises.md").read_text("utf-8")
@@ -122,7 +122,7 @@ def class_blocks(name: str, cls: Class) -> Iterator[str]:
         if method in cls.all_members:
             yield f"Supports `{usage}`."
     attributes = {each.name: each for each in public_members(name, cls) if isinstance(each, Attribute)}
-    arguments = {each.name for each in parameters} - {"self"}
+    arguments = {each.name for each in parameters if not each.name.startswith("_")} - {"self"}
     if arguments and arguments <= set(attributes):
         yield "Each argument is also an attribute."
         attributes = {key: each for key, each in attributes.items() if key not in arguments or description(each)}
@@ -199,7 +199,7 @@ def declaration(item: Object) -> str:
 
 def signature(start: str, parameters: list[Parameter], end: str = "") -> str:
     parts: list[str] = []
-    named = [each for each in parameters if each.name not in ("self", "cls")]
+    named = [each for each in parameters if each.name not in ("self", "cls") and not each.name.startswith("_")]
     for each in named:
         stars = {ParameterKind.var_positional: "*", ParameterKind.var_keyword: "**"}.get(each.kind, "")
         if each.kind is ParameterKind.keyword_only and not any(part.startswith("*") for part in parts):

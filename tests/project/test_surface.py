@@ -157,6 +157,10 @@ def test_new_name_cannot_be_recorded_until_a_page_describes_it() -> None:
     assert updated({}, now, ["`retry` repeats a call."]) == now
 
 
+def test_parameter_with_an_underscore_is_not_promised(current: Surface) -> None:
+    assert not [fact for facts in current.values() for fact in facts if re.match(r"(\d+ )?_\w+: ", fact)]
+
+
 def test_generated_pages_describe_nothing() -> None:
     assert not [page for page in manual() if page.startswith("# pychain.client")]
 
