@@ -535,7 +535,7 @@ class Network:
     def _describe_node(self, node: Node) -> str:
         """Describe the node's tip, peer count and mempool, or why they are unavailable."""
         if not node.is_awake:
-            return "down or paused"
+            return f"down or paused{self._runtime.crash_note(node.index)}"
         try:
             tip, peers, txids = node.tip, node.call("getconnectioncount"), node.call("getrawmempool")
         except (RpcError, UnansweredError) as error:

@@ -142,6 +142,10 @@ class RealNetwork(Runtime):
         check_not_forked(self._loop.owner_pid)  # in a child, the parent's processes would seem to have ended
         return self._devnet.nodes[node].is_awake
 
+    def crash_note(self, node: int) -> str:
+        own = self._devnet.nodes[node]
+        return "" if own.record.absent or own.process.is_running else f". It ended: {own.process.describe_exit()}"
+
     # --- time
 
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:

@@ -138,7 +138,11 @@ class Runtime(ABC):
     def check_awake(self, node: int) -> None:
         """Raises UnansweredError if a node is stopped or paused."""
         if not self.is_awake(node):
-            raise UnansweredError(f"node {node} does not run, or is paused")
+            raise UnansweredError(f"node {node} does not run, or is paused{self.crash_note(node)}")
+
+    def crash_note(self, node: int) -> str:
+        """Returns a message's suffix that says how a node ended by itself, or "" if it has not."""
+        return ""
 
     @abstractmethod
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> bool:

@@ -19,6 +19,7 @@ import pychain
 from pychain.devnet import DevnetError
 from pychain.devnet.fork_server import FORK_SERVER
 from pychain.testing import Network, network
+from pychain.testing.errors import UnansweredError
 from tests.support import warm
 
 PLUGIN = """
@@ -106,6 +107,21 @@ def test_error_says_how_a_node_ended(ending: str, reported: str) -> None:
     Path("shelf.py").write_text(f"import os\nif os.getpid() != {os.getpid()}: {ending}")
     with pytest.raises(DevnetError, match=f"node0 ended: {reported}"), network(1, settings=SETTINGS):
         pass
+
+
+@pytest.mark.wide
+def test_error_and_report_say_how_a_node_crashed_during_the_test() -> None:
+    Path("probe.py").write_text(f"{PLUGIN}\n    def rpc_crash(self):\n        os._exit(7)\n")
+    with network(2, settings=SETTINGS) as net:
+        net[1].kill()
+        with pytest.raises(UnansweredError):
+            net[0].call("probe.crash")
+        net.wait(lambda: not net.awake)
+        with pytest.raises(UnansweredError, match=r"node 0 does not run.*exited with code 7"):
+            net[0].mine()
+        crashed, killed = [line for line in net.describe().splitlines() if line.startswith("node ")]
+        assert "exited with code 7" in crashed
+        assert killed == "node 1: down or paused"
 
 
 @only_linux
