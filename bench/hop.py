@@ -24,6 +24,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 
 from support.daemons import cache_bytecode, encode_call
@@ -115,6 +116,8 @@ def main() -> None:
     arguments = parser.parse_args()
     if not 0 < arguments.transfers <= MAX_OUTSTANDING:
         parser.error(f"--transfers must be from 1 to {MAX_OUTSTANDING}, because a node tracks no more announcements")
+    if arguments.knots is not None and find_spec("coincurve") is None:
+        parser.error("--knots needs coincurve to sign transfers: run `pip install coincurve`")
     programs = ({"earlier": arguments.against} if arguments.against else {}) | {"pychain": sys.executable}
     with tempfile.TemporaryDirectory() as temporary, ExitStack() as stack:
         directory = Path(temporary)

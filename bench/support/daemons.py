@@ -77,7 +77,10 @@ class Daemon:
         self.log.unlink(missing_ok=True)
         with self.log.open("ab") as log:
             environment = {**os.environ, **(variables or {})}
-            self.process = DaemonProcess(self.datadir, command, self.log, stdout=log, env=environment).process
+            try:
+                self.process = DaemonProcess(self.datadir, command, self.log, stdout=log, env=environment).process
+            except OSError as error:
+                raise SystemExit(f"cannot run {command[0]}: {error.strerror}. Give the path of an executable") from None
         self._is_running = True
 
     def wait_until_ready(self, cookie: str | None, method: str = "getblockcount") -> None:

@@ -24,6 +24,8 @@ def compare(sides: Sequence[Side], measure: Callable[[Side, Path], Results], rou
 
     A ratio is the median of the ratios within the rounds, and refers to the first side.
     """
+    if rounds < 1:
+        raise SystemExit(f"--rounds must be at least 1, not {rounds}")
     measured: list[list[Results]] = [[] for _ in sides]
     for number in range(rounds):
         for side, results in list(zip(sides, measured, strict=True))[:: -1 if number % 2 else 1]:

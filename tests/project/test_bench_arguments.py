@@ -1,0 +1,26 @@
+"""A mistake in the arguments of a benchmark gets one message, and no traceback."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+HOP = Path(__file__).parents[2] / "bench" / "hop.py"
+
+
+@pytest.mark.wide
+@pytest.mark.linux("the time stamps of sockets")
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [(["--against", "missing/python"], "cannot run missing/python"), (["--rounds", "0"], "must be at least 1")],
+)
+def test_mistake_gets_a_message(arguments: list[str], message: str) -> None:
+    done = subprocess.run(
+        [sys.executable, HOP, "--transfers", "1", *arguments], capture_output=True, text=True, check=False
+    )
+    assert done.returncode
+    assert message in done.stderr
+    assert "Traceback" not in done.stderr
