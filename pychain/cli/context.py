@@ -15,8 +15,8 @@ import click
 
 from pychain import __version__
 from pychain.base.errors import INVALID_PARAMS, METHOD_NOT_FOUND, ConfigError
-from pychain.base.networks import PACKAGED_NETWORKS
-from pychain.system.layout import SPEC_FILE, WALLETS_DIRECTORY
+from pychain.base.networks import DEFAULT_NETWORK, PACKAGED_NETWORKS, packaged_network_of
+from pychain.system.layout import BLOCKS_DIRECTORY, SPEC_FILE, WALLETS_DIRECTORY
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -57,9 +57,12 @@ class Context:
         """
         import shlex
 
+        if not _NAMED_COMMAND.search(text):
+            return text
+        options = self.options if "network" in self.options else {**self.options, "network": self._unnamed_network()}
         given: dict[str, list[str]] = {}
         for option, name in _OPTIONS_IN_HINTS.items():
-            value = self.options.get(name)
+            value = options.get(name)
             values = value if isinstance(value, list) else [] if value is None else [value]
             given[option] = [word for each in values for word in (option, str(each))]
 
@@ -69,6 +72,23 @@ class Context:
             return f"`{named} {shlex.join(words)}`" if words else found[0]
 
         return _NAMED_COMMAND.sub(add_options, text)
+
+    def _unnamed_network(self) -> str | None:
+        """Returns the packaged network of the chosen data directory's chain, unless that is the default.
+
+        Such a directory has no `spec.toml`, so --datadir alone selects its network only while its node runs.
+        """
+        from pychain.system.networks import chosen_datadir, data_directory
+
+        with suppress(ConfigError, OSError, ValueError):  # a ValueError means that the core cannot be loaded
+            chosen = chosen_datadir(self.options.get("datadir"), None)
+            datadir = data_directory(chosen, DEFAULT_NETWORK)
+            if chosen is not None and (datadir / BLOCKS_DIRECTORY).is_dir() and not (datadir / SPEC_FILE).exists():
+                from pychain.daemon.stored_chain import first_genesis
+
+                name = packaged_network_of(first_genesis(datadir) or b"")
+                return None if name == DEFAULT_NETWORK else name
+        return None
 
     def load_settings(self, flags: dict[str, Any] | None = None) -> Settings:
         """Load the node's settings from the common options and `flags`. Raises ConfigError if a setting is invalid."""

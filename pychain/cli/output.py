@@ -29,8 +29,9 @@ _CONTROLS = re.compile("[\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 
 
 def warn(line: str) -> None:
-    """Print a warning on standard error, with terminal control characters made harmless."""
-    note(f"warning: {line}")
+    """Print a warning on standard error, like `note`, with the common options added to its hints."""
+    ctx = click.get_current_context(silent=True)
+    note(f"warning: {line if ctx is None or ctx.obj is None else ctx.obj.add_options_to_hints(line)}")
 
 
 def note(line: str) -> None:

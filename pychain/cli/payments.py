@@ -100,7 +100,10 @@ async def require_same_chain(node: Client, spec: ChainSpec) -> None:
     """Raises WalletError if the node is on another chain, or is still in its initial sync."""
     info = await node.chain_info()
     if info.genesis != hash_hex(spec.genesis_hash):
-        raise WalletError(f"the node is on the chain of genesis {info.genesis}, not on '{spec.name}'")
+        raise WalletError(
+            f"the node is on the chain of genesis {info.genesis}, not on '{spec.name}', so it was started with another "
+            "chain spec, or the spec was edited since. Undo that change, or select the node with --datadir alone"
+        )
     if info.initialblockdownload:
         raise WalletError(
             f"the node is still syncing, at block {info.blocks} of {info.headers}: try again when it is done"

@@ -9,6 +9,7 @@ import click
 import msgspec
 
 from pychain.base.errors import PychainError
+from pychain.base.text import shell_path
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context
 from pychain.cli.output import print_json, progress
@@ -57,7 +58,8 @@ def run_file(
         report = run(schedule, world=world, seed=seed, plugins=plugins, recording=recording, progress=bar)
     show(context, report, reports)
     if report.failures:
-        again = f"pychain {'sim' if world == 'virtual' else 'devnet'} run {file} --seed {report.seed}"
+        again = f"pychain {'sim' if world == 'virtual' else 'devnet'} run {shell_path(str(file))} --seed {report.seed}"
+        again += "".join(f" --plugin {shell_path(plugin)}" for plugin in context.plugins)
         raise ScheduleFailedError(f"{report.failures[0].partition(chr(10))[0]}; again with: {again}")
 
 

@@ -60,8 +60,8 @@ passphrase_option: Callable[[Command], Command] = click.option(
 )
 
 
-def get_password(context: Context, file: str | None) -> str:
-    """Returns the password for a new wallet: from `file`, or else PYCHAIN_PASSWORD, or else typed twice at a prompt.
+def get_password(context: Context, name: str, file: str | None) -> str:
+    """Returns the password for the new wallet `name`: from `file`, or else PYCHAIN_PASSWORD, or else typed twice.
 
     On a development network, it returns `NO_PASSWORD` in place of prompting. It warns if --network seems forgotten.
     """
@@ -77,7 +77,7 @@ def get_password(context: Context, file: str | None) -> str:
         return _normalise_new_password(_prompt_hidden("Password of the new wallet", twice=True))
     warn_unused("without a password", "cost")
     if (is_terminal() and not context.json) or PASSWORD_VARIABLE in os.environ or _has_unread_input():
-        note(context.add_options_to_hints("This wallet gets no password; `pychain wallet password` sets one."))
+        note(context.add_options_to_hints(f"This wallet gets no password; `pychain wallet password {name}` sets one."))
     return NO_PASSWORD
 
 
@@ -134,7 +134,7 @@ def password_for_update(wallet: SealedWallet, file: str | None) -> str:
 def warn_if_unprotected(context: Context, name: str, wallet: SealedWallet, *, on_dev: bool = False) -> SealedWallet:
     """Returns the wallet. Warns if it has no password, but on a development network only with `on_dev`."""
     if wallet.is_unprotected and (on_dev or not context.spec.dev):
-        warn(context.add_options_to_hints(f"this wallet has no password; `pychain wallet password {name}` sets one"))
+        warn(f"this wallet has no password; `pychain wallet password {name}` sets one")
     return wallet
 
 

@@ -56,6 +56,7 @@ def command(context: Context) -> None:
     else:
         if public is None and serves_web(context.datadir) and (tls := tls_of(context.datadir)) is not None:
             remote = tls.remote_url  # A card does not work on the plain port.
+        shown = [context.add_options_to_hints(line) for line in warnings]
         print_facts(
             [
                 ("network", chain.chain),
@@ -66,7 +67,7 @@ def command(context: Context) -> None:
                 ("mempool", f"{mempool.size:,} transfers, {mempool.bytes:,} bytes"),
                 ("explorer", explorer if remote is None else f"{explorer}, from other machines {remote}"),
                 *([("backup", _describe_backup(context.datadir))] if holds_network_key(context.datadir) else []),
-                *[("" if index else "warnings", line) for index, line in enumerate(warnings or ["none"])],
+                *[("" if index else "warnings", line) for index, line in enumerate(shown or ["none"])],
             ]
         )
 

@@ -21,12 +21,12 @@ def require_own_chain(settings: Settings, genesis: bytes | None) -> None:
     """Raises PychainError if the directory has another chain. `genesis` is the store's row, if that is readable."""
     datadir, spec = settings.datadir, settings.spec
     # The first block counts more, because the rows of an older store have no checksum.
-    found = _first_genesis(datadir) or genesis
+    found = first_genesis(datadir) or genesis
     if found is not None and found != spec.genesis_hash:
         raise PychainError(explain_other_chain(datadir, found, spec.genesis_hash))
 
 
-def _first_genesis(datadir: Path) -> bytes | None:
+def first_genesis(datadir: Path) -> bytes | None:
     """Returns the hash of the genesis block with which the block files begin, or None if that record is not intact."""
     with suppress(OSError), BlockFiles(datadir / BLOCKS_DIRECTORY).path(0).open("rb") as file:
         first = next(scan_records(file, 0, 0, MAX_SPEC_BYTES, MAX_SPEC_BYTES))

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import msgspec
 
+from pychain.base.text import shell_path
 from pychain.devnet.control import RELAY_LOG, find_relay
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.processes import NodeProcess
@@ -55,7 +56,9 @@ async def stop_leftovers(directory: Path) -> None:
     if record is None or not is_up(directory):
         return
     if record.owner is None or record.owner.is_running:
-        raise DevnetError(f"a devnet runs in {directory}; `pychain devnet down --dir {directory}` stops it")
+        raise DevnetError(
+            f"a devnet runs in {directory}; `pychain devnet down --dir {shell_path(str(directory))}` stops it"
+        )
     await _stop_all(directory)
 
 

@@ -113,7 +113,7 @@ def test_send_refuses_a_node_on_another_chain(
     shell = Shell(capsys, "--network", str(other), "--datadir", str(node.datadir))
     shell.ok("wallet", "create", "elsewhere", "--kdf", "interactive")
     payee = encode_address(SPEC.hrp, dev_key(7).public_key)
-    assert "the node is on the chain of genesis" in shell.fails(
+    assert "or the spec was edited since" in shell.fails(
         EXIT_FAILURE, "wallet", "send", payee, "0", "--wallet", "elsewhere"
     )
 

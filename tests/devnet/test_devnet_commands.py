@@ -169,7 +169,8 @@ def two_node_devnet(tmp_path_factory: pytest.TempPathFactory) -> Any:
 )
 def test_commands_without_a_devnet_fail_with_one_line(arguments: tuple[str, ...], tmp_path: Path) -> None:
     error_text = Shell(tmp_path).run(*arguments, code=1)
-    assert error_text == f"pychain: no devnet runs in {tmp_path}; `pychain devnet up --detach` starts one\n"
+    start = f"`pychain devnet up --detach --dir {tmp_path}`"
+    assert error_text == f"pychain: no devnet runs in {tmp_path}; {start} starts one\n"
 
 
 @pytest.mark.wide

@@ -256,7 +256,7 @@ class _Importer:
             count = len(txids) + len(getattr(error, "txids", ()))
             advice = "To send the rest, import without --again"
             if count < len(repeated):  # That would skip each row which an earlier import has sent.
-                advice = (
+                advice = self._context.add_options_to_hints(
                     f"Check with `pychain app receipts` which rows from line {repeated[count].line} on are missing, "
                     "copy them into a file of their own, and import it with --again"
                 )

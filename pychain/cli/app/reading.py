@@ -103,7 +103,7 @@ def warn_about(context: Context, app: dict[str, Any]) -> None:
         app["peers_differing"] and explain_differing(app["peers_differing"]),
     )
     for problem in filter(None, problems):
-        warn(context.add_options_to_hints(f"{app['name']}: {problem}"))
+        warn(f"{app['name']}: {problem}")
 
 
 @click.command("view")

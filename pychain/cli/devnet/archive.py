@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from pychain.base.text import shell_path
 from pychain.cli.arguments import FilePath
 from pychain.cli.context import Context, common_options, pass_context
 from pychain.cli.devnet.common import dir_option_text, directory_of, directory_option
@@ -47,5 +48,7 @@ def import_(context: Context, file: Path, chosen: str | None) -> None:
         pychain devnet import quake.tar.gz --dir quake
     """
     record = import_devnet(file, directory_of(chosen))
-    command = f"pychain devnet up -n {len(record.nodes)} --network {record.network}{dir_option_text(chosen)}"
+    command = (
+        f"pychain devnet up -n {len(record.nodes)} --network {shell_path(record.network)}{dir_option_text(chosen)}"
+    )
     print_result(context, {"nodes": len(record.nodes), "network": record.network}, f"continue it with: {command}")

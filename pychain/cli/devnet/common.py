@@ -91,7 +91,9 @@ def run_on_devnet(context: Context, chosen: str | None, action: Callable[[Devnet
     """
     directory = directory_of(chosen)
     if not is_up(directory):
-        raise DevnetError(f"no devnet runs in {directory}; `pychain devnet up --detach` starts one")
+        raise DevnetError(
+            f"no devnet runs in {directory}; `pychain devnet up --detach{dir_option_text(chosen)}` starts one"
+        )
     context.options["network"] = require_record(directory).network
 
     async def act() -> T:

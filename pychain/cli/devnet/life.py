@@ -127,7 +127,8 @@ def up(
     no demo with --detach, --for, --json or --no-mine.
     """
     if detach and view:
-        raise click.UsageError("--view cannot be used with --detach; run `pychain devnet view` afterwards")
+        later = f"`pychain devnet view{dir_option_text(chosen)}`"
+        raise click.UsageError(f"--view cannot be used with --detach; run {later} afterwards")
     network = absolute_network(context.options.setdefault("network", os.getenv("PYCHAIN_NETWORK") or DEFAULT_NETWORK))
     directory = directory_of(chosen)
     fresh = chosen is None or read_record(directory) is None

@@ -10,6 +10,7 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
+from pychain.base.text import shell_path
 from pychain.cli.doctor.finding import Finding, failed_finding, ok_finding
 from pychain.daemon.backup.keys import find_damaged_keys
 from pychain.daemon.datadir import is_in_use
@@ -52,9 +53,11 @@ def _check_permissions(directory: Path) -> Finding:
     # A node that was once started as root leaves files that belong to root.
     for path in islice(directory.rglob("*"), MAX_FILES):
         if not path.is_symlink() and path.exists() and not os.access(path, os.R_OK | os.W_OK):
-            return failed_finding("data", f"you may not write to {path}", f"sudo chown -R {os.getuid()} {directory}")
+            return failed_finding(
+                "data", f"you may not write to {path}", f"sudo chown -R {os.getuid()} {shell_path(str(directory))}"
+            )
     if mode & _OTHERS_WRITE:
-        return failed_finding("data", f"others may write to {directory}", f"chmod 700 {directory}")
+        return failed_finding("data", f"others may write to {directory}", f"chmod 700 {shell_path(str(directory))}")
     return ok_finding("data", str(directory))
 
 
@@ -63,7 +66,7 @@ def _check_wallet_files(directory: Path) -> Finding:
     wallets = sorted((directory / WALLETS_DIRECTORY).glob("*.json"))
     for path in wallets:
         if path.stat().st_mode & _OTHERS:
-            return failed_finding("wallets", f"others may read {path}", f"chmod 600 {path}")
+            return failed_finding("wallets", f"others may read {path}", f"chmod 600 {shell_path(str(path))}")
     return ok_finding("wallets", f"{len(wallets)}, private" if wallets else "none")
 
 

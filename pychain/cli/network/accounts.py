@@ -42,7 +42,7 @@ def name_account(context: Context, name: str, address: str) -> None:
             f"this key was revoked as {', '.join(former)}, and whoever has it can log in again. If it is on a lost "
             f"card or phone, run `pychain network revoke {name}`"
         )
-        warn(context.add_options_to_hints(text))
+        warn(text)
     report(context, context.datadir, context.spec, f"{address} is now called '{name}'. {reach.sentence}")
 
 

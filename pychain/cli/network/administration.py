@@ -90,18 +90,16 @@ class Administration:
             time.sleep(_POLL_S)
         is_only_node = not peers and not may_have_members(self.context)
         if warns and not reached and not is_only_node:
-            text = (
+            warn(
                 "the change has reached 0 members, so it applies only to this node for now. If the network has other "
                 "nodes, leave this one running, or connect it to a member with `pychain peers add HOST`, and then "
                 "check `pychain status`"
             )
-            warn(self.context.add_options_to_hints(text))
         elif reached and must_catch_up(self.context.datadir):
-            text = (
+            warn(
                 "this restored node has not caught up with a member, so the change may conflict with one that was "
                 "signed after the backup. If `pychain status` reports that later, run `pychain network resolve`"
             )
-            warn(self.context.add_options_to_hints(text))
         return Reach(len(reached), is_only_node)
 
     def connected_members(self) -> list[ConnectedMember]:

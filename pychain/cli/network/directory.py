@@ -8,6 +8,7 @@ from pathlib import Path
 
 from pychain.base.errors import ConfigError, PychainError
 from pychain.base.networks import MAX_SPEC_BYTES
+from pychain.base.text import shell_path
 from pychain.chain.spec import parse_spec
 from pychain.cli.context import Context
 from pychain.daemon.closed.files import DamagedFileError, read_manifest, read_member, read_network_key
@@ -85,7 +86,8 @@ def _genesis_of_spec(datadir: Path) -> set[bytes]:
 def require_no_node(datadir: Path) -> None:
     """Raises PychainError if a node runs in the directory."""
     if is_in_use(datadir):
-        raise PychainError(f"a node runs in {datadir}; stop it first with `pychain stop --datadir {datadir}`")
+        stop = f"`pychain stop --datadir {shell_path(str(datadir))}`"
+        raise PychainError(f"a node runs in {datadir}; stop it first with {stop}")
 
 
 @contextmanager

@@ -60,7 +60,7 @@ def resolve(context: Context, unpublish: tuple[str, ...]) -> None:
         notes = _set_aside_losers(context, manifest, decision, unpublish)
         reach = admin.send(signed)
     for line in notes:
-        warn(context.add_options_to_hints(line))
+        warn(line)
     lines = [f"Merged {len(manifest.all)} manifests. {reach.sentence}", *_describe_result(manifest, decision.values)]
     report(context, context.datadir, context.spec, "\n".join(lines), reach.members)
 

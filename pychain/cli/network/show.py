@@ -85,7 +85,7 @@ def show(context: Context) -> None:
     found = describe(context.datadir, context.spec, context.settings.web.public)
     manifest = read_manifest(context.datadir) if found.closed else None
     if manifest is not None and manifest.has_conflict:
-        warn(context.add_options_to_hints(CONFLICT))
+        warn(CONFLICT)
     if context.json:
         print_json(found)
         return

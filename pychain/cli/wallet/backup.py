@@ -104,7 +104,7 @@ def export(context: Context, name: str, label: str | None, output: str | None, p
     if output is not None:
         _write_new(Path(output), _encode_export(context, wallet, facts, secret))
         if account is None:
-            _warn_of_other_accounts(context, name, wallet)
+            _warn_of_other_accounts(name, wallet)
         if context.json and not is_standard_output(Path(output)):
             print_json({"wallet": name, "file": output})
     elif context.json:
@@ -128,11 +128,11 @@ def _encode_export(context: Context, wallet: SealedWallet, facts: Mapping[str, s
     return msgspec.json.format(msgspec.json.encode(document)) + b"\n"
 
 
-def _warn_of_other_accounts(context: Context, name: str, wallet: SealedWallet) -> None:
+def _warn_of_other_accounts(name: str, wallet: SealedWallet) -> None:
     """Warn about the accounts that the recovery phrase cannot restore."""
     others = [f"'{account.label}' ({account.kind})" for account in wallet.accounts if account.path is None]
     if others:
-        advice = context.add_options_to_hints(f"`pychain wallet backup --wallet {name}` copies all accounts")
+        advice = f"`pychain wallet backup FILE --wallet {name}` copies all accounts"
         warn(f"the recovery phrase does not cover {', '.join(others)}. {advice}")
 
 

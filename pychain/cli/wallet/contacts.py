@@ -79,7 +79,9 @@ def list_(context: Context) -> None:
     elif rows:
         print_table(["name", "address"], rows.items(), notes=["address"])
     else:
-        click.echo("No contacts yet; `pychain wallet contacts add NAME ADDRESS` adds one.")
+        click.echo(
+            context.add_options_to_hints("No contacts yet; `pychain wallet contacts add NAME ADDRESS` adds one.")
+        )
 
 
 @contacts.command()

@@ -86,7 +86,7 @@ def create(
         raise WalletError("standard output is closed, so the recovery phrase cannot be shown")
     mnemonic = new_mnemonic(SystemEntropy(), int(words))
     wallet = wallet_of(mnemonic, read_passphrase_file(passphrase_file), [label])
-    password = get_password(context, password_file)
+    password = get_password(context, name, password_file)
     is_interactive = sys.stdin.isatty() and sys.stdout.isatty() and not context.json
     if is_interactive and not context.spec.dev:  # dev coins need no backup
         with _void_phrase_on_failure():
@@ -140,19 +140,21 @@ def import_(
         KEY.parse(label)
         raise click.UsageError("a private key was given as LABEL; type the key at the prompt, or use --key-file")
     if dev_number is not None and context.spec.name == "main":
-        raise click.UsageError("everybody knows the dev keys, so on 'main' anyone could spend their coins")
+        raise click.UsageError(
+            "everybody knows the dev keys, so on 'main' anyone could spend their coins; add --network dev"
+        )
     keystore = context.keystore
     is_first = name == DEFAULT_WALLET and name not in keystore.names()
     wallet = None if is_first else keystore.load(name)  # report a mistyped name before asking for a secret
     key = dev_key(dev_number) if dev_number is not None else get_secret(KEY, key_file, password_file)
     if wallet is None:
-        made = keystore.create(name, get_password(context, password_file), OpenWallet().with_imported(label, key))
+        made = keystore.create(name, get_password(context, name, password_file), OpenWallet().with_imported(label, key))
         show_account(context, name, made.accounts[0])
         return
     if wallet.box is None:  # a watch-only wallet has no password yet, so its first key needs a new one
-        password = get_password(context, password_file)
+        password = get_password(context, name, password_file)
     elif wallet.is_unprotected and (is_password_supplied(password_file) or not context.spec.dev):
-        password = get_password(context, password_file)
+        password = get_password(context, name, password_file)
         keystore.change_password(name, NO_PASSWORD, password)
         note(f"Wallet '{name}' had no password, and now has this one.")
     else:

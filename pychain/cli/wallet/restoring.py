@@ -88,7 +88,7 @@ def restore(
         refuse_existing(keystore, name)
         if (copied := decode(copy)).is_unprotected and (is_password_supplied(password_file) or not context.spec.dev):
             note("This backup has no password, so the wallet needs a new one.")
-            keystore.create(name, get_password(context, password_file), copied.unlock(NO_PASSWORD), COSTS[cost])
+            keystore.create(name, get_password(context, name, password_file), copied.unlock(NO_PASSWORD), COSTS[cost])
         else:
             warn_unused("with a backup, which keeps its password", "cost", "password_file")
             keystore.restore(name, copy)
@@ -106,7 +106,7 @@ def restore(
         phrase, None if passphrase_file is None else read_passphrase_file(passphrase_file)
     )
     if existing is None:
-        wallet, password = wallet_of(str(phrase), passphrase, [label]), get_password(context, password_file)
+        wallet, password = wallet_of(str(phrase), passphrase, [label]), get_password(context, name, password_file)
         _refuse_split_phrase(phrase, password)
     else:
         wallet, password = _open_existing_wallet(existing, name, keys[0], password_file)
@@ -212,7 +212,8 @@ def _report_search(
         click.echo(context.add_options_to_hints(line))
     elif found.is_complete:
         click.echo(f"All {MAX_ACCOUNTS:,} accounts of this recovery phrase were searched, with their whole histories.")
-    click.echo("To restore an unpublished shared account, run `pychain wallet shared add` on its file.")
+    add = context.add_options_to_hints(f"`pychain wallet shared add FILE --wallet {name}`")
+    click.echo(f"To restore an unpublished shared account, run {add}.")
 
 
 def _read_backup(word: str) -> bytes | None:

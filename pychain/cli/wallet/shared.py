@@ -118,7 +118,7 @@ def create(
     account, file, known = _join(context, name, label, SharedAccount(label, condition), output, password_file)
     if sender is not None:
         _publish(context, name, sender, payments, password_file)
-    _print_account(context, known, account, file, is_published=publish)
+    _print_account(context, name, known, account, file, is_published=publish)
 
 
 def _build_condition(
@@ -163,7 +163,7 @@ def add(context: Context, file: str, label: str | None, name: str, yes: bool, pa
     existing = context.keystore.load(name).account_of(found.condition.account)
     label = label or (found.name if existing is None else existing.label)
     account, path, known = _join(context, name, label, found, file, password_file)
-    _print_account(context, known, account, path, has_joined=existing is None)
+    _print_account(context, name, known, account, path, has_joined=existing is None)
 
 
 @shared.command()
@@ -335,6 +335,7 @@ def _publish(
 
 def _print_account(
     context: Context,
+    name: str,
     known: AccountInfo,
     account: SharedAccount,
     file: Path,
@@ -344,7 +345,7 @@ def _print_account(
 ) -> None:
     """Print a shared account and the members who have not confirmed it, with advice on what to do next.
 
-    known: the account as the wallet has it.
+    known: the account as the wallet `name` has it.
     account: the same account with its members' confirmations.
     file: where the account's file was written. If that is standard output, nothing more is printed.
     has_joined: the account is new in this wallet, and came from someone else's file.
@@ -369,7 +370,8 @@ def _print_account(
             note(f"Send {file} to the members that have not confirmed. Each runs {command} and sends the file back.")
         note("Do not pay to the account until all members have confirmed, or the coins might be locked for ever.")
     if not is_published and not context.json:
-        note("The recovery phrase does not restore this account. Keep the file, or run `pychain wallet backup`.")
+        backup = context.add_options_to_hints(f"`pychain wallet backup FILE --wallet {name}`")
+        note(f"The recovery phrase does not restore this account. Keep the file, or run {backup}.")
 
 
 def _print_fields(context: Context, facts: Mapping[str, object]) -> None:

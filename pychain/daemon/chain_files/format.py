@@ -83,7 +83,7 @@ def _describe_foreign_file(start: bytes) -> str:
     if unpack := find_decompressor(start):
         return f"the file is compressed (use `{unpack} FILE | pychain chain import -`)"
     if start == b"back":  # the name of the archive's first member
-        return "this is a backup (use `pychain restore FILE`)"
+        return "this is a backup (use `pychain restore FILE --datadir NEW`)"
     for name in PACKAGED_NETWORKS:
         if start == magic_of(packaged_spec(name).genesis_hash):
             return f"this is a chain of the network '{name}' (select it with --network)"

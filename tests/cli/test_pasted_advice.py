@@ -1,0 +1,92 @@
+"""A command that a message advises works when it is pasted, in a data directory that is not the default."""
+
+import re
+import shlex
+
+import pytest
+
+from tests.cli.run import Shell
+from tests.daemon.threaded import threaded_node
+
+pytestmark = pytest.mark.wide
+
+HERE = ("--datadir", "my node")
+
+
+@pytest.fixture
+def shell(capsys, tmp_path, monkeypatch, home):
+    monkeypatch.chdir(tmp_path)
+    return Shell(capsys)
+
+
+@pytest.fixture
+def stopped(tmp_path):
+    """A data directory of `dev` whose node has stopped."""
+    with threaded_node(tmp_path / "my node", network="dev"):
+        pass
+    return tmp_path / "my node"
+
+
+def advised(result, start):
+    """Returns the arguments of the quoted command that begins with `start`, as a shell splits them."""
+    return shlex.split(re.findall(rf"`pychain ({start}[^`]*)`", result.out + result.err)[-1])
+
+
+def test_advice_names_the_network_of_a_stopped_node(shell, stopped):
+    assert advised(shell("status", *HERE), "node") == ["node", "--network", "dev", *HERE]
+    created = shell.ok(*advised(shell("wallet", "address", *HERE), "wallet create"))
+    assert "dpyc1" in created.out
+
+
+def test_advice_after_a_result_acts_on_the_same_directory_and_wallet(shell, stopped):
+    options = ("--network", "dev", *HERE)
+    for name in ("ann", "bob"):
+        shell.ok("wallet", "create", name, *options)
+    assert advised(shell("wallet", "contacts", "list", *options), "wallet contacts add")[-4:] == [*options]
+
+    made = shell(
+        *["wallet", "shared", "create", "both", "--of", "2", "ann/main", "bob/main", "--wallet", "bob"], *options
+    )
+    shell.ok(*advised(made, "wallet backup"))
+    assert (stopped.parent / "FILE").read_bytes() == (stopped / "wallets/bob.json").read_bytes()
+
+
+def test_warning_repeats_the_options(shell, stopped):
+    options = ("--network", "dev", *HERE)
+    shell.ok("wallet", "create", *options)
+    shell.ok("wallet", "import", "funded", "--dev-key", "0", *options)
+    assert advised(shell("wallet", "export", "--output", "words", *options), "wallet backup") == [
+        *("wallet", "backup", "FILE", "--wallet", "default"),
+        *options,
+    ]
+
+
+def test_password_advice_names_the_new_wallet(shell, monkeypatch):
+    monkeypatch.setenv("PYCHAIN_PASSWORD", "")
+    created = shell("wallet", "create", "second", "--network", "dev")
+    assert advised(created, "wallet password") == ["wallet", "password", "second", "--network", "dev"]
+
+
+def test_backup_that_is_given_as_a_chain_can_be_restored(shell, stopped):
+    assert shell("backup", "FILE", "--network", "dev", *HERE).code == 0
+    refused = shell("chain", "import", "FILE", "--network", "dev", *HERE)
+    assert shell(*advised(refused, "restore")).code == 0
+
+
+def test_path_with_a_space_is_quoted(shell, tmp_path):
+    datadir = tmp_path / "my node"
+    with threaded_node(datadir, network="dev"):
+        refused = shell("network", "create", "lab", *HERE)
+    assert advised(refused, "stop")[:3] == ["stop", "--datadir", str(datadir)]
+
+    datadir.chmod(0o777)
+    [fix] = [each["advice"] for each in shell("doctor", "--json", *HERE).json if each["check"] == "data"]
+    assert shlex.split(fix) == ["chmod", "700", str(datadir)]
+
+
+@pytest.mark.parametrize("words", ["status", "up --view --detach"])
+def test_devnet_advice_keeps_the_directory(shell, words):
+    assert advised(shell("devnet", *words.split(), "--dir", "my net"), "devnet (?:up --detach|view)")[-2:] == [
+        "--dir",
+        "my net",
+    ]
