@@ -98,6 +98,12 @@ class Process:
         """True if the process has not exited. Reading this reaps a child that has exited."""
         return self.identity.is_running if self._child is None else self._child.poll() is None
 
+    @property
+    def has_crashed(self) -> bool:
+        """True if the process is a child that has ended without logging why, and that nobody has stopped or killed."""
+        expected = (None, 0, *_EXPLAINED_CODES, -signal.SIGKILL, -signal.SIGTERM)
+        return self._child is not None and self._child.poll() not in expected
+
     def describe_exit(self) -> str:
         """Returns the last line that the process printed, and its signal or unusual exit code, for an error message."""
         last_line = self.log.last_line()

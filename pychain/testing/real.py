@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from pychain.client import Call, ClientError, Endpoint, Event, RefusedError
 from pychain.devnet.links import Quality
 from pychain.devnet.pooled import PooledDevnet
+from pychain.devnet.processes import NodeProcess
 from pychain.testing.errors import UnansweredError
 from pychain.testing.failures import FailureReader
 from pychain.testing.listening import listen
@@ -56,6 +57,7 @@ class RealNetwork(Runtime):
         self._saved_offsets_s: dict[tuple[int, int], int] = {}
         """The clock offsets that snapshots restore, by node index and snapshot id."""
         self._failures = [FailureReader(node.process.datadir) for node in devnet.nodes[:count]]
+        self._reported_crashes: list[NodeProcess] = []
 
     # --- calls
 
@@ -121,7 +123,12 @@ class RealNetwork(Runtime):
         return self._devnet.log_start(node)
 
     def pop_failures(self) -> list[tuple[int, str]]:
-        return [(node, text) for node, reader in enumerate(self._failures) for text in reader.read()]
+        failures = [(node, text) for node, reader in enumerate(self._failures) for text in reader.read()]
+        for node, own in enumerate(self._devnet.nodes[: self.count]):
+            if own.process.has_crashed and own.process not in self._reported_crashes:
+                self._reported_crashes.append(own.process)
+                failures.append((node, f"the process has ended: {own.process.describe_exit()}"))
+        return failures
 
     def peers(self, node: int) -> set[int]:
         connections = self.call(node, "getpeerinfo", [], CALL_TIMEOUT_S)

@@ -125,7 +125,7 @@ class Runtime(ABC):
 
     @abstractmethod
     def pop_failures(self) -> list[tuple[int, str]]:
-        """Returns the node and the traceback of each exception that nodes have logged since the last call."""
+        """Returns the node and the traceback of each exception or crash in a node since the last call."""
 
     @abstractmethod
     def peers(self, node: int) -> set[int]:

@@ -110,7 +110,7 @@ def test_error_says_how_a_node_ended(ending: str, reported: str) -> None:
 
 
 @pytest.mark.wide
-def test_error_and_report_say_how_a_node_crashed_during_the_test() -> None:
+def test_error_report_and_warning_say_how_a_node_crashed_during_the_test() -> None:
     Path("probe.py").write_text(f"{PLUGIN}\n    def rpc_crash(self):\n        os._exit(7)\n")
     with network(2, settings=SETTINGS) as net:
         net[1].kill()
@@ -122,6 +122,8 @@ def test_error_and_report_say_how_a_node_crashed_during_the_test() -> None:
         crashed, killed = [line for line in net.describe().splitlines() if line.startswith("node ")]
         assert "exited with code 7" in crashed
         assert killed == "node 1: down or paused"
+        with pytest.warns(RuntimeWarning, match="node 0: .*exited with code 7"):
+            net.close()
 
 
 @only_linux
