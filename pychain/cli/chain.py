@@ -26,6 +26,7 @@ from pychain.cli.output import (
 from pychain.client import Client
 from pychain.client.results import ChainInfo
 from pychain.system.changes import uninterruptible
+from pychain.system.layout import BLOCKS_DIRECTORY
 
 VERIFY_LEVELS = "0: read blocks, 1: check rules and signatures, 2: check undo records, 3: disconnect, 4: reconnect"
 
@@ -224,6 +225,8 @@ def export_(context: Context, file: Path) -> None:
     """
     from pychain.daemon.chain_files.exporting import export_chain
 
+    if not (context.datadir / BLOCKS_DIRECTORY).exists() and (advice := context.network_advice()):
+        raise PychainError(f"there is no chain in {context.datadir}; {advice}")
     with progress("writing", "blocks") as bar:
         done = export_chain(context.settings, file, bar)
     facts = {"height": done.height, "bytes": done.file_bytes}

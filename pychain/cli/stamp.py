@@ -155,9 +155,8 @@ def command(
         require_own_headers(context.spec, subjects)
     if txid is None:
         txid = send()
-        note(
-            f"Sent. Waiting for the block; if this ends early: {_resume_command([*map(str, files)], txid, force=force)}"
-        )
+        resume = _resume_command(context, [*map(str, files)], txid, force=force)
+        note(f"Sent. Waiting for the block; if this ends early: {resume}")
     anchor = context.query_node(
         lambda node: _wait_for_anchor(context, node, txid, confirmations, headers=not no_headers)
     )
@@ -209,11 +208,12 @@ def _would_be_too_large(context: Context, proofs: int, coming_blocks: int) -> bo
     return True
 
 
-def _resume_command(names: Sequence[str], txid: str, *, force: bool) -> str:
+def _resume_command(context: Context, names: Sequence[str], txid: str, *, force: bool) -> str:
     """Returns the command that writes the proofs of a stamp that was sent."""
     if len(names) > _MAX_NAMES_SHOWN:
         return f"run the same command with --txid {txid}"
-    return " ".join(["pychain", "stamp", *map(shell_path, names), *["--force"] * force, "--txid", txid])
+    start = context.add_options_to_hints("`pychain stamp`").strip("`")
+    return " ".join([start, *map(shell_path, names), *["--force"] * force, "--txid", txid])
 
 
 def _send_stamp(

@@ -222,7 +222,8 @@ def test_stamp_waits_for_the_requested_confirmations(shell: Shell, node: Daemon,
         assert process.stderr is not None
         notice = process.stderr.readline()
         txid = notice.split("--txid ")[1].strip()
-        assert notice == f"Sent. Waiting for the block; if this ends early: pychain stamp file --txid {txid}\n"
+        resume = f"pychain stamp --network dev --datadir {node.datadir} file --txid {txid}"
+        assert notice == f"Sent. Waiting for the block; if this ends early: {resume}\n"
         assert not (tmp_path / "file.proof").exists()
         mine(node)
         mine(node)

@@ -5,6 +5,7 @@ import shlex
 
 import pytest
 
+from pychain.system.networks import data_directory
 from tests.cli.run import Shell
 from tests.daemon.threaded import threaded_node
 
@@ -71,6 +72,13 @@ def test_backup_that_is_given_as_a_chain_can_be_restored(shell, stopped):
     assert shell("backup", "FILE", "--network", "dev", *HERE).code == 0
     refused = shell("chain", "import", "FILE", "--network", "dev", *HERE)
     assert shell(*advised(refused, "restore")).code == 0
+
+
+@pytest.mark.parametrize("words", ["chain export chain.dat", "wallet import funded --dev-key 0"])
+def test_command_that_writes_names_the_running_network(shell, words):
+    with threaded_node(data_directory(None, "dev"), network="dev"):
+        assert "add --network dev" in shell(*words.split()).err
+    shell.ok(*words.split(), "--network", "dev")
 
 
 def test_path_with_a_space_is_quoted(shell, tmp_path):
