@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from pychain.base.errors import ConfigError
 from pychain.base.log import get_logger
+from pychain.base.text import shell_path
 from pychain.daemon.closed import is_closed
 from pychain.daemon.service import Service
 from pychain.daemon.settings import Settings
@@ -65,7 +66,7 @@ def check_services(settings: Settings) -> None:
     elif file is not None and not is_spec_path(name) and is_closed(file.parent):
         raise ConfigError(
             f"'{name}' is a closed network, and {settings.datadir} has not joined it: ask its administrator for an "
-            f"invitation, and run 'pychain network join --datadir {settings.datadir}'"
+            f"invitation, and run 'pychain network join --datadir {shell_path(str(settings.datadir))}'"
         )
 
 
