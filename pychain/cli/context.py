@@ -78,16 +78,19 @@ class Context:
 
         Such a directory has no `spec.toml`, so --datadir alone selects its network only while its node runs.
         """
+        from pychain.client.endpoint import network_of
         from pychain.system.networks import chosen_datadir, data_directory
 
         with suppress(ConfigError, OSError, ValueError):  # a ValueError means that the core cannot be loaded
             chosen = chosen_datadir(self.options.get("datadir"), None)
             datadir = data_directory(chosen, DEFAULT_NETWORK)
             if chosen is not None and (datadir / BLOCKS_DIRECTORY).is_dir() and not (datadir / SPEC_FILE).exists():
-                from pychain.daemon.stored_chain import first_genesis
+                name = network_of(datadir)
+                if name is None:
+                    from pychain.daemon.stored_chain import first_genesis  # imported late, because it loads the core
 
-                name = packaged_network_of(first_genesis(datadir) or b"")
-                return None if name == DEFAULT_NETWORK else name
+                    name = packaged_network_of(first_genesis(datadir) or b"")
+                return name if name in PACKAGED_NETWORKS and name != DEFAULT_NETWORK else None
         return None
 
     def load_settings(self, flags: dict[str, Any] | None = None) -> Settings:
