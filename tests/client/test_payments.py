@@ -178,6 +178,7 @@ def test_wrong_type_is_named_and_not_quoted(client: BlockingClient) -> None:
         assert repr(KEY.seed) not in str(raised.value)
 
 
+@pytest.mark.wide
 def test_wait_says_that_nobody_mines_only_if_that_is_so(node: Node, client: BlockingClient) -> None:
     txid = client.pay(KEY, KEY, 1)
     with pytest.raises(ClientError, match="nobody mines"):

@@ -126,6 +126,7 @@ def test_counts(pychain_node):
 """
 
 
+@pytest.mark.wide
 def test_runs_share_only_wider_fixtures_and_count_as_one(tmp_path: Path) -> None:
     output = explore(tmp_path, FIXTURES, "-rP", "-p", "pytest_timeout", "-W", "always::UserWarning", count=3)
     assert "pychain explore: 3 passed with 3 timings" in output
