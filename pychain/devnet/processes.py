@@ -106,16 +106,7 @@ class Process:
 
     def describe_exit(self) -> str:
         """Returns the last line that the process printed, and its signal or unusual exit code, for an error message."""
-        last_line = self.log.last_line()
-        code = None if self._child is None else self._child.poll()
-        when = f" after: {last_line}" if last_line else " before it printed anything"
-        # A negative return code is the number of the signal that killed the process.
-        if code is not None and code < 0:
-            name = signal.Signals(-code).name if -code in set(signal.Signals) else f"signal {-code}"
-            return f"killed by {name}{when}"
-        if code and not (last_line and code in _EXPLAINED_CODES):
-            return f"exited with code {code}{when}"
-        return last_line or "it printed nothing"
+        return _describe_exit(None if self._child is None else self._child.poll(), self.log)
 
     def kill(self) -> None:
         """Send SIGKILL to the process, without waiting for it to exit."""
@@ -151,6 +142,18 @@ class Process:
         if not await self.wait(STOP_TIMEOUT_S):
             self.kill()
             await self.wait(STOP_TIMEOUT_S)
+
+
+def _describe_exit(code: int | None, log: Log) -> str:
+    last_line = log.last_line()
+    when = f" after: {last_line}" if last_line else " before it printed anything"
+    # A negative return code is the number of the signal that killed the process.
+    if code is not None and code < 0:
+        name = signal.Signals(-code).name if -code in set(signal.Signals) else f"signal {-code}"
+        return f"killed by {name}{when}"
+    if code and not (last_line and code in _EXPLAINED_CODES):
+        return f"exited with code {code}{when}"
+    return last_line or "it printed nothing"
 
 
 class NodeProcess(Process):
@@ -266,6 +269,5 @@ def start_process(
         )
     identity = identify(child.pid)
     if identity is None:
-        child.wait()
-        raise DevnetError(f"a process ended at once: {log.last_line() or 'it printed nothing'}")
+        raise DevnetError(f"a process ended at once: {_describe_exit(child.wait(), log)}")
     return identity, child

@@ -113,7 +113,9 @@ def test_directory_runs_one_devnet_and_recovers_from_a_killed_owner(tmp_path: Pa
 
 def test_node_process_ignores_the_log_and_ready_file_of_an_earlier_process(tmp_path: Path) -> None:
     (tmp_path / LOG_FILE).write_text("stopping\n")
-    process = NodeProcess.start(tmp_path, "dev", [])
+    (tmp_path / "never.py").write_text("import threading\nthreading.Event().wait()")
+    (tmp_path / "stuck.py").write_text("import never")  # so the node prints nothing, however late it is killed
+    process = NodeProcess.start(tmp_path, "dev", ["--plugin", str(tmp_path / "stuck.py")])
     (tmp_path / READY_FILE).write_bytes(msgspec.json.encode(Ready(pid=1, network="dev", p2p="", api="")))
     assert process.read_ready_file() is None
     process.kill()

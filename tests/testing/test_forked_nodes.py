@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 import pychain
-from pychain.devnet import DevnetError
+from pychain.devnet import DevnetError, processes
 from pychain.devnet.fork_server import FORK_SERVER
 from pychain.testing import Network, network
 from pychain.testing.errors import UnansweredError
@@ -105,8 +105,14 @@ def test_forked_node_has_its_own_randomness_directory_and_files(monkeypatch: pyt
 )
 def test_error_says_how_a_node_ended(ending: str, reported: str) -> None:
     Path("shelf.py").write_text(f"import os\nif os.getpid() != {os.getpid()}: {ending}")
-    with pytest.raises(DevnetError, match=f"node0 ended: {reported}"), network(1, settings=SETTINGS):
+    with pytest.raises(DevnetError, match=f"ended( at once)?: {reported}"), network(1, settings=SETTINGS):
         pass
+
+
+def test_error_says_how_a_process_ended_before_it_was_identified(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(processes, "identify", lambda _: None)
+    with pytest.raises(DevnetError, match="ended at once: exited with code 7"):
+        processes.start_process(["sh", "-c", "exit 7"], processes.Log.next(Path("sh.log")))
 
 
 @pytest.mark.wide
