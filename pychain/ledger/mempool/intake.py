@@ -113,7 +113,10 @@ class TransferIntake:
         pending, checking = self._pending, self._checks.by_txid
         unknown = self._held.select_unheld([txid for txid in txids if txid not in pending and txid not in checking])
         rejected = self._rejected
-        return unknown if rejected is None else [txid for txid in unknown if txid not in rejected]
+        # A peer that has the next block already may announce a transfer that only this block makes acceptable.
+        if rejected is None or self._tree.lead > 0:
+            return unknown
+        return [txid for txid in unknown if txid not in rejected]
 
     def has_gap(self, peer: int) -> bool:
         """Whether a transfer from this peer waits for an earlier transfer of its account."""
