@@ -3,7 +3,7 @@
 Run: python bench/kernels.py [--json]
 
 Each result is the CPU time of one thread in the fastest of several repeats. The C core measures the limit
-of this CPU, as docs/kernels.md explains.
+of this CPU, as docs/internals/sha256.md explains.
 """
 
 from __future__ import annotations

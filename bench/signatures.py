@@ -4,7 +4,8 @@ Run: python bench/signatures.py [--json]
 
 Ratios come from one run. One thread is measured by its own CPU time, alternating with libsodium's, and the median of
 the rounds' ratios is shown, since a shared machine's speed drifts. Two threads can only be measured by wall time, the
-fastest of many runs; a busy neighbour halves them, so the load is shown too. docs/signatures.md explains the rest.
+fastest of many runs; a busy neighbour halves them, so the load is shown too. docs/internals/ed25519.md explains the
+rest.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ DOMAIN = b"what a chain's signatures cover first"
 
 
 def signed_transfer(public: bytes, secret: bytes) -> bytes:
-    """Returns a signed transfer without a memo, encoded as in docs/consensus.md."""
+    """Returns a signed transfer without a memo, encoded as in docs/internals/consensus.md."""
     body = pack("<B32sQ32sQQH", 1, public, 0, PUBLIC[0], 1, 1, 0)
     return body + crypto_sign(DOMAIN + body, secret)[:64]
 

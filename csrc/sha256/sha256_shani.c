@@ -60,7 +60,7 @@ TARGET static inline uint32_t LAST_H(struct state s, Q wk)
 #ifdef __x86_64__
 
 /* The search loops are assembly that generate.py schedules and allocates registers for. No compiler keeps that
- * instruction order, and with only 16 registers the order determines the speed (docs/kernels.md). */
+ * instruction order, and with only 16 registers the order determines the speed (docs/internals/sha256.md). */
 
 #include "generated/shani_sizes.h"
 

@@ -7,7 +7,7 @@ dropped. What remains is straight-line C in a few macros (ADD, BIG0, CH, ...) th
 own vectors, so one output serves them all, and its operations can be counted.
 
 Usage: python csrc/tools/generate.py           write the files
-       python csrc/tools/generate.py --count   print the operation counts that docs/kernels.md explains
+       python csrc/tools/generate.py --count   print the operation counts that docs/internals/sha256.md explains
 """
 
 from __future__ import annotations

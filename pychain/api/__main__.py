@@ -1,4 +1,4 @@
-"""Write the reference of the methods, docs/api.md, to standard output."""
+"""Write the reference of the methods, docs/reference/api.md, to standard output."""
 
 from __future__ import annotations
 

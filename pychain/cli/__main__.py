@@ -1,4 +1,5 @@
-"""Print the command reference (docs/commands.md), or with the argument `settings` print docs/settings.md."""
+"""Print the command reference (docs/reference/commands.md), or with the argument `settings` print
+docs/reference/settings.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Generates docs/settings.md, the reference of the settings, from the node's options."""
+"""Generates docs/reference/settings.md, the reference of the settings, from the node's options."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _TABLE_HEAD = """\
 
 
 def page() -> str:
-    """Returns the text of docs/settings.md, which has the sections of `pychain node --help`."""
+    """Returns the text of docs/reference/settings.md, which has the sections of `pychain node --help`."""
     left = _format_rows()
     sections = {title: [left.pop(name) for name in names.split() if name in left] for title, names in SECTIONS.items()}
     sections[LAST_SECTION] = list(left.values())

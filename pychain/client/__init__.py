@@ -1,4 +1,4 @@
-"""Typed clients for a node's API: `BlockingClient`, and `Client` for asyncio. docs/client.md is the guide.
+"""Typed clients for a node's API: `BlockingClient`, and `Client` for asyncio. docs/topics/client.md is the guide.
 
 with BlockingClient.connect("dev") as node:
     node.wait(node.pay(key, address, 1_000, memo="rent"))

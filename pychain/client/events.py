@@ -1,4 +1,4 @@
-"""Reads a node's stream of server-sent events, which docs/http.md describes."""
+"""Reads a node's stream of server-sent events, which docs/topics/http.md describes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ _WORKING_S = 1.0
 
 
 class Event(NamedTuple):
-    """An event from the node. `kind` is `tip`, `reorg`, `tx`, `peer` or `reset`. docs/http.md describes the `data`."""
+    """An event from the node. `kind` is `tip`, `reorg`, `tx`, `peer` or `reset`. docs/topics/http.md describes the
+    `data`."""
 
     kind: str
     data: Any

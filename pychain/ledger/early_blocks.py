@@ -7,7 +7,7 @@ from msgspec import Struct
 from pychain.chain.header import Header
 
 MAX_EARLY_BLOCKS = 64
-"""The limit for blocks whose time is ahead of our clock. See "Time" in docs/consensus.md."""
+"""The limit for blocks whose time is ahead of our clock. See "Time" in docs/internals/consensus.md."""
 
 
 class EarlyBlock(Struct, frozen=True):

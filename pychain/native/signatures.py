@@ -1,9 +1,9 @@
 """Ed25519 verification under the consensus rule, ZIP-215, for single signatures and batches.
 
 The C core checks a batch as one random linear combination of its equations, and finds invalid signatures by bisection
-(docs/signatures.md). Without a kernel, or with `ed25519:libsodium`, libsodium checks first, because ZIP-215 accepts
-everything that libsodium accepts. Only its rejections go to the slow Python implementation. This code handles public
-data only, so nothing in it is constant-time.
+(docs/internals/ed25519.md). Without a kernel, or with `ed25519:libsodium`, libsodium checks first, because ZIP-215
+accepts everything that libsodium accepts. Only its rejections go to the slow Python implementation. This code handles
+public data only, so nothing in it is constant-time.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Merkle branches, which prove that a transaction is in a block (docs/consensus.md).
+"""Merkle branches, which prove that a transaction is in a block (docs/internals/consensus.md).
 
 Bitcoin's merkle tree hashes leaves and inner nodes alike, so a verifier must rule out three attacks:
 

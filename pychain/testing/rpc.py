@@ -1,6 +1,6 @@
 """A node's JSON-RPC methods as Python methods: `rpc.getblock(hash).height`.
 
-Results have the types that the API declares, so their fields are attributes. docs/api.md describes them all.
+Results have the types that the API declares, so their fields are attributes. docs/reference/api.md describes them all.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class Rpc:
         return [*_methods(), "call"]
 
     def __repr__(self) -> str:
-        return "<the JSON-RPC methods of a node: docs/api.md>"
+        return "<the JSON-RPC methods of a node: docs/reference/api.md>"
 
     def bind(self, method: Method) -> Callable[..., Any]:
         """Returns a function that calls `method` on the node and converts the result to its declared type.

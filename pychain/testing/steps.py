@@ -85,7 +85,7 @@ class Expect(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A fault schedule (docs/faults.md).
+    """A fault schedule (docs/topics/devnet.md).
 
     blocks: the mean block interval of the whole network.
     transfers: the transfers sent per second.

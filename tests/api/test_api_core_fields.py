@@ -1,4 +1,4 @@
-"""The fields that clients of Bitcoin Core get at `POST /`, and the differences that docs/api.md lists."""
+"""The fields that clients of Bitcoin Core get at `POST /`, and the differences that docs/reference/api.md lists."""
 
 from __future__ import annotations
 

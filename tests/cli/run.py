@@ -10,7 +10,7 @@ import pytest
 from pychain.cli.main import run
 
 EXIT_FAILURE, EXIT_USAGE, EXIT_UNREACHABLE = 1, 2, 3
-"""The exit codes that docs/commands.md promises."""
+"""The exit codes that docs/reference/commands.md promises."""
 
 
 class Result(NamedTuple):

@@ -28,7 +28,10 @@ def test_recommended_browser_options_pass_the_start_check(capsys: pytest.Capture
     restored = Shell(capsys, "--datadir", str(tmp_path / "new"))(
         "network", "restore", str(datadir / "network.key"), "--manifest", str(datadir / "manifest.json")
     )
-    guides = [(DOCS / name).read_text("utf-8") for name in ("browser.md", "private-network.md")]
+    guides = [
+        (DOCS / name).read_text("utf-8")
+        for name in ("extras/private-networks/browsers.md", "extras/private-networks/README.md")
+    ]
 
     for text in (refusal, restored.out, *guides):
         advice = ADVICE.findall(text)

@@ -56,7 +56,7 @@ def find_command(words: tuple[str, ...]) -> click.Command:
 
 
 def test_commands_page_matches_the_help_texts() -> None:
-    path = Path(__file__).parent.parent.parent / "docs" / "commands.md"
+    path = Path(__file__).parent.parent.parent / "docs" / "reference" / "commands.md"
     written = path.read_text("utf-8").split()  # line breaks depend on the version of click
     assert written == page().split(), "rewrite it: .ci/generate"
 
@@ -71,7 +71,7 @@ def test_sections_of_the_node_name_only_settings_and_flags() -> None:
 
 
 def test_settings_page_matches_the_options() -> None:
-    written = (Path(__file__).parent.parent.parent / "docs" / "settings.md").read_text("utf-8")
+    written = (Path(__file__).parent.parent.parent / "docs" / "reference" / "settings.md").read_text("utf-8")
     assert written == settings_page.page(), "rewrite it: .ci/generate"
 
 

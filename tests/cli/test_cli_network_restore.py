@@ -71,7 +71,12 @@ def write_key_of_0_4(source: Path, target: str) -> None:
 
 
 def test_both_guides_name_the_files_of_the_backup() -> None:
-    section = (DOCS / "private-network.md").read_text().partition("## Keys and backups")[2].partition("\n#")[0]
+    section = (
+        (DOCS / "extras" / "private-networks" / "README.md")
+        .read_text()
+        .partition("## Keys and backups")[2]
+        .partition("\n#")[0]
+    )
     assert sorted(re.findall(r"^\| `(.+?)`", section, re.MULTILINE)) == BACKUP_FILES
     rows = re.findall(r"^\| (.+?) \|.*private network", (DOCS / "operations/README.md").read_text(), re.M)
     assert sorted(row.strip("`") for row in rows) == BACKUP_FILES

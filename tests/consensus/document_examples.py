@@ -1,4 +1,4 @@
-"""The objects whose bytes docs/consensus.md shows: block 1 of network `dev`, with one transfer in it.
+"""The objects whose bytes docs/internals/consensus.md shows: block 1 of network `dev`, with one transfer in it.
 
 They are built with the independent encoder, from the values that the document states.
 """

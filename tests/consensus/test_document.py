@@ -1,4 +1,4 @@
-"""docs/consensus.md against the code: its examples, tables and program are recomputed here."""
+"""docs/internals/consensus.md against the code: its examples, tables and program are recomputed here."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from tests.support.branches import SparseBranch, bare_header
 from tests.support.builder import spec_of
 from tests.support.document import Document
 
-DOCUMENT = Document("consensus.md")
+DOCUMENT = Document("internals/consensus.md")
 PACKAGED = ("main", "test", "race", "dev")
 
 
@@ -166,7 +166,7 @@ def test_spec_field_table_lists_every_field() -> None:
     assert fields | {"name", "node", "upgrades"} == set(_SpecFile.__struct_fields__)
     node = next(field.type for field in msgspec.structs.fields(_SpecFile) if field.name == "node")
     for name in node.__struct_fields__:
-        assert f"`{name}`" in Document("networks.md").section("The node table")
+        assert f"`{name}`" in Document("topics/networks.md").section("The node table")
 
 
 def test_canonical_text_example_matches_main() -> None:
@@ -226,7 +226,7 @@ def test_rule_table_matches_the_code() -> None:
 def program() -> dict[str, Any]:
     """The names that the document's Python example defines."""
     namespace: dict[str, Any] = {}
-    exec(compile(DOCUMENT.block("A decoder and a miner", "python"), "docs/consensus.md", "exec"), namespace)
+    exec(compile(DOCUMENT.block("A decoder and a miner", "python"), "docs/internals/consensus.md", "exec"), namespace)
     return namespace
 
 

@@ -65,7 +65,7 @@ def node() -> Iterator[Node]:
     ],
 )
 def test_error_never_repeats_a_recovery_phrase_from_the_command_line(shell: Shell, phrase: str) -> None:
-    """wallet.md"""
+    """topics/wallet.md"""
     for words in (
         ("restore", phrase),
         ("address", f"--account={phrase}", "--json"),
@@ -80,20 +80,20 @@ def test_error_never_repeats_a_recovery_phrase_from_the_command_line(shell: Shel
 
 
 def test_address_is_never_treated_as_a_name(shell: Shell) -> None:
-    """wallet.md"""
+    """topics/wallet.md"""
     offline = ("--offline", "--sequence", "0", "--fee", "0.001", "--account", "main", "--json")
     assert shell.ok("wallet", "send", PAYEE, "1", *offline).json["to"] == PAYEE
 
 
 def test_wallet_backup_never_overwrites_an_ordinary_file(shell: Shell) -> None:
-    """wallet.md"""
+    """topics/wallet.md"""
     Path("notes.txt").write_text("shopping")
     shell.fails(EXIT_FAILURE, "wallet", "backup", "notes.txt")
     assert Path("notes.txt").read_text() == "shopping"
 
 
 def test_password_over_the_limit_is_refused_and_never_truncated(shell: Shell) -> None:
-    """limits.md"""
+    """reference/limits.md"""
     Path("long").write_text("x" * 4097)
     assert "4096" in shell.fails(EXIT_USAGE, "wallet", "create", "other", "--password-file", "long")
     assert not Path("wallets/other.json").exists()
@@ -101,7 +101,7 @@ def test_password_over_the_limit_is_refused_and_never_truncated(shell: Shell) ->
 
 @pytest.mark.parametrize(("is_repeated", "paid"), [(False, 500), (True, 1000)])
 def test_uncertain_transfer_pays_once_unless_the_call_is_repeated_too(node: Node, is_repeated: bool, paid: int) -> None:
-    """client.md"""
+    """topics/client.md"""
     payer = PayingClient(node, lose_request_while(lambda: node.network.sleep(2)))
     with pytest.raises(UnreachableError) as lost:
         payer.pay(timeout_s=1, key="order-17")
@@ -114,7 +114,7 @@ def test_uncertain_transfer_pays_once_unless_the_call_is_repeated_too(node: Node
 
 @pytest.mark.parametrize("key", ["order-17", None], ids=["chosen key", "automatic key"])
 def test_call_that_is_repeated_after_a_power_cut_pays_once(key: str | None) -> None:
-    """payments.md"""
+    """topics/payments.md"""
     with network(2, world="virtual", seed=1) as net:
         with pytest.raises(UnreachableError) as lost:
             PayingClient(net[0], lose_response).pay(timeout_s=0, key=key)
@@ -130,7 +130,7 @@ def test_call_that_is_repeated_after_a_power_cut_pays_once(key: str | None) -> N
 
 @pytest.mark.parametrize("miner", [0, 1])
 def test_paying_again_with_the_same_sequence_never_pays_twice(miner: int) -> None:
-    """payments.md"""
+    """topics/payments.md"""
     with network(2, world="virtual", seed=1) as net:
         first = PayingClient(net[0]).pay(fee=1000)
         net.wait(lambda: net[1].call("getrawmempool") == [first])
@@ -143,7 +143,7 @@ def test_paying_again_with_the_same_sequence_never_pays_twice(miner: int) -> Non
 
 
 def test_no_option_takes_a_secret_of_a_wallet() -> None:
-    """wallet.md"""
+    """topics/wallet.md"""
     secret = re.compile(r" --[a-z-]*(password|phrase|mnemonic|secret|private-key)\b(?!-file)")
     assert [name for name, _ in commands() if secret.search(name)] == ["pychain miner --password"]
 
@@ -151,7 +151,7 @@ def test_no_option_takes_a_secret_of_a_wallet() -> None:
 def test_read_of_a_lagging_application_fails_and_is_never_out_of_date(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """application-reference.md"""
+    """reference/applications.md"""
     connect = Follower._connect
 
     async def connect_slowly(follower, hashes):
@@ -176,7 +176,7 @@ def test_inbound_peers_never_take_outbound_slots() -> None:
 
 
 def test_clocks_of_peers_never_adjust_our_own() -> None:
-    """wire.md"""
+    """internals/wire.md"""
     chain = Network()
     harness = PeerHarness(chain)
     ahead_s = harness.wall_s + chain.max_future_s + 600
@@ -188,7 +188,7 @@ def test_clocks_of_peers_never_adjust_our_own() -> None:
 
 
 def test_submitted_transfer_is_never_an_orphan() -> None:
-    """glossary.md"""
+    """reference/glossary.md"""
     alice = signer("alice")
     chain = Network(allocations=((alice.key, 10_000_000),))
     harness = PeerHarness(chain)
@@ -199,7 +199,7 @@ def test_submitted_transfer_is_never_an_orphan() -> None:
 
 
 def test_false_member_reports_never_affect_a_connection_or_the_chain(monkeypatch: pytest.MonkeyPatch) -> None:
-    """wire.md"""
+    """internals/wire.md"""
     own_report = Attendance.own_report
     lies = {"online": False, "height": 10**9, "manifest_serial": 10**9, "rules_digest": bytes(32)}
     monkeypatch.setattr(Attendance, "own_report", lambda self: replace(own_report(self), **lies))

@@ -41,7 +41,7 @@ def first_block(transfers: Sequence[bytes]) -> Forged:
 
 
 def compact_block_fields(block: Forged, *, prefilled: Sequence[int] = (0,), nonce: int = NONCE) -> tuple[object, ...]:
-    """Returns the fields of a compact block, as docs/wire.md defines them."""
+    """Returns the fields of a compact block, as docs/internals/wire.md defines them."""
     key = sha256(block.header + nonce.to_bytes(8, "little")).digest()[:16]
     ids = [
         siphash(key, wire.sha256d(raw)).to_bytes(8, "little")[:6]

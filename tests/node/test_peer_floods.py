@@ -1,4 +1,4 @@
-"""Peers that send too much, too little, or read nothing: each bound of docs/wire.md, at and beyond it."""
+"""Peers that send too much, too little, or read nothing: each bound of docs/internals/wire.md, at and beyond it."""
 
 from __future__ import annotations
 
@@ -233,7 +233,7 @@ def test_missing_blocks_are_split_over_several_messages() -> None:
 
 
 PAUSE_BYTES = 1024 * 1024
-"""The number of unsent bytes at which serving a peer pauses (docs/wire.md)."""
+"""The number of unsent bytes at which serving a peer pauses (docs/internals/wire.md)."""
 
 
 def large_blocks(*, count: int) -> list[Forged]:

@@ -1,4 +1,4 @@
-"""The run loop that docs/architecture.md shows drives a node."""
+"""The run loop that docs/internals/architecture.md shows drives a node."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pychain.consensus import Rulebook
 from pychain.node import NS, Commit, CommitDone, Effect, MemoryStore, Node, NodeConfig, Now, Start, Tick
 from pychain.sim import SeededEntropy
 
-PAGE = Path(__file__).parents[2] / "docs" / "architecture.md"
+PAGE = Path(__file__).parents[2] / "docs" / "internals" / "architecture.md"
 
 
 def test_documented_run_loop_drives_a_node() -> None:

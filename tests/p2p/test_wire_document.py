@@ -1,4 +1,4 @@
-"""docs/wire.md agrees with the code. Its examples, tables and program are recomputed here."""
+"""docs/internals/wire.md agrees with the code. Its examples, tables and program are recomputed here."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pychain.p2p.messages import GoodbyeCode, MessageType, decode, encode, type_
 from pychain.p2p.misbehaviour import POINTS
 from tests.p2p.wire_examples import EXAMPLES
 
-DOCUMENT = (Path(__file__).parents[2] / "docs" / "wire.md").read_text(encoding="utf-8")
+DOCUMENT = (Path(__file__).parents[2] / "docs" / "internals" / "wire.md").read_text(encoding="utf-8")
 
 
 def section(title: str) -> str:
@@ -147,7 +147,7 @@ def test_documented_decoder_reads_every_example() -> None:
     program = re.search(r"^```python\n(.*?)^```", section("A decoder"), re.MULTILINE | re.DOTALL)
     assert program is not None
     namespace: dict[str, Any] = {}
-    exec(compile(program[1], "docs/wire.md", "exec"), namespace)
+    exec(compile(program[1], "docs/internals/wire.md", "exec"), namespace)
     read: Callable[[bytes, int], Iterator[tuple[str, list[Any]]]] = namespace["messages"]
     stream = b"".join(map(documented_bytes, EXAMPLES))
     decoded = list(read(stream + frame(b"\x63unknown"), 4096))

@@ -1,4 +1,5 @@
-"""docs/client.md, docs/applications.md and the READMEs of the example applications, typed as a reader would."""
+"""docs/topics/client.md, docs/extras/applications/README.md and the READMEs of the example applications, typed as a
+reader would."""
 
 from __future__ import annotations
 
@@ -25,7 +26,7 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
 
 ROOT = Path(__file__).parents[2]
-APPLICATIONS = ROOT / "docs" / "applications.md"
+APPLICATIONS = ROOT / "docs" / "extras" / "applications" / "README.md"
 FILE = re.compile(r"^```python file=(\S+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
@@ -40,7 +41,7 @@ def type_page(page: Path, directory: Path) -> str:
     return guide.type()
 
 
-@pytest.mark.parametrize("name", ["client.md", "applications.md"])
+@pytest.mark.parametrize("name", ["topics/client.md", "extras/applications/README.md"])
 def test_page_prints_the_output_that_it_shows(name: str, tmp_path: Path) -> None:
     page = ROOT / "docs" / name
     text = page.read_text("utf-8")

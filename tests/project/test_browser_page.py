@@ -1,4 +1,5 @@
-"""docs/browser.md: its commands on one machine and a phone on another, which are network namespaces on one switch."""
+"""docs/extras/private-networks/browsers.md: its commands on one machine and a phone on another, which are network
+namespaces on one switch."""
 
 from __future__ import annotations
 
@@ -15,7 +16,7 @@ from tests.support.guide import commands_by_hand
 from tests.support.machines import Machine
 from tests.support.nat import internet
 
-PAGE = Path(__file__).parents[2] / "docs" / "browser.md"
+PAGE = Path(__file__).parents[2] / "docs" / "extras" / "private-networks" / "browsers.md"
 
 
 def answer(link: str) -> None:

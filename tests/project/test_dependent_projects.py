@@ -1,4 +1,4 @@
-"""Other projects can depend on pychain as docs/install.md describes, in a clean environment."""
+"""Other projects can depend on pychain as docs/guides/install.md describes, in a clean environment."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ import pytest
 pytestmark = [pytest.mark.wide, pytest.mark.timeout(900)]
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "install.md").read_text("utf-8")
+PAGE = (ROOT / "docs" / "guides" / "install.md").read_text("utf-8")
 PATIENCE_S = 800
 
 

@@ -1,4 +1,4 @@
-"""Runs the programs of docs/library.md."""
+"""Runs the programs of docs/guides/embed.md."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.output import read_blocks
 ROOT = Path(__file__).parents[2]
 FILES = {
     block.kind.removeprefix("python file="): block
-    for block in read_blocks((ROOT / "docs" / "library.md").read_text("utf-8"))
+    for block in read_blocks((ROOT / "docs" / "guides" / "embed.md").read_text("utf-8"))
     if block.kind.startswith("python")
 }
 

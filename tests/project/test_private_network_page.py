@@ -1,4 +1,5 @@
-"""docs/private-network.md, typed on three machines: network namespaces on one switch, each with an empty home."""
+"""docs/extras/private-networks/README.md, typed on three machines: network namespaces on one switch, each with an empty
+home."""
 
 from __future__ import annotations
 
@@ -14,7 +15,7 @@ from tests.support.nat import internet
 from tests.support.output import Shown
 from tests.support.waiting import wait_until
 
-PAGE = Path(__file__).parents[2] / "docs" / "private-network.md"
+PAGE = Path(__file__).parents[2] / "docs" / "extras" / "private-networks" / "README.md"
 
 
 def fetch(url: str) -> str:

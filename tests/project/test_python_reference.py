@@ -1,7 +1,8 @@
-"""docs/python has every public Python name with its signature, and nothing internal.
+"""docs/reference/python has every public Python name with its signature, and nothing internal.
 
 The pages are written from the source text, and tests/surface.json from the running code, so each checks the other.
-test_surface.py checks that this record has every name of docs/promises.md. `.ci/site` also compares the docstrings.
+test_surface.py checks that this record has every name of docs/reference/promises.md. `.ci/site` also compares the
+docstrings.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ PUBLIC = {
 def sections() -> dict[str, str]:
     """The text under each heading of the reference, by its name in the record."""
     found = {}
-    for page in (ROOT / "docs" / "python").glob("*.md"):
+    for page in (ROOT / "docs" / "reference" / "python").glob("*.md"):
         package = {"other": "", "pychain": "pychain."}.get(page.stem, f"pychain.{page.stem}.")
         for section in page.read_text("utf-8").split("\n## ")[1:]:
             text, *methods = section.split("\n### ")

@@ -1,4 +1,5 @@
-"""docs/promises.md is kept: nothing public is gone or changed, and what old documents imported still imports."""
+"""docs/reference/promises.md is kept: nothing public is gone or changed, and what old documents imported still
+imports."""
 
 from __future__ import annotations
 
@@ -35,7 +36,7 @@ from tests.surface import (
 )
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "promises.md").read_text("utf-8")
+PAGE = (ROOT / "docs" / "reference" / "promises.md").read_text("utf-8")
 PUBLIC = {name for name, facts in recorded().items() if facts != INTERNAL}
 BEFORE_THE_RULE = "6bbecf4d"
 """The commit of 0.5.0, the last release in which a Python name could become public without a page."""

@@ -1,4 +1,5 @@
-"""docs/websocket.md, typed in network namespaces: homes behind NAT routers, and a public server with nginx."""
+"""docs/extras/private-networks/one-address.md, typed in network namespaces: homes behind NAT routers, and a public
+server with nginx."""
 
 from __future__ import annotations
 
@@ -78,7 +79,9 @@ def test_page_connects_two_homes_an_office_and_a_phone(tmp_path: Path, monkeypat
 
         # The namespaces have no DNS, so the server's address takes the place of its name.
         invitation = ""
-        for who, commands, _ in STEP.findall(Document("websocket.md").text.replace("club.example", server.address)):
+        for who, commands, _ in STEP.findall(
+            Document("extras/private-networks/one-address.md").text.replace("club.example", server.address)
+        ):
             machine = anna if who == "Anna" else admin
             for line in commands.splitlines():
                 if line.startswith("pychain node"):

@@ -1,4 +1,5 @@
-"""Encodes the certificates and manifests of closed networks from docs/wire.md, independently of pychain's code."""
+"""Encodes the certificates and manifests of closed networks from docs/internals/wire.md, independently of pychain's
+code."""
 
 from __future__ import annotations
 

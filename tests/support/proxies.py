@@ -1,4 +1,5 @@
-"""Runs Debian's nginx with the lines of docs/websocket.md, and tinyproxy as an office's HTTP proxy."""
+"""Runs Debian's nginx with the lines of docs/extras/private-networks/one-address.md, and tinyproxy as an office's HTTP
+proxy."""
 
 from __future__ import annotations
 
@@ -26,7 +27,7 @@ def make_certificate(directory: Path, *addresses: str) -> str:
 
 def nginx(directory: Path, port: int, api_port: int, host: NatHost | None = None) -> AbstractContextManager[None]:
     """Serve HTTPS on `host` or on loopback. Only the ports and the certificate's files differ from the manual."""
-    server = Document("websocket.md").text.partition("```nginx\n")[2].partition("```")[0]
+    server = Document("extras/private-networks/one-address.md").text.partition("```nginx\n")[2].partition("```")[0]
     for shown, used in {
         ":24001": f":{api_port}",
         "listen 443": f"listen {_address_of(host)}:{port}",

@@ -1,4 +1,5 @@
-"""A test client for a node's peer port, written from docs/wire.md with third-party Noise and Ed25519 libraries."""
+"""A test client for a node's peer port, written from docs/internals/wire.md with third-party Noise and Ed25519
+libraries."""
 
 from __future__ import annotations
 
@@ -86,7 +87,7 @@ class WireClient:
         return len(sealed).to_bytes(2, "big") + sealed
 
     def send_message(self, name: str, *fields: object) -> None:
-        """Send a message of the type `name`, with its fields in the order of docs/wire.md."""
+        """Send a message of the type `name`, with its fields in the order of docs/internals/wire.md."""
         self.send(message(name, *fields))
 
     def receive(self) -> ReceivedMessage:

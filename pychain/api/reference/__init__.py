@@ -1,1 +1,1 @@
-"""The descriptions of the API, generated from its typed methods: docs/api.md, OpenAPI and OpenRPC."""
+"""The descriptions of the API, generated from its typed methods: docs/reference/api.md, OpenAPI and OpenRPC."""

@@ -1,4 +1,4 @@
-"""The executable specification: docs/consensus.md as a slow, readable program.
+"""The executable specification: docs/internals/consensus.md as a slow, readable program.
 
 It is the oracle for the consensus tests, the conformance cases and every simulated block. To stay independent of the
 node, it imports only the standard library. It recomputes the state from genesis on every read, and verifies signatures

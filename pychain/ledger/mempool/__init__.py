@@ -17,7 +17,8 @@
     disconnected     was in a block that a reorganisation has undone                         disconnected.py
     dropped          was given up for a reason in `Policy`
 
-A transfer is *local* if it was submitted to this node, which then stores it and answers for it (docs/payments.md).
+A transfer is *local* if it was submitted to this node, which then stores it and answers for it
+(docs/topics/payments.md).
 Orphans and deferred transfers together are *held* (`held.py`). A transfer is *pending* if it is in the mempool or
 deferred. A disconnected transfer that cannot return to the mempool is held or dropped, like one that leaves it.
 

@@ -1,4 +1,4 @@
-"""Programs that pay orders under idempotency keys, as docs/payments.md advises, and the faults of their node.
+"""Programs that pay orders under idempotency keys, as docs/topics/payments.md advises, and the faults of their node.
 
 The programs use a node of their own, the *till*, which does not mine. Its faults are timed by the programs' calls,
 because the moments at which a transfer could lose its key last only microseconds. One program moves to a second node,

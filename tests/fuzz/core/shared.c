@@ -1,4 +1,4 @@
-/* Compares the parser of multisig transfers with a second implementation of docs/consensus.md. */
+/* Compares the parser of multisig transfers with a second implementation of docs/internals/consensus.md. */
 #include <string.h>
 
 #include "harness.h"

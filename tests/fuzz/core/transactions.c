@@ -22,7 +22,7 @@ static uint64_t number(const uint8_t *data, int bytes)
     return value;
 }
 
-/* Returns the size of the first transaction as docs/consensus.md defines it, or 0 if there is none. */
+/* Returns the size of the first transaction as docs/internals/consensus.md defines it, or 0 if there is none. */
 static size_t expected_size(const uint8_t *data, size_t size)
 {
     if (size >= 155 && data[0] == 1 && size >= 155 + number(data + 89, 2))

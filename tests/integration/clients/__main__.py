@@ -1,5 +1,5 @@
-"""Write docs/compatibility.md from runs of all clients: `python -m tests.integration.clients`, with all languages
-installed."""
+"""Write docs/reference/compatibility.md from runs of all clients: `python -m tests.integration.clients`, with all
+languages installed."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.api.node import ApiNode
 from tests.integration.clients.report import section
 from tests.integration.clients.tools import TOOLS
 
-PAGE = Path(__file__).parents[3] / "docs" / "compatibility.md"
+PAGE = Path(__file__).parents[3] / "docs" / "reference" / "compatibility.md"
 HEAD = """# Clients and tools that work with a node
 
 <!-- Written by `python -m tests.integration.clients` from the results of the tests. A test compares the two. -->

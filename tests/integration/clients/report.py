@@ -1,4 +1,4 @@
-"""The results of testing a client or tool against a real node, and its section in docs/compatibility.md."""
+"""The results of testing a client or tool against a real node, and its section in docs/reference/compatibility.md."""
 
 from __future__ import annotations
 

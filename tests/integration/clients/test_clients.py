@@ -1,4 +1,4 @@
-"""Runs unmodified clients against a real node, and compares the results with docs/compatibility.md."""
+"""Runs unmodified clients against a real node, and compares the results with docs/reference/compatibility.md."""
 
 from __future__ import annotations
 

@@ -69,7 +69,7 @@ def test_last_handshake_message_may_arrive_with_the_first_frame() -> None:
 
 
 def test_third_party_implementation_completes_the_handshake() -> None:
-    """The dialler follows docs/wire.md, and uses third-party Noise and Ed25519 libraries."""
+    """The dialler follows docs/internals/wire.md, and uses third-party Noise and Ed25519 libraries."""
     noise = NoiseConnection.from_name(b"Noise_XX_25519_ChaChaPoly_SHA256")
     noise.set_prologue(b"pychain/1")
     noise.set_keypair_from_private_bytes(Keypair.STATIC, STATIC)

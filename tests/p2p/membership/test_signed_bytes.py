@@ -1,4 +1,4 @@
-"""Certificates, invitations and manifests, compared with a second implementation of docs/wire.md."""
+"""Certificates, invitations and manifests, compared with a second implementation of docs/internals/wire.md."""
 
 from __future__ import annotations
 
