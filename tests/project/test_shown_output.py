@@ -56,6 +56,14 @@ def test_other_numbers_must_match_unless_the_page_says_that_they_vary() -> None:
     assert Shown("25 coins, 1 peer", numbers_vary=True).find_difference("1 coin, 2 peers") is None
 
 
+@pytest.mark.parametrize("other", ["digest 6f1c03ab at 0:08:10", "digest 6f1c03aa at 0:08:11"])
+def test_exact_output_has_the_same_hashes_and_times(other: str) -> None:
+    command, _ = read_blocks("```sh\na\n```\n<!-- exact -->\n```text\nin ...\ndigest 6f1c03aa at 0:08:10\n```")
+    assert command.shown is not None
+    assert command.shown.find_difference("in 3 s\ndigest 6f1c03aa at 0:08:10") is None
+    assert command.shown.find_difference(f"in 3 s\n{other}") is not None
+
+
 def test_output_belongs_to_the_block_before_it_in_the_same_section() -> None:
     page = "```sh\na\n```\nIt prints:\n<!-- numbers vary -->\n```text\n1\n```\n```sh\nb\n```\n## Next\n```text\n2\n```"
     assert [block.shown for block in read_blocks(page) if block.kind == "sh"] == [Shown("1\n", numbers_vary=True), None]

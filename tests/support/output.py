@@ -6,6 +6,8 @@ line by line, and ignores empty lines and the width of white space. Every word a
 - a line `...` stands for any lines, and `...` within a line for any text;
 - hashes, addresses, ports, peers, absolute paths, heights, times and rates may have other values of the same kind;
 - all numbers may differ if the line before the block is `<!-- numbers vary -->`.
+
+The output of a seeded command does not vary. After `<!-- exact -->`, only the first of these exceptions applies.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ _DURATION = rf"{_NUMBER} ?(?:[nµum]?s|min|h|(?:second|minute|hour|day|year)s?)\
 _RATE = rf"{_NUMBER} ?(?:[kMGTP]?H|(?:[kMG] )?hashes|[kKMG]?i?B)?/s\b"
 _DATE = r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d+)?)?)?|\d\d:\d\d:\d\d(?:\.\d+)?"
 _ENDPOINT = r"\d+\.\d+\.\d+\.\d+(?::\d+)?"
+_ANY_TEXT = (r"\.\.\.", r".*")
 _VARYING = (
     (r"(?<![^\s'\"(=])~?/[\w.-]+/[\w./-]*[\w/]", r"~?/\S+"),  # an absolute path
     (_ENDPOINT, _ENDPOINT),
@@ -28,7 +31,7 @@ _VARYING = (
     (_RATE, _RATE),
     (_DURATION, _DURATION),
     (r"(?:(?<=height )|(?<=block )|(?<=port )|(?<=pid )|(?<=peer ))\d+", r"\d+"),
-    (r"\.\.\.", r".*"),
+    _ANY_TEXT,
 )
 """Pairs of patterns: a value in the page, and what the real output may have in its place."""
 _ANY_NUMBER = (
@@ -44,6 +47,7 @@ class Shown(NamedTuple):
 
     text: str
     numbers_vary: bool = False
+    is_exact: bool = False
 
     def find_difference(self, printed: str) -> str | None:
         """Returns a description of the first difference from `printed`, or None if the page is right."""
@@ -62,7 +66,7 @@ class Shown(NamedTuple):
         return None
 
     def _compile(self, line: str) -> re.Pattern[str]:
-        kinds = (*_VARYING, *(_ANY_NUMBER if self.numbers_vary else ()))
+        kinds = (_ANY_TEXT,) if self.is_exact else (*_VARYING, *(_ANY_NUMBER if self.numbers_vary else ()))
         pattern, end = "", 0
         for value in re.finditer("|".join(f"({shown})" for shown, _ in kinds), line):
             assert value.lastindex is not None
@@ -92,7 +96,8 @@ def read_blocks(page: str) -> list[Block]:
         comment = re.search(r"<!-- (.*) -->\n\Z", between)
         block = Block(match[1], match[2], comment[1] if comment else "")
         if block.kind == "text" and blocks and "\n#" not in between:
-            blocks[-1] = blocks[-1]._replace(shown=Shown(block.text, block.comment == "numbers vary"))
+            shown = Shown(block.text, block.comment == "numbers vary", block.comment == "exact")
+            blocks[-1] = blocks[-1]._replace(shown=shown)
         blocks.append(block)
     return blocks
 
