@@ -30,7 +30,7 @@ def test_recommended_browser_options_pass_the_start_check(capsys: pytest.Capture
     )
     guides = [
         (DOCS / name).read_text("utf-8")
-        for name in ("extras/private-networks/browsers.md", "extras/private-networks/README.md")
+        for name in ("extras/private-networks/browsers.md", "extras/private-networks/administer.md")
     ]
 
     for text in (refusal, restored.out, *guides):

@@ -72,7 +72,7 @@ def write_key_of_0_4(source: Path, target: str) -> None:
 
 def test_both_guides_name_the_files_of_the_backup() -> None:
     section = (
-        (DOCS / "extras" / "private-networks" / "README.md")
+        (DOCS / "extras" / "private-networks" / "administer.md")
         .read_text()
         .partition("## Keys and backups")[2]
         .partition("\n#")[0]

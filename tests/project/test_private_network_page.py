@@ -1,5 +1,7 @@
-"""docs/extras/private-networks/README.md, typed on three machines: network namespaces on one switch, each with an empty
-home."""
+"""The pages on how to create and administer a network, typed on three machines.
+
+The machines are network namespaces on one switch, each with an empty home.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +12,13 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
+from tests.support.document import Document
 from tests.support.machines import STEP, TIMEOUT_S, Machine
 from tests.support.nat import internet
 from tests.support.output import Shown
 from tests.support.waiting import wait_until
 
-PAGE = Path(__file__).parents[2] / "docs" / "extras" / "private-networks" / "README.md"
+PAGES = ("extras/private-networks/README.md", "extras/private-networks/administer.md")
 
 
 def fetch(url: str) -> str:
@@ -60,7 +63,7 @@ def test_page_leads_to_a_payment_visible_on_another_machine(tmp_path: Path) -> N
     with internet() as lan, ExitStack() as stack:
         admin, anna = (Machine(lan.public(), tmp_path / name, stack) for name in ("admin", "anna"))
         projector, reader = lan.public(), Reader(admin, anna)
-        for who, commands, shown in STEP.findall(PAGE.read_text("utf-8")):
+        for who, commands, shown in STEP.findall("".join(Document(page).text for page in PAGES)):
             output = "".join(reader.type(who, line) for line in commands.splitlines())
             print(commands, output, sep="")
             difference = Shown(shown or "...", numbers_vary=True).find_difference(output)
