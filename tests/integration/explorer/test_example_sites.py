@@ -1,5 +1,4 @@
-"""The pages that the examples and docs/extras/private-networks/browsers.md show: the ballot's site, and the link that
-verifies a certificate."""
+"""The ballot's site, the page in docs/reference/javascript.md, and the link that verifies a certificate."""
 
 from __future__ import annotations
 
@@ -31,7 +30,7 @@ HTML_OPTION = "<b>rice</b>"
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClosedNetworkNode]:
     root = tmp_path_factory.mktemp("examples")
     site = shutil.copytree(BALLOT / "site", root / "site")
-    manual = (ROOT / "docs" / "extras" / "private-networks" / "browsers.md").read_text("utf-8")
+    manual = (ROOT / "docs" / "reference" / "javascript.md").read_text("utf-8")
     for name, language in (("manual.html", "html"), ("vote.js", "js")):
         (site / name).write_text(re.findall(rf"```{language}\n(.*?)```", manual, re.DOTALL)[0])
     for file in site.iterdir():
