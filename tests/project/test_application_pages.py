@@ -1,5 +1,4 @@
-"""docs/topics/client.md, docs/extras/applications/README.md and the READMEs of the example applications, typed as a
-reader would."""
+"""The pages on the client and on applications, and the READMEs of the example applications, typed as a reader would."""
 
 from __future__ import annotations
 
@@ -17,6 +16,7 @@ from pychain.apps.loader import load_application, read_application
 from pychain.client import BlockingClient
 from pychain.testing import network
 from pychain.wallet import dev_key
+from tests.support.document import Document
 from tests.support.guide import Guide
 from tests.support.machines import STEP, Machine
 from tests.support.nat import internet
@@ -26,7 +26,10 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.wide, pytest.mark.timeout(600)]
 
 ROOT = Path(__file__).parents[2]
-APPLICATIONS = ROOT / "docs" / "extras" / "applications" / "README.md"
+APPLICATIONS = "".join(
+    Document(f"extras/applications/{name}").text for name in ("README.md", "versions.md", "recipes.md")
+)
+"""The later pages use the first page's files and node, so they are typed as one."""
 FILE = re.compile(r"^```python file=(\S+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
@@ -41,10 +44,10 @@ def type_page(page: Path, directory: Path) -> str:
     return guide.type()
 
 
-@pytest.mark.parametrize("name", ["topics/client.md", "extras/applications/README.md"])
-def test_page_prints_the_output_that_it_shows(name: str, tmp_path: Path) -> None:
-    page = ROOT / "docs" / name
-    text = page.read_text("utf-8")
+@pytest.mark.parametrize("text", [Document("topics/client.md").text, APPLICATIONS], ids=["client", "applications"])
+def test_page_prints_the_output_that_it_shows(text: str, tmp_path: Path) -> None:
+    page = tmp_path / "page.md"
+    page.write_text(text, "utf-8")
     files = dict(FILE.findall(text))
     assert len(files) == text.count("```python")
     for file, code in files.items():
@@ -68,7 +71,7 @@ def test_example_readme_commands_work(name: str, printed: str, tmp_path: Path) -
 
 
 def test_custodian_refunds_a_mistyped_pledge_once(tmp_path: Path) -> None:
-    files = dict(FILE.findall(APPLICATIONS.read_text("utf-8")))
+    files = dict(FILE.findall(APPLICATIONS))
     for name in ("fund.py", "refunds.py"):
         (tmp_path / name).write_text(files[name])
     pay_debts = runpy.run_path(str(tmp_path / "refunds.py"))["pay_debts"]
@@ -87,32 +90,32 @@ def test_custodian_refunds_a_mistyped_pledge_once(tmp_path: Path) -> None:
 
 @pytest.mark.needs("ip")
 def test_three_machines_compute_the_same_table(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    text = APPLICATIONS.read_text("utf-8")
-    for file, code in FILE.findall(text):
+    for file, code in FILE.findall(APPLICATIONS):
         (tmp_path / file).parent.mkdir(exist_ok=True)
         (tmp_path / file).write_text(code)
     monkeypatch.chdir(tmp_path)
     with internet() as lan, ExitStack() as stack:
         machines = {who: Machine(lan.public(), tmp_path / who, stack) for who in ("Administrator", "Anna", "Ben")}
-        invitations, printed = {}, ""
+        admin, printed = machines["Administrator"], ""
+        admin.run("pychain network create office --block-time 1")
 
         def count_digests() -> int:
             listed = [json.loads(each.run("pychain app list --network office --json")) for each in machines.values()]
             return len({app["digest"] for (app,) in listed})
 
-        for who, commands, shown in STEP.findall(text):
+        for who, commands, shown in STEP.findall(APPLICATIONS):
             machine, output = machines[who], ""
             for line in commands.splitlines():
                 if line.startswith("pychain node"):
+                    if machine is not admin:
+                        invitation = admin.run(f"pychain network invite {who.lower()} --network office")
+                        machine.paste("pychain network join", invitation)
+                    machine.run("pychain wallet create --network office")
                     machine.start_node(line)
-                elif line == "pychain network join":
-                    machine.paste(line, invitations[who.lower()])
-                elif "invite" in line:
-                    invitations[line.split()[3]] = machine.run(line)
                 else:
                     if "table" in line:
                         wait_until(lambda: count_digests() == 1)
-                    output += machine.run(f"{line} --block-time 1" if "network create" in line else line)
+                    output += machine.run(line)
             print(commands, output, sep="")
             printed += output if who == "Ben" else ""
             difference = Shown(shown or "...", numbers_vary=True).find_difference(output)
