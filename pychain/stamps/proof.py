@@ -1,4 +1,4 @@
-"""The proof: a JSON document kept with a file (docs/extras/stamps.md)."""
+"""The proof: a JSON document kept with a file (docs/reference/stamps.md)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _Index = Annotated[int, msgspec.Meta(ge=0, le=2**MAX_BRANCH)]
 
 
 class _Document(msgspec.Struct, forbid_unknown_fields=True):
-    """The document, field by field as in docs/extras/stamps.md."""
+    """The document, field by field as in docs/reference/stamps.md."""
 
     format: Literal["pychain-stamp"]
     version: Literal[1]
