@@ -1,4 +1,4 @@
-"""Runs the Python snippets of docs/extras/libp2p.md unchanged, against real peers."""
+"""Runs the Python snippets of docs/extras/libp2p.md and docs/reference/libp2p.md unchanged, against real peers."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import ast
 import asyncio
 import re
 import socket
-from pathlib import Path
 from textwrap import indent
 from typing import Any
 
@@ -34,10 +33,11 @@ from pychain.system.entropy import SystemEntropy
 from tests.libp2p.pair import ADDRESS, Pair, identity
 from tests.libp2p.relayed import Relay
 from tests.libp2p_host.test_host import async_test, echo
+from tests.support.document import Document
 
-PAGE = (Path(__file__).parents[2] / "docs" / "extras" / "libp2p.md").read_text("utf-8")
+PAGES = Document("extras/libp2p.md").text + Document("reference/libp2p.md").text
 HOST_SNIPPET, SERVICES_SNIPPET, CONNECTION_SNIPPET, GOSSIP_SNIPPET, DHT_SNIPPET, RELAY_SNIPPET = re.findall(
-    r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL
+    r"^```python\n(.*?)^```$", PAGES, re.MULTILINE | re.DOTALL
 )
 PORT, ANY_PORT = "/tcp/4001", "/tcp/0"
 DHT = "/chat/kad/1.0.0"
@@ -45,7 +45,7 @@ DHT = "/chat/kad/1.0.0"
 
 async def run_snippet(snippet: str, **names: Any) -> dict[str, Any]:
     """Runs a snippet with top-level `await` allowed, and returns its global names."""
-    coroutine = eval(compile(snippet, "docs/extras/libp2p.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
+    coroutine = eval(compile(snippet, "libp2p.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
     if coroutine is not None:
         await coroutine
     return names
