@@ -29,7 +29,7 @@ BLOCK: Final = wire.block(HEADER, [COINBASE, TRANSFER])
 HEX_EXAMPLES: Final[dict[str, bytes]] = {
     "Header": HEADER,
     "Transfer": TRANSFER,
-    "Transfer from a shared account": SHARED,
+    "Transfer from a multisig account": SHARED,
     "Coinbase": COINBASE,
 }
 """Section -> the bytes of its hex block."""

@@ -64,8 +64,8 @@ def test_example_hashes_are_correct(title: str) -> None:
         ("Header", decode_header(DOCUMENT.hex_bytes("Header"))),
         ("Transfer", decode_transaction(DOCUMENT.hex_bytes("Transfer"))),
         (
-            "Transfer from a shared account",
-            decode_transaction(DOCUMENT.hex_bytes("Transfer from a shared account")),
+            "Transfer from a multisig account",
+            decode_transaction(DOCUMENT.hex_bytes("Transfer from a multisig account")),
         ),
         ("Coinbase", decode_transaction(DOCUMENT.hex_bytes("Coinbase"))),
     ],
