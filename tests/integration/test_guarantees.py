@@ -188,7 +188,7 @@ def test_clocks_of_peers_never_adjust_our_own() -> None:
 
 
 def test_submitted_transfer_is_never_an_orphan() -> None:
-    """reference/glossary.md"""
+    """internals/architecture.md"""
     alice = signer("alice")
     chain = Network(allocations=((alice.key, 10_000_000),))
     harness = PeerHarness(chain)
