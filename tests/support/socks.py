@@ -26,11 +26,13 @@ class SocksServer:
     destinations: maps each requested host and port to the address to connect to.
     login: the user and password that it requires.
     isolates: whether it accepts any login, as Tor does.
+    is_login_optional: whether it also serves a client that offers no login, as Dante can.
     """
 
     destinations: Mapping[tuple[str, int], tuple[str, int]]
     login: tuple[str, str] | None = None
     isolates: bool = False
+    is_login_optional: bool = False
     logins: list[tuple[str, str]] = field(default_factory=list)
     requests: list[tuple[str, int]] = field(default_factory=list)
     """The requested names and addresses, in order. An address is in brackets."""
@@ -89,6 +91,8 @@ class SocksServer:
         version, count = _read(client, 2)
         methods = _read(client, count)
         wanted = _NO_LOGIN if self.login is None and not self.isolates else _LOGIN
+        if self.is_login_optional and _LOGIN not in methods:
+            wanted = _NO_LOGIN
         if version != 5 or wanted not in methods:
             client.sendall(bytes((5, _NO_METHOD)))
             raise ValueError(f"version {version} with methods {list(methods)}")

@@ -4,6 +4,7 @@ microsocks.
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -14,7 +15,7 @@ import pytest
 
 from pychain.base.errors import ConfigError
 from pychain.daemon.settings import load_settings
-from pychain.system.proxy import Proxy
+from pychain.system.proxy import LastingDialError, Proxy, ProxyClient
 from tests.daemon.process import QUICK_NETWORK, Daemon, DaemonApi, RpcFailedError
 from tests.daemon.threaded import threaded_node
 from tests.support.ports import reserve_port
@@ -99,6 +100,27 @@ def test_each_connection_gets_its_own_proxy_login(tmp_path: Path) -> None:
             wait_until(lambda: len(proxy.requests) >= 2)
     assert len(set(proxy.logins)) == len(proxy.logins)
     assert proxy.faults == []
+
+
+def dial_through(url: str) -> None:
+    asyncio.run(ProxyClient(Proxy.parse(url)).connect(ONION, 8)).close()
+
+
+def test_proxy_with_an_optional_login_needs_none_but_checks_a_given_one() -> None:
+    with (
+        socket.create_server(("127.0.0.1", 0)) as target,
+        SocksServer({(ONION, 8): target.getsockname()}, login=("zoe", "pass"), is_login_optional=True) as proxy,
+    ):
+        dial_through(f"socks5://127.0.0.1:{proxy.port}")
+        with pytest.raises(LastingDialError, match="refused the login"):
+            dial_through(f"socks5://zoe:wrong@127.0.0.1:{proxy.port}")
+
+        assert proxy.requests == [(ONION, 8)]
+
+
+def test_proxy_that_requires_a_login_asks_for_one() -> None:
+    with SocksServer({}, login=("zoe", "pass")) as proxy, pytest.raises(LastingDialError, match="needs a login"):
+        dial_through(f"socks5://127.0.0.1:{proxy.port}")
 
 
 def test_seed_is_dialled_through_the_proxy(tmp_path: Path) -> None:
