@@ -4,6 +4,8 @@ A port, a connection and a `flock` last until every copy of their descriptor is 
 
 - A child gives up its copies right after the fork. This also helps if the parent is killed later.
 - The parent ends the socket or lock itself with `release`, because the child may not have run yet.
+
+A listener must not be shut down while an event loop polls it, because libuv then aborts the process.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ import fcntl
 import io
 import os
 import socket
+from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
 from typing import Protocol
@@ -34,14 +37,20 @@ class _Process:
     has_forked = False
 
 
-def hold(resource: HasDescriptor | None) -> None:
-    """Keep a socket or lock from forked children. A transport without a socket has something else in its place."""
+def hold(resource: HasDescriptor | None, *, is_listener: bool = False) -> None:
+    """Keep a socket or lock from forked children. A transport without a socket has something else in its place.
+
+    is_listener: True keeps the socket out of `release_all`, which cannot know whether it is still polled.
+    """
     if resource is not None and hasattr(resource, "fileno"):
-        _held[resource.fileno()] = resource, OWNER.get()
+        _held[resource.fileno()] = resource, None if is_listener else OWNER.get()
 
 
-def release(resource: HasDescriptor | None) -> None:
-    """Unlock a file or shut a socket down, for all processes that have it. The descriptor stays open."""
+def release(resource: HasDescriptor | None, stop_polling: Callable[[], None] = lambda: None) -> None:
+    """Unlock a file or shut a socket down, for all processes that have it. The descriptor stays open.
+
+    stop_polling: called just before a socket is shut down. It may close the socket.
+    """
     if resource is None or not hasattr(resource, "fileno") or not _is_open(resource):
         return
     with suppress(OSError):  # the connection has ended already, or macOS refuses this for a listener
@@ -49,6 +58,7 @@ def release(resource: HasDescriptor | None) -> None:
             fcntl.flock(resource, fcntl.LOCK_UN)
         else:
             with socket.socket(fileno=os.dup(resource.fileno())) as copy:  # uvloop's sockets have no `shutdown`
+                stop_polling()
                 copy.shutdown(socket.SHUT_RDWR)
 
 

@@ -50,6 +50,28 @@ def test_disturbed_nodes_stop_and_leave_nothing(flavour: str, rounds: int, run_s
     assert (done.returncode, done.stderr) == (0, ""), done.stdout[-300:] + done.stderr
 
 
+LISTENERS = ("api/http/server", "daemon/optional/stratum")
+ALL_EDGES = ("api/http/", "daemon/daemon", "daemon/e", "daemon/guest", "daemon/net/", "daemon/optional/")
+ALL_EDGES += ("daemon/runtime", "daemon/stopping", "daemon/stratum/", "daemon/web/", "system/descriptors")
+
+
+@pytest.mark.timeout(3600)  # the program itself limits each child
+@pytest.mark.parametrize(
+    ("flavour", "paths"),
+    [
+        pytest.param("uvloop", LISTENERS, marks=pytest.mark.wide),
+        pytest.param("uvloop", ALL_EDGES, marks=pytest.mark.long),
+        pytest.param("asyncio", ALL_EDGES, marks=pytest.mark.long),
+    ],
+)
+def test_interrupt_at_any_line_aborts_no_program(flavour: str, paths: tuple[str, ...], tmp_path: Path) -> None:
+    done = run_python(tmp_path, "-m", "tests.daemon.interrupted_lines", flavour, *paths)
+
+    *killed, lines = done.stdout.splitlines()
+    assert (done.returncode, killed) == (0, []), done.stderr
+    assert int(lines) > 50
+
+
 def test_cancel_scope_of_anyio_stops_the_node() -> None:
     async def scenario() -> RunningNode:
         with anyio.CancelScope() as scope:

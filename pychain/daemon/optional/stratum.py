@@ -41,6 +41,6 @@ class StratumService(Service):
         backend.process.stratum = self._server
 
     async def serve(self, ready: Ready) -> Ready:
-        await self._server.start(self._listener)
         self.stack.push_async_callback(self._server.close)
+        await self._server.start(self._listener)
         return replace(ready, stratum=local_host_port(self._listener))
