@@ -1,4 +1,4 @@
-"""Checks that a data directory holds the selected network's chain, for commands that also work on a damaged store."""
+"""Finds out which chain a data directory holds, for commands that also work on a stopped node and a damaged store."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from pathlib import Path
 
 from pychain import native
 from pychain.base.errors import PychainError
-from pychain.base.networks import MAX_SPEC_BYTES
+from pychain.base.networks import MAX_SPEC_BYTES, packaged_network_of
 from pychain.chain.hashes import HASH_BYTES
 from pychain.chain.header import HEADER_BYTES, PREV_HASH
 from pychain.daemon.settings import Settings
 from pychain.daemon.store.block_files import BlockFiles
 from pychain.daemon.store.block_scanner import Gap, scan_records
 from pychain.daemon.store.schema import explain_other_chain
-from pychain.system.layout import BLOCKS_DIRECTORY
+from pychain.system.layout import BLOCKS_DIRECTORY, STATE_DIRECTORY
 
 
 def require_own_chain(settings: Settings, genesis: bytes | None) -> None:
@@ -24,6 +24,17 @@ def require_own_chain(settings: Settings, genesis: bytes | None) -> None:
     found = first_genesis(datadir) or genesis
     if found is not None and found != spec.genesis_hash:
         raise PychainError(explain_other_chain(datadir, found, spec.genesis_hash))
+
+
+def stored_network(datadir: Path) -> str | None:
+    """Returns the packaged network whose chain a stopped node's directory holds, or None for any other contents."""
+    genesis = first_genesis(datadir)
+    if genesis is None:  # the first block file is pruned or damaged
+        from pychain.daemon.store.inspection import salvage_store  # slow to import
+
+        with suppress(PychainError, OSError):
+            genesis = salvage_store(datadir / STATE_DIRECTORY, locks=False, headers=False).genesis
+    return packaged_network_of(genesis or b"")
 
 
 def first_genesis(datadir: Path) -> bytes | None:

@@ -33,9 +33,9 @@ def advised(result, start):
     return shlex.split(re.findall(rf"`pychain ({start}[^`]*)`", result.out + result.err)[-1])
 
 
-def test_advice_names_the_network_of_a_stopped_node(shell, stopped):
-    assert advised(shell("status", *HERE), "node") == ["node", "--network", "dev", *HERE]
-    created = shell.ok(*advised(shell("wallet", "address", *HERE), "wallet create"))
+def test_advice_names_the_directory_of_a_stopped_node(shell, stopped):
+    assert advised(shell("status", *HERE), "node") == ["node", *HERE]
+    created = shell(*advised(shell("wallet", "address", *HERE), "wallet create"))
     assert "dpyc1" in created.out
 
 
