@@ -313,6 +313,8 @@ def test_errors_of_open_node_name_keywords() -> None:
         asyncio.run(start(api_port=taken.getsockname()[1]))
     with pytest.raises(NodeError, match=r"^mine: "):
         asyncio.run(start(mine=7))
+    with pytest.raises(NodeError, match="address or key"):
+        asyncio.run(start(mine=True))
 
 
 def test_key_stands_for_its_address() -> None:
