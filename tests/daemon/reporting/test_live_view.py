@@ -41,6 +41,8 @@ def fake_context(hub: EventHub | None = None, **changes: Any) -> Any:
         "sync": SyncState(headers=1234, blocks=1234, in_flight=0, verifying=0, behind=False, progress=1.0),
         "peers": [],
         "mining_to": None,
+        "mining_pause": None,
+        "interval_s": None,
         "template": None,
         "bound": (),
         "seconds_left": None,
@@ -57,8 +59,11 @@ def fake_context(hub: EventHub | None = None, **changes: Any) -> Any:
         peers=lambda: parts["peers"],
         other_tips=lambda min_height: parts["tips"],
         mining_to=parts["mining_to"],
+        mining_pause=parts["mining_pause"],
+        mine_interval_s=parts["interval_s"],
     )
-    miner = SimpleNamespace(template=parts["template"], hash_rate=lambda: 2_500_000.0, threads=3)
+    rate = 2_500_000.0 if parts["template"] else 0.0
+    miner = SimpleNamespace(template=parts["template"], hash_rate=lambda: rate, threads=3)
     return SimpleNamespace(
         spec=parts["spec"],
         queries=queries,
@@ -74,10 +79,8 @@ def fake_context(hub: EventHub | None = None, **changes: Any) -> Any:
 READY = Ready(1, "1.0", "race", "", "", "", "http://127.0.0.1:8", "127.0.0.1:9")
 
 
-def make_view(parts: Any, interval_s: float = 0, recent: tuple[str, ...] = ()) -> LiveView:
-    return LiveView(
-        parts, READY, Path("/data/node.log"), interval_s, parts.process.addresses, [(0, text) for text in recent]
-    )
+def make_view(parts: Any, recent: tuple[str, ...] = ()) -> LiveView:
+    return LiveView(parts, READY, Path("/data/node.log"), parts.process.addresses, [(0, text) for text in recent])
 
 
 def render(view: LiveView, columns: int = 120, rows: int = 40) -> str:
@@ -95,6 +98,7 @@ def test_synced_node_shows_its_chain_peers_and_mining() -> None:
             fake_context(
                 peers=[inbound, inbound, outbound, handshaking],
                 bound=(NetAddress("127.0.0.1", 7),),
+                mining_to=bytes(32),
                 template=SimpleNamespace(height=1235, target=2**226),
             )
         )
@@ -119,7 +123,7 @@ def test_synced_node_shows_its_chain_peers_and_mining() -> None:
 
 def test_wildcard_is_shown_as_bound_and_with_the_address_for_other_machines() -> None:
     context = fake_context(bound=(NetAddress("192.0.2.5", 7),))
-    text = render(LiveView(context, READY, Path("node.log"), 0, (NetAddress("0.0.0.0", 7),), ()))
+    text = render(LiveView(context, READY, Path("node.log"), (NetAddress("0.0.0.0", 7),), ()))
     assert "listening  0.0.0.0:7" in text
     assert "192.0.2.5:7" in text
     assert "only this machine" not in text
@@ -138,15 +142,18 @@ def test_syncing_node_shows_its_progress() -> None:
     assert "25%, 2,500 of 10,000 blocks, 5 min left" in render(make_view(fake_context(sync=state, seconds_left=300)))
 
 
-@pytest.mark.parametrize(("mining_to", "word"), [(None, "off"), (bytes(32), "waiting")])
-def test_inactive_mining_shows_its_reason(mining_to: bytes | None, word: str) -> None:
-    assert f"mining     {word}" in render(make_view(fake_context(mining_to=mining_to)))
-
-
-def test_mining_interval_is_shown_as_an_average() -> None:
-    assert "mining     a block every 5 s on average" in render(
-        make_view(fake_context(mining_to=bytes(32)), interval_s=5)
-    )
+@pytest.mark.parametrize(
+    ("state", "shown"),
+    [
+        ({"mining_to": None}, "off"),
+        ({}, "waiting"),
+        ({"interval_s": 5}, "a block every 5 s on average"),
+        ({"interval_s": 5, "mining_pause": "with no peer"}, "paused with no peer"),
+        ({"interval_s": 5, "template": SimpleNamespace(height=1235, target=2**226)}, format_hash_rate(2_500_000)),
+    ],
+)
+def test_mining_row_shows_what_the_miner_does(state: dict[str, Any], shown: str) -> None:
+    assert f"mining     {shown}" in render(make_view(fake_context(**{"mining_to": bytes(32), **state})))
 
 
 def test_side_branches_are_drawn_beside_the_chain() -> None:

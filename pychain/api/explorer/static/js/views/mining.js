@@ -45,7 +45,9 @@ export function mining(page) {
 function figures(own) {
   const share = own.networkhashps > 0 ? Math.min(1, own.hashespersec / own.networkhashps) : 0;
   return tiles(
-    tile("This node", own.mining ? hashRate(own.hashespersec) : "off", own.mining ? count(own.threads, "thread") : "does not mine"),
+    own.paused
+      ? tile("This node", "paused", own.paused)
+      : tile("This node", own.mining ? hashRate(own.hashespersec) : "off", own.mining ? count(own.threads, "thread") : "does not mine"),
     tile("Network", hashRate(own.networkhashps), own.mining ? `about ${percent(share)} of it is this node` : "estimated from the chain"),
     tile("Next block", number(own.next.height), `difficulty ${quantity(own.next.difficulty)}`),
     own.hashespersec > 0 && tile("A block takes", duration((own.next.difficulty * HASHES_AT_1) / own.hashespersec), "on average, if only this node mines"),
@@ -53,12 +55,12 @@ function figures(own) {
 }
 
 function node(own) {
-  if (!own.mining) {
+  if (!own.mining && !own.paused) {
     return card("The node's own miner", null, empty("This node does not mine.", ["To mine: ", h("code", null, "pychain node --mine"), " or ", h("code", null, "--mine ADDRESS")]));
   }
   return card(
     "The node's own miner",
-    badge("on", "good"),
+    own.paused ? badge(`paused ${own.paused}`, "warn") : badge("on", "good"),
     h("dl", { class: "facts" },
       h("div", null, h("dt", null, "Mines to"), h("dd", null, own.miningaddress ? accountLink(own.miningaddress) : "–")),
       h("div", null, h("dt", null, "Current block"), h("dd", null, count(own.currentblocktx ?? 0, "transfer"))),
