@@ -8,14 +8,20 @@ docstrings.
 from __future__ import annotations
 
 import ast
+import json
 import re
+import subprocess
 from collections.abc import Iterator
 
 import pytest
 
-from tests.surface import INTERNAL, ROOT, is_member, recorded
+from tests.surface import INTERNAL, ROOT, recorded
 
 ADVICE = "rewrite the reference: .ci/generate"
+BEFORE_THE_RULE = "8153ddf0"
+"""The commit of 0.8.0, the last release in which an attribute could become public without a docstring."""
+BARE_ATTRIBUTE = re.compile(r"^- `(\w+)[^`]*`$", re.MULTILINE)
+"""Matches an attribute that the reference lists without a description."""
 PUBLIC = {
     name: facts
     for name, facts in recorded().items()
@@ -78,7 +84,17 @@ def test_only_coroutines_and_asynchronous_generators_are_shown_as_async(sections
     assert shown == {name for name, facts in PUBLIC.items() if "async" in facts}, ADVICE
 
 
-def test_every_public_name_has_a_docstring(sections: dict[str, str]) -> None:
-    names = [name for name in sections if not is_member(name, PUBLIC)]
+def test_every_public_name_and_method_has_a_docstring(sections: dict[str, str]) -> None:
     generated = ("Attributes:", "Derives from", "Each argument is", "Source:", "Supports")
-    assert [name for name in names if sections[name].split("\n```\n\n")[1].startswith(generated)] == []
+    descriptions = {name: text.partition("\n```\n")[2].strip() for name, text in sections.items()}
+    assert [name for name, text in descriptions.items() if not text or text.startswith(generated)] == []
+
+
+def test_every_new_public_attribute_has_a_docstring(sections: dict[str, str]) -> None:
+    command = ["git", "show", f"{BEFORE_THE_RULE}:tests/surface.json"]
+    shown = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+    if shown.returncode:
+        pytest.skip(f"this clone does not have the commit {BEFORE_THE_RULE}")
+    released = {name for name, facts in json.loads(shown.stdout).items() if facts != INTERNAL}
+    bare = {f"{name}.{each}" for name, text in sections.items() for each in BARE_ATTRIBUTE.findall(text)}
+    assert (bare & PUBLIC.keys()) - released == set()  # the values of an enumeration are not in PUBLIC

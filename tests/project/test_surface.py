@@ -19,17 +19,14 @@ from pychain.client import Client
 from tests.surface import (
     HELP_BROKEN,
     HELP_NEW,
-    HELP_UNDESCRIBED,
     INTERNAL,
     PUBLIC_PACKAGES,
     Surface,
     broken,
     changes_calls,
-    manual,
     recorded,
     report,
     surface,
-    undescribed,
     unrecorded,
     updated,
     with_line,
@@ -38,8 +35,6 @@ from tests.surface import (
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "reference" / "promises.md").read_text("utf-8")
 PUBLIC = {name for name, facts in recorded().items() if facts != INTERNAL}
-BEFORE_THE_RULE = "6bbecf4d"
-"""The commit of 0.5.0, the last release in which a Python name could become public without a page."""
 
 RELEASED = """
 pychain: native testing
@@ -127,43 +122,29 @@ def test_everything_new_is_recorded_or_internal(current: Surface) -> None:
     assert not found, f"\n{report(found, HELP_NEW)}"
 
 
-def test_new_public_python_names_are_described_on_a_page() -> None:
-    command = ["git", "show", f"{BEFORE_THE_RULE}:tests/surface.json"]
-    shown = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
-    if shown.returncode:
-        pytest.skip(f"this clone does not have the commit {BEFORE_THE_RULE}")
-    assert undescribed(json.loads(shown.stdout), recorded(), manual()) == [], HELP_UNDESCRIBED
-
-
-@pytest.mark.parametrize(
-    ("page", "is_public"),
-    [
-        ("`Client.retry` repeats a call.", True),
-        ("A `Client` can repeat a call:\n\n```python\nnode.retry()\n```", True),
-        ("A `Client` does not retry.", False),
-        ("`Client.retry_all` repeats all calls.", False),
-        ("A `Client` calls a node.\n\n## Events\n\nThe field `retry` is a delay.", False),
-    ],
-)
-def test_new_member_is_recorded_as_public_only_if_a_page_describes_it(page: str, is_public: bool) -> None:
+@pytest.mark.parametrize("name", ["pychain.client.retry", "pychain.client.Client.retry", "pytest fixture retry"])
+def test_new_python_name_is_internal_until_it_is_named(name: str) -> None:
     before: Surface = {"pychain.client.Client": []}
-    record = updated(before, {**before, "pychain.client.Client.retry": ["async"]}, [page])
-    assert record["pychain.client.Client.retry"] == (["async"] if is_public else INTERNAL)
+    now = {**before, name: ["async"], "pychain retry": ["takes --json"]}
+
+    record = updated(before, now)
+    assert record == {**now, name: INTERNAL}
+    assert updated(record, now) == record
+
+    assert updated(record, now, public=[name]) == now
+    assert updated(now, now) == now
 
 
-def test_new_name_cannot_be_recorded_until_a_page_describes_it() -> None:
-    now: Surface = {"pychain.client.retry": []}
-    with pytest.raises(ValueError, match=r"pychain\.client\.retry"):
-        updated({}, now, [])
-    assert updated({}, now, ["`retry` repeats a call."]) == now
+def test_public_class_has_only_the_members_that_are_named() -> None:
+    cls, named, other = "pychain.client.Retry", "pychain.client.Retry.run", "pychain.client.Retry.count"
+    now: Surface = {cls: [], named: ["async"], other: ["attribute"]}
+    assert updated({}, now, public=[cls, named]) == {**now, other: INTERNAL}
+    with pytest.raises(ValueError, match="member of an internal class"):
+        updated({}, now, public=[named])
 
 
 def test_parameter_with_an_underscore_is_not_promised(current: Surface) -> None:
     assert not [fact for facts in current.values() for fact in facts if re.match(r"(\d+ )?_\w+: ", fact)]
-
-
-def test_generated_pages_describe_nothing() -> None:
-    assert not [page for page in manual() if page.startswith("# pychain.client")]
 
 
 def test_promises_page_lists_the_public_packages() -> None:
@@ -188,17 +169,17 @@ def test_surface_check_detects_new_members_and_ignores_help_texts(
     internal_member, public_member = "pychain.client.Client.RETRIES", "pychain.client.Client.retry"
     assert not broken(current, later)
     assert list(unrecorded(current, later)) == [internal_member, public_member]
-    record = updated(current, later, ["`Client.retry` and `Client.RETRIES`"], internal=[internal_member])
+    record = updated(current, later, public=[public_member])
     assert not unrecorded(record, later)
     # Going back to `current` removes both members, and only the public one breaks a promise.
     assert list(broken(record, current)) == [public_member]
-    assert updated(record, later, []) == record
+    assert updated(record, later) == record
 
 
-@pytest.mark.parametrize("name", ["pychain.client.Client.call", "pychain.client.Client", "pychain node", "unknown"])
-def test_public_name_cannot_be_made_internal(current: Surface, name: str) -> None:
-    with pytest.raises(ValueError, match="not a new member"):
-        updated(current, current, [], internal=[name])
+@pytest.mark.parametrize("name", ["Client.call", "pychain.client.Unknown", "pychain node"])
+def test_only_exported_python_names_can_be_made_public(current: Surface, name: str) -> None:
+    with pytest.raises(ValueError, match="is not exported"):
+        updated(current, current, public=[name])
 
 
 def test_additions_are_compatible_but_changed_defaults_or_types_are_not() -> None:
@@ -250,7 +231,6 @@ def test_lazy_exports_match_the_names_for_type_checkers(package_name: str) -> No
     assert set(package.__all__) <= set(dir(package))
     for name, module in shown.items():
         assert getattr(package, name) is getattr(import_module(str(module)), name)
-        assert f"{package.__name__}.{name}" in PUBLIC, "record it: .ci/generate"
     with pytest.raises(AttributeError, match="has no attribute 'nothing'"):
         _ = package.nothing
 
