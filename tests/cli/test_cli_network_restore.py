@@ -78,7 +78,7 @@ def test_both_guides_name_the_files_of_the_backup() -> None:
         .partition("\n#")[0]
     )
     assert sorted(re.findall(r"^\| `(.+?)`", section, re.MULTILINE)) == BACKUP_FILES
-    rows = re.findall(r"^\| (.+?) \|.*private network", (DOCS / "operations/README.md").read_text(), re.M)
+    rows = re.findall(r"^\| (.+?) \|.*private network", (DOCS / "reference/data-directory.md").read_text(), re.M)
     assert sorted(row.strip("`") for row in rows) == BACKUP_FILES
 
 
