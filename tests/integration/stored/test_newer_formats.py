@@ -23,7 +23,7 @@ from tests.support.document import Document
 from tests.support.puppet import forge_chain
 
 FORMATS = {
-    name: int(version) for name, version, *_ in Document("operations/upgrade.md").rows("Formats", "format", "version")
+    name: int(version) for name, version, *_ in Document("reference/formats.md").rows("Versions", "format", "version")
 }
 """The documented versions. Every other format has version 1."""
 PAYEE = encode_address(packaged_spec("dev").hrp, dev_key(5).public_key)
