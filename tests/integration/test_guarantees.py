@@ -65,7 +65,7 @@ def node() -> Iterator[Node]:
     ],
 )
 def test_error_never_repeats_a_recovery_phrase_from_the_command_line(shell: Shell, phrase: str) -> None:
-    """topics/wallet.md"""
+    """reference/wallet.md"""
     for words in (
         ("restore", phrase),
         ("address", f"--account={phrase}", "--json"),
@@ -80,7 +80,7 @@ def test_error_never_repeats_a_recovery_phrase_from_the_command_line(shell: Shel
 
 
 def test_address_is_never_treated_as_a_name(shell: Shell) -> None:
-    """topics/wallet.md"""
+    """reference/wallet.md"""
     offline = ("--offline", "--sequence", "0", "--fee", "0.001", "--account", "main", "--json")
     assert shell.ok("wallet", "send", PAYEE, "1", *offline).json["to"] == PAYEE
 
@@ -101,7 +101,7 @@ def test_password_over_the_limit_is_refused_and_never_truncated(shell: Shell) ->
 
 @pytest.mark.parametrize(("is_repeated", "paid"), [(False, 500), (True, 1000)])
 def test_uncertain_transfer_pays_once_unless_the_call_is_repeated_too(node: Node, is_repeated: bool, paid: int) -> None:
-    """topics/client.md"""
+    """reference/client.md"""
     payer = PayingClient(node, lose_request_while(lambda: node.network.sleep(2)))
     with pytest.raises(UnreachableError) as lost:
         payer.pay(timeout_s=1, key="order-17")
@@ -143,7 +143,7 @@ def test_paying_again_with_the_same_sequence_never_pays_twice(miner: int) -> Non
 
 
 def test_no_option_takes_a_secret_of_a_wallet() -> None:
-    """topics/wallet.md"""
+    """reference/wallet.md"""
     secret = re.compile(r" --[a-z-]*(password|phrase|mnemonic|secret|private-key)\b(?!-file)")
     assert [name for name, _ in commands() if secret.search(name)] == ["pychain miner --password"]
 
