@@ -1,5 +1,5 @@
-"""A plain HTTP client that behaves like a browser, written from docs/topics/http.md, and a closed network to test it
-on."""
+"""A plain HTTP client that behaves like a browser, written from docs/reference/http.md, and a closed network to test
+it on."""
 
 from __future__ import annotations
 
