@@ -1,4 +1,4 @@
-"""Runs the programs of docs/guides/embed.md."""
+"""Runs the programs of docs/guides/embed.md and docs/guides/messages.md."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ from tests.support.output import read_blocks
 ROOT = Path(__file__).parents[2]
 FILES = {
     block.kind.removeprefix("python file="): block
-    for block in read_blocks((ROOT / "docs" / "guides" / "embed.md").read_text("utf-8"))
+    for page in ("embed.md", "messages.md")
+    for block in read_blocks((ROOT / "docs" / "guides" / page).read_text("utf-8"))
     if block.kind.startswith("python")
 }
 
@@ -42,7 +43,7 @@ def test_program_prints_what_the_page_shows(name: str) -> None:
     assert done.stdout == shown.text
 
 
-def test_node_of_a_notebook_outlives_its_cell() -> None:
+def test_node_of_a_notebook_outlives_its_cell(capsys: pytest.CaptureFixture[str]) -> None:
     variables: dict[str, Any] = {}
     cells = [FILES["cell.py"].text, "height = await node.client.call('getblockcount')", "await node.close()"]
 
@@ -50,6 +51,7 @@ def test_node_of_a_notebook_outlives_its_cell() -> None:
         for cell in cells:
             runner.run(eval(compile(cell, "cell", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), variables))
 
+    assert FILES["cell.py"].shown.find_difference(capsys.readouterr().out) is None
     assert variables["height"] == 0
     assert not variables["node"].datadir.exists()
 
@@ -63,5 +65,5 @@ def test_fastapi_application_runs_its_node_for_its_lifespan() -> None:
         async with shop["app"].router.lifespan_context(shop["app"]):
             return await shop["height"]()
 
-    assert asyncio.run(serve()) == 0
+    assert asyncio.run(serve()) == int(FILES["shop.py"].shown.text) == 0
     assert not Path("chain/ready.json").exists()
