@@ -14,10 +14,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.output import read_blocks
+
 pytestmark = [pytest.mark.wide, pytest.mark.timeout(900)]
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "guides" / "install.md").read_text("utf-8")
+_, DOCTOR, TEST_RUN = [block for block in read_blocks(PAGE) if block.kind == "sh by-hand"]
 PATIENCE_S = 800
 
 
@@ -52,8 +55,13 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 def test_project_can_depend_on_the_repository_url(address: str, tmp_path: Path) -> None:
     for name, text in re.findall(r"^```\w+ file=(\S+)\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL):
         (tmp_path / name).write_text(text.replace("https://git.example/pychain", address))
-    commands, _ = re.findall(r"^```sh by-hand\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
-    assert typed(commands, tmp_path).count("1 passed") == 2
+    printed = typed(TEST_RUN.text, tmp_path)
+    assert printed.count("1 passed") == 2
+    assert TEST_RUN.shown.find_difference(printed) is None
+
+    # The node's usual ports may be taken on this machine.
+    printed = typed(f"export PYCHAIN_P2P_PORT=0 PYCHAIN_API_PORT=0\n{DOCTOR.text}", tmp_path)
+    assert DOCTOR.shown.find_difference(printed) is None
 
 
 def test_exchange_example_installs_as_a_separate_project(tmp_path: Path) -> None:
