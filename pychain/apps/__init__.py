@@ -23,43 +23,22 @@ Only these modules use the operating system:
 `api/apps` keeps an application at a node's tip, and `daemon/apps` runs it in a child process.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from pychain import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.apps.authoring import (
-        Address,
-        Application,
-        Record,
-        Transaction,
-        action,
-        on_payment,
-        replace,
-        require,
-        view,
+        Address as Address,
+        Application as Application,
+        Record as Record,
+        Transaction as Transaction,
+        action as action,
+        on_payment as on_payment,
+        replace as replace,
+        require as require,
+        view as view,
     )
-    from pychain.apps.table import Table
+    from pychain.apps.table import Table as Table
 else:
-    __getattr__, __dir__ = lazy_exports(
-        __name__,
-        {
-            "pychain.apps.authoring": "Address Application Record Transaction action on_payment replace require view",
-            "pychain.apps.table": "Table",
-        },
-    )
-
-__all__ = [
-    "Address",
-    "Application",
-    "Record",
-    "Table",
-    "Transaction",
-    "action",
-    "on_payment",
-    "replace",
-    "require",
-    "view",
-]
+    __getattr__, __dir__ = lazy_exports(__name__)

@@ -9,24 +9,13 @@ This package starts daemons and controls them through their API. It does not imp
 - `load` sends transfers, `session` runs a devnet in the foreground, and `audit` checks it at the end.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from pychain import lazy_exports
 
 if TYPE_CHECKING:
-    from pychain.devnet.errors import DevnetError
-    from pychain.devnet.keys import node_address
-    from pychain.devnet.network import Devnet, DevnetNode, Plan
+    from pychain.devnet.errors import DevnetError as DevnetError
+    from pychain.devnet.keys import node_address as node_address
+    from pychain.devnet.network import Devnet as Devnet, DevnetNode as DevnetNode, Plan as Plan
 else:
-    __getattr__, __dir__ = lazy_exports(
-        __name__,
-        {
-            "pychain.devnet.errors": "DevnetError",
-            "pychain.devnet.keys": "node_address",
-            "pychain.devnet.network": "Devnet DevnetNode Plan",
-        },
-    )
-
-__all__ = ["Devnet", "DevnetError", "DevnetNode", "Plan", "node_address"]
+    __getattr__, __dir__ = lazy_exports(__name__)

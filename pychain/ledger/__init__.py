@@ -4,16 +4,12 @@ Nothing here does I/O, waits or reads a clock. A transfer's `sequence` is its se
 transfer, 1 for the second, and so on. Start reading at `pychain.ledger.ledger`.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from pychain import lazy_exports
 
 if TYPE_CHECKING:
-    from pychain.ledger.entry import Entry
-    from pychain.ledger.ledger import Ledger
+    from pychain.ledger.entry import Entry as Entry
+    from pychain.ledger.ledger import Ledger as Ledger
 else:
-    __getattr__, __dir__ = lazy_exports(__name__, {"pychain.ledger.entry": "Entry", "pychain.ledger.ledger": "Ledger"})
-
-__all__ = ["Entry", "Ledger"]
+    __getattr__, __dir__ = lazy_exports(__name__)

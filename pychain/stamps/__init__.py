@@ -9,38 +9,15 @@
 - `fetch`: assembles proofs from a node. This is the only module with I/O.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from pychain import lazy_exports
 
 if TYPE_CHECKING:
-    from pychain.stamps.branch import branch_of
-    from pychain.stamps.check import check_offline
-    from pychain.stamps.errors import StampError
-    from pychain.stamps.memo import Kind, Stamp, encode_memo
-    from pychain.stamps.proof import Proof, decode_proof, encode_proof
+    from pychain.stamps.branch import branch_of as branch_of
+    from pychain.stamps.check import check_offline as check_offline
+    from pychain.stamps.errors import StampError as StampError
+    from pychain.stamps.memo import Kind as Kind, Stamp as Stamp, encode_memo as encode_memo
+    from pychain.stamps.proof import Proof as Proof, decode_proof as decode_proof, encode_proof as encode_proof
 else:
-    __getattr__, __dir__ = lazy_exports(
-        __name__,
-        {
-            "pychain.stamps.branch": "branch_of",
-            "pychain.stamps.check": "check_offline",
-            "pychain.stamps.errors": "StampError",
-            "pychain.stamps.memo": "Kind Stamp encode_memo",
-            "pychain.stamps.proof": "Proof decode_proof encode_proof",
-        },
-    )
-
-__all__ = [
-    "Kind",
-    "Proof",
-    "Stamp",
-    "StampError",
-    "branch_of",
-    "check_offline",
-    "decode_proof",
-    "encode_memo",
-    "encode_proof",
-]
+    __getattr__, __dir__ = lazy_exports(__name__)

@@ -228,7 +228,11 @@ def test_lazy_exports_match_the_names_for_type_checkers(package_name: str) -> No
     ]
     shown = {each.name: node.module for node in seen.body if isinstance(node, ast.ImportFrom) for each in node.names}
     assert sorted(package.__all__) == sorted(shown)
-    assert set(package.__all__) <= set(dir(package))
+    assert {"__all__", *package.__all__} <= set(dir(package))
+    assert all(each.asname == each.name for node in seen.body for each in node.names), "mypy needs `Name as Name`"
+    starred: dict[str, object] = {}
+    exec(f"from {package.__name__} import *", starred)
+    assert starred.keys() - {"__builtins__"} == shown.keys()
     for name, module in shown.items():
         assert getattr(package, name) is getattr(import_module(str(module)), name)
     with pytest.raises(AttributeError, match="has no attribute 'nothing'"):

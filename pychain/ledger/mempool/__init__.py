@@ -27,46 +27,22 @@ Start reading at `intake.py`.
 
 from __future__ import annotations
 
-from pychain.ledger.mempool.eviction import QueueEnds
-from pychain.ledger.mempool.indexes import PackedTxids, Recipients
-from pychain.ledger.mempool.pending import Pending, Queue, fee_rate
+from pychain.ledger.mempool.eviction import QueueEnds as QueueEnds
+from pychain.ledger.mempool.indexes import PackedTxids as PackedTxids, Recipients as Recipients
+from pychain.ledger.mempool.pending import Pending as Pending, Queue as Queue, fee_rate as fee_rate
 from pychain.ledger.mempool.pool import (
-    DEFAULT_EXPIRY_S,
-    DEFAULT_MAX_BYTES,
-    DEFAULT_RELAY_FEE,
-    LARGEST_TRANSFER_BYTES,
-    MAX_PENDING_PER_ACCOUNT,
-    MAX_PENDING_WITH_APPS,
-    UNINDEXED,
-    Change,
-    Mempool,
-    MempoolLimits,
-    MempoolReader,
-    network_limits,
-    relay_cost,
+    DEFAULT_EXPIRY_S as DEFAULT_EXPIRY_S,
+    DEFAULT_MAX_BYTES as DEFAULT_MAX_BYTES,
+    DEFAULT_RELAY_FEE as DEFAULT_RELAY_FEE,
+    LARGEST_TRANSFER_BYTES as LARGEST_TRANSFER_BYTES,
+    MAX_PENDING_PER_ACCOUNT as MAX_PENDING_PER_ACCOUNT,
+    MAX_PENDING_WITH_APPS as MAX_PENDING_WITH_APPS,
+    UNINDEXED as UNINDEXED,
+    Change as Change,
+    Mempool as Mempool,
+    MempoolLimits as MempoolLimits,
+    MempoolReader as MempoolReader,
+    network_limits as network_limits,
+    relay_cost as relay_cost,
 )
-from pychain.ledger.policy import Policy, PolicyError
-
-__all__ = [
-    "DEFAULT_EXPIRY_S",
-    "DEFAULT_MAX_BYTES",
-    "DEFAULT_RELAY_FEE",
-    "LARGEST_TRANSFER_BYTES",
-    "MAX_PENDING_PER_ACCOUNT",
-    "MAX_PENDING_WITH_APPS",
-    "UNINDEXED",
-    "Change",
-    "Mempool",
-    "MempoolLimits",
-    "MempoolReader",
-    "PackedTxids",
-    "Pending",
-    "Policy",
-    "PolicyError",
-    "Queue",
-    "QueueEnds",
-    "Recipients",
-    "fee_rate",
-    "network_limits",
-    "relay_cost",
-]
+from pychain.ledger.policy import Policy as Policy, PolicyError as PolicyError

@@ -3,10 +3,8 @@
 `manager` dials and admits peers, with the help of `half_open`, `eviction` and `anchors`. `seeds` finds first addresses.
 """
 
-from pychain.p2p.slots.anchors import Anchors
-from pychain.p2p.slots.eviction import choose_victim
-from pychain.p2p.slots.half_open import HalfOpen
-from pychain.p2p.slots.manager import SlotManager
-from pychain.p2p.slots.seeds import Seeds
-
-__all__ = ["Anchors", "HalfOpen", "Seeds", "SlotManager", "choose_victim"]
+from pychain.p2p.slots.anchors import Anchors as Anchors
+from pychain.p2p.slots.eviction import choose_victim as choose_victim
+from pychain.p2p.slots.half_open import HalfOpen as HalfOpen
+from pychain.p2p.slots.manager import SlotManager as SlotManager
+from pychain.p2p.slots.seeds import Seeds as Seeds

@@ -7,7 +7,12 @@ A file is executed once per process, as a module, and may import installed packa
 mistake in it raises `ConfigError` with a message of one line that begins with the file and line number.
 """
 
-from pychain.system.plugins.files import Source
-from pychain.system.plugins.loading import is_reference, load_one, load_plugins, merge_plugins, reload_plugin, source_of
-
-__all__ = ["Source", "is_reference", "load_one", "load_plugins", "merge_plugins", "reload_plugin", "source_of"]
+from pychain.system.plugins.files import Source as Source
+from pychain.system.plugins.loading import (
+    is_reference as is_reference,
+    load_one as load_one,
+    load_plugins as load_plugins,
+    merge_plugins as merge_plugins,
+    reload_plugin as reload_plugin,
+    source_of as source_of,
+)
