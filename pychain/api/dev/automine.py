@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal
 
 from pychain.api.backend import Backend
+from pychain.api.dev import MAX_TRIES
 from pychain.api.errors import raise_if_refused
 from pychain.api.runtime import Task
 from pychain.api.services.generate import search_block
@@ -18,8 +19,6 @@ _log = get_logger(__name__)
 
 Mode = Literal["off", "transaction"] | float
 """"off", "transaction" for a block whenever a transfer arrives, or the seconds between blocks."""
-TRIES = 1 << 24
-"""Hashes tried for one block, far more than a development network needs."""
 RETRY_S = 1.0
 """The delay before retrying if no block could be mined for pending transfers, for example because the clock is
 behind.
@@ -90,9 +89,9 @@ class Automine:
             template = await self._backend.ask(GetTemplate())
             raise_if_refused(template)
             assert isinstance(template, BlockTemplate)
-            block, _ = await search_block(self._backend, template, recipient, TRIES)
+            block, _ = await search_block(self._backend, template, recipient, MAX_TRIES)
             if block is None:
-                return self._log_failure(f"none was found in {TRIES} hashes")
+                return self._log_failure(f"none was found in {MAX_TRIES:,} hashes")
             refused = await self._backend.ask(SubmitBlock(block.raw))
             raise_if_refused(refused)
         except (PychainError, OSError) as error:
