@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from http.client import HTTPConnection
 from select import select
@@ -52,3 +53,25 @@ def test_paused_host_holds_back_its_answers_until_it_resumes_or_crashes() -> Non
         assert (long_poll.wait()["height"], read.wait()) == (0, 0)
         with pytest.raises(HostDownError):
             lost.wait()
+
+
+@pytest.mark.wide
+@pytest.mark.pychain(world="real")
+def test_pause_from_outside_is_looked_for_only_after_a_call_has_waited(
+    pychain_network: Callable[..., Network], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    net = pychain_network(1)
+    process = net._runtime._devnet.nodes[0].process  # type: ignore[attr-defined]
+    with monkeypatch.context() as patch:
+        patch.setattr("pychain.devnet.node.PAUSE_CHECK_S", 60)
+        patch.delattr("pychain.devnet.identity._read_state")
+        net[0].mine()
+        net.wait_converged()
+
+    asyncio.run(process.pause())
+    with pytest.raises(UnansweredError, match="is paused"):
+        net[0].call("getblockcount", timeout_s=3600)
+    assert not net[0].is_awake
+
+    process.resume()
+    assert net[0].tip.height == 1

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import http.client
 import json
+import socket
 import threading
 import urllib.error
 import urllib.request
@@ -13,7 +14,9 @@ from typing import Any
 
 import pytest
 
+from pychain.client import BlockingClient
 from pychain.testing import Network
+from tests.support.waiting import wait_until
 from tests.testing.runtimes import in_both_runtimes
 
 pytestmark = [in_both_runtimes, pytest.mark.usefixtures("_world")]
@@ -70,14 +73,40 @@ def test_event_stream_delivers_a_reorganisation(pychain_network: MakeNetwork) ->
 
 
 @pytest.mark.wide
-def test_killed_node_refuses_requests_until_restarted(pychain_network: MakeNetwork) -> None:
+def test_killed_node_refuses_connections_and_restarts_with_its_url_and_login(pychain_network: MakeNetwork) -> None:
+    served, killed_first = pychain_network(2)
+    killed_first.kill()
+    programs = [BlockingClient.connect(url=node.url, login=node.login) for node in (served, killed_first)]
+    assert programs[0].call("getblockcount") == 0
+    served.kill()
+
+    for node, program in zip((served, killed_first), programs, strict=True):
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection((program.endpoint.host, program.endpoint.port))
+        node.restart()
+        with program:
+            assert program.call("getblockcount") == 0
+
+
+def test_block_spreads_while_the_test_waits_in_its_own_way(pychain_network: MakeNetwork) -> None:
     net = pychain_network(2)
     url = net[1].url
-    net[1].kill()
-    with pytest.raises(urllib.error.URLError):
-        get_json(f"{url}/api/v1/status")
-    net[1].restart()
-    assert get_json(f"{url}/api/v1/status")["height"] == 0
+    net.lag(100)
+    net[0].mine()
+    wait_until(lambda: get_json(f"{url}/api/v1/status")["height"] == 1, "the block has not arrived")
+
+
+def test_faults_reach_event_streams(pychain_network: MakeNetwork) -> None:
+    node = pychain_network(1)[0]
+    url = f"{node.url}/api/v1/events"
+    node.misbehave(next=["error", "drop"])
+
+    with pytest.raises(urllib.error.HTTPError, match="500"):
+        get_json(url)
+    with pytest.raises((OSError, http.client.HTTPException)):
+        get_json(url)
+    with urllib.request.urlopen(url, timeout=60) as stream:
+        assert stream.readline().startswith(b"id: ")
 
 
 def test_misbehave_injects_errors_drops_and_stale_responses(pychain_network: MakeNetwork) -> None:
