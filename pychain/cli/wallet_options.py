@@ -11,11 +11,10 @@ from typing import Any
 
 import click
 
-from pychain.cli.arguments import FilePath, converter, to_base_units
+from pychain.cli.arguments import FilePath, converter, to_base_units, warn_unused
 from pychain.cli.context import Command, Context
 from pychain.cli.payments import FeeChoice, require_key
 from pychain.cli.secret import decrypt_wallet, password_option, warn_if_unprotected
-from pychain.cli.unused import warn_unused
 from pychain.client.orders import check_key
 from pychain.client.payments import FEE_TARGET
 from pychain.wallet.keys import Signer

@@ -15,7 +15,7 @@ from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import clean_pasted, parse_toml
 from pychain.chain.address import decode_address, encode_address
 from pychain.chain.spec import parse_spec
-from pychain.cli.stamp_files import collect_files
+from pychain.cli.stamp import collect_files
 from pychain.consensus.rulebook import Rulebook
 from tests.cli.run import EXIT_USAGE, Shell
 
