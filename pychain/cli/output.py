@@ -82,34 +82,51 @@ def report_file(path: Path, facts: Mapping[str, object], line: str, *, json: boo
         click.echo(printable(line), err=err)
 
 
-def print_result(context: Context, result: Mapping[str, object], line: str) -> None:
-    """Print a command's result: `result` with --json, otherwise `line` with the common options added to its hints."""
+def print_hint(context: Context, *lines: str) -> None:
+    """Print lines for people, with the common options added to the commands that they quote."""
+    click.echo(context.add_options_to_hints("\n".join(lines)))
+
+
+def print_result(context: Context, result: object, *lines: str) -> None:
+    """Print a command's result: `result` with --json, and otherwise `lines` as `print_hint` does."""
     if context.json:
         print_json(result)
     else:
-        click.echo(context.add_options_to_hints(line))
+        print_hint(context, *lines)
+
+
+def print_fields(context: Context, fields: Mapping[str, object]) -> None:
+    """Print a command's result: as an object with --json, and otherwise in two columns."""
+    if context.json:
+        print_json(fields)
+    else:
+        print_facts((name, ", ".join(value) if isinstance(value, list) else value) for name, value in fields.items())
 
 
 @contextmanager
-def progress(what: str, unit: str) -> Iterator[Callable[[float, float], None]]:
-    """Show a progress bar on standard error if that is a terminal. Yields a function to call with (done, total)."""
+def progress(what: str, unit: str, *, has_thread: bool = True) -> Iterator[Callable[..., None]]:
+    """Show a progress bar on standard error if that is a terminal.
+
+    Yields a function to call with (done, total), and optionally with a text that replaces "DONE of TOTAL `unit`".
+
+    has_thread: whether a thread redraws the bar. Otherwise each call does.
+    """
     if not sys.stderr.isatty():
-        yield lambda done, total: None
+        yield lambda done, total, text="": None
         return
     from rich.console import Console
     from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
-    bar = Progress(
-        TextColumn("{task.description}", markup=False),
-        BarColumn(),
-        TextColumn("{task.completed:,.0f} of {task.total:,.0f} " + unit),
-        TimeRemainingColumn(),
-        console=Console(stderr=True),
-        transient=True,
-    )
-    with bar:
-        task = bar.add_task(printable(what), total=0, visible=False)  # until the total is known
-        yield lambda done, total: bar.update(task, completed=done, total=total, visible=True)
+    name, state = TextColumn("{task.description}", markup=False), TextColumn("{task.fields[text]},", markup=False)
+    columns = name, BarColumn(), state, TimeRemainingColumn(compact=True), "left"
+    with Progress(*columns, console=Console(stderr=True), transient=True, auto_refresh=has_thread) as bar:
+        task = bar.add_task(printable(what), visible=False)  # until the total is known
+
+        def show(done: float, total: float, text: str = "") -> None:
+            text = text or f"{done:,.0f} of {total:,.0f} {unit}"
+            bar.update(task, completed=done, total=total, text=text, visible=True, refresh=not has_thread)
+
+        yield show
 
 
 def print_facts(facts: Iterable[tuple[str, object]]) -> None:

@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from pychain.cli.arguments import FilePath, converter, to_base_units, warn_unused
+from pychain.cli.arguments import FilePath, completer, converter, to_base_units, warn_unused
 from pychain.cli.context import Command, Context
 from pychain.cli.payments import FeeChoice, require_key
 from pychain.cli.secret import decrypt_wallet, password_option, warn_if_unprotected
@@ -25,21 +25,12 @@ MAX_TARGET = 1_008
 """The highest confirmation target for which the node estimates fees."""
 
 
-def complete_wallets(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Complete the names of wallets in the shell."""
-    names = ctx.find_root().ensure_object(Context).keystore.names()
-    return [name for name in names if name.startswith(incomplete)]
+@completer
+def _complete_accounts(context: Context, typed: dict[str, Any]) -> list[str]:
+    return [account.label for account in context.keystore.load(typed.get("name") or DEFAULT_WALLET).accounts]
 
 
-def complete_accounts(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Complete the account labels of the wallet that the command line names."""
-    try:
-        wallet = ctx.find_root().ensure_object(Context).keystore.load(ctx.params.get("name") or DEFAULT_WALLET)
-    except KeystoreError:  # a mistyped name is reported when the command runs
-        return []
-    return [account.label for account in wallet.accounts if account.label.startswith(incomplete)]
-
-
+complete_wallets = completer(lambda context, _: context.keystore.names())
 wallet_option = click.option(
     "--wallet",
     "name",
@@ -54,7 +45,7 @@ account_option = click.option(
     "label",
     metavar="LABEL",
     help="The account to use.  [default: main, or else the first]",
-    shell_complete=complete_accounts,
+    shell_complete=_complete_accounts,
 )
 fee_option = click.option(
     "--fee", callback=to_base_units, metavar="COINS", help="Fee for the miner (default: the node's suggestion)."
