@@ -1,4 +1,7 @@
-"""The network view for commands: served to a browser until Ctrl-C, or written as one HTML file."""
+"""The network view for commands: served to a browser until Ctrl-C, or written as one HTML file.
+
+Its parts are imported late, because few commands need them.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ view_option = click.option("--view", is_flag=True, help="Show the network in a b
 
 def write_page(path: Path, recording: Recording) -> None:
     """Write the network view with the whole recording as one HTML file."""
-    from pychain.testing.netview.document import document  # imported late, since few commands need it
+    from pychain.testing.netview.document import document
 
     write_whole(path, document(recording.since(0)), private=False)
 
@@ -37,9 +40,7 @@ def recorder_for(recording: Recording | None) -> Callable[[World], None]:
 
     def watch(world: World) -> None:
         if recording is not None:
-            from pychain.testing.netview.simulated import (
-                SimulationRecorder,
-            )  # imported late, since few commands need it
+            from pychain.testing.netview.simulated import SimulationRecorder
 
             SimulationRecorder(world, recording).start()
 
@@ -53,26 +54,21 @@ def serve_view_afterwards(context: Context, recording: Recording | None) -> Iter
         yield
     finally:
         if recording is not None and recording.count:
-            _serve(context, recording)
+            asyncio.run(_serve_until_signal(context, recording))
 
 
-def _serve(context: Context, recording: Recording) -> None:
-    """Serve a finished recording until Ctrl-C."""
-
-    async def run() -> None:
-        async with serve_view(recording) as url:
-            click.echo(f"network view: {url} (Ctrl-C ends it)", err=context.json)
-            ended = asyncio.Event()
-            on_first_signal(ended.set)
-            await ended.wait()
-
-    asyncio.run(run())
+async def _serve_until_signal(context: Context, recording: Recording) -> None:
+    async with serve_view(recording) as url:
+        click.echo(f"network view: {url} (Ctrl-C ends it)", err=context.json)
+        ended = asyncio.Event()
+        on_first_signal(ended.set)
+        await ended.wait()
 
 
 @asynccontextmanager
 async def serve_view(recording: Recording) -> AsyncIterator[str]:
     """Serve a recording, and open it in a browser if a desktop is available. Yields the URL."""
-    from pychain.testing.netview.site import ViewSite  # imported late, since few commands need it
+    from pychain.testing.netview.site import ViewSite
 
     site = ViewSite(recording)
     await site.start()
@@ -89,7 +85,7 @@ async def serve_view(recording: Recording) -> AsyncIterator[str]:
 @asynccontextmanager
 async def serve_devnet_view(directory: Path, spec: ChainSpec) -> AsyncIterator[tuple[str, str]]:
     """Record a running devnet and serve its live view. Yields a label and the URL, to show to the user."""
-    from pychain.testing.netview.devnet import DevnetRecorder  # imported late, since few commands need it
+    from pychain.testing.netview.devnet import DevnetRecorder
 
     recording = Recording(f"devnet {spec.name}", live=True)
     following = asyncio.create_task(DevnetRecorder(directory, spec, recording).run())
