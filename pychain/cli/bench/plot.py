@@ -12,8 +12,8 @@ from matplotlib.patches import Patch
 from matplotlib.ticker import FuncFormatter, NullLocator
 
 from pychain.cli.bench import labels
+from pychain.cli.bench.labels import format_si
 from pychain.cli.bench.rows import Row
-from pychain.cli.bench.scale import format_si
 from pychain.cli.picture import save
 
 WIDTH_IN, LINE_IN, MARGIN_IN = 8.5, 0.24, 0.5
