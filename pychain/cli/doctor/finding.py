@@ -14,11 +14,11 @@ class Finding(Struct, frozen=True):
     advice: str = ""
 
 
-def ok_finding(check: str, message: str) -> Finding:
+def passed(check: str, message: str) -> Finding:
     """Returns the finding of a check that passed."""
     return Finding(check, True, message)
 
 
-def failed_finding(check: str, message: str, advice: str) -> Finding:
+def failed(check: str, message: str, advice: str) -> Finding:
     """Returns the finding of a check that failed."""
     return Finding(check, False, message, advice)
