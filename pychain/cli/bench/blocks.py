@@ -47,7 +47,7 @@ class Sample:
     """A valid block of `transfers` transfers, each from one account to the next, and the state before that block."""
 
     def __init__(self, transfers: int) -> None:
-        self.spec = packaged_spec("dev")
+        self.spec, self.transfers = packaged_spec("dev"), transfers
         keys = [PrivateKey(sha256(i.to_bytes(4, "little")).digest()) for i in range(transfers)]
         self._accounts = Accounts({key.public_key: RICH for key in keys})
         pairs = zip(keys, [*keys[1:], keys[0]], strict=True)

@@ -11,12 +11,12 @@ import statistics
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from typing import NamedTuple
+
+from pychain.base.time import NS
 
 REPEATS = 5
 """Odd, so that the median is one of the runs."""
-NS = 1e9
 
 
 class Rate(NamedTuple):
@@ -34,19 +34,17 @@ def measure(work: Callable[[int], object], units: int, seconds: float, threads: 
     threads: the number of threads that each run `work` at the same time. The rate is their sum.
     """
     if threads == 1:
-        return _measure(partial(_cpu_seconds, work), units, seconds)
+        return _measure(work, time.thread_time_ns, units, seconds)
     with ThreadPoolExecutor(threads) as pool:
-
-        def wall_seconds(amount: int) -> float:
-            begin = time.perf_counter_ns()
-            list(pool.map(work, [amount] * threads))
-            return (time.perf_counter_ns() - begin) / NS
-
-        return _measure(wall_seconds, units * threads, seconds)
+        return _measure(lambda n: list(pool.map(work, [n] * threads)), time.perf_counter_ns, units * threads, seconds)
 
 
-def _measure(run: Callable[[int], float], units: int, seconds: float) -> Rate:
-    """Returns the rate of `run`, which processes its argument times `units` units and returns the seconds for that."""
+def _measure(work: Callable[[int], object], clock_ns: Callable[[], int], units: int, seconds: float) -> Rate:
+    def run(amount: int) -> float:
+        begin = clock_ns()
+        work(amount)
+        return (clock_ns() - begin) / NS
+
     amount, elapsed = 1, run(1)
     share = seconds / REPEATS
     while True:
@@ -64,10 +62,3 @@ def _measure(run: Callable[[int], float], units: int, seconds: float) -> Rate:
 def load_average() -> float | None:
     """Returns the one-minute load average, or None if the system does not provide it."""
     return round(os.getloadavg()[0], 2) if hasattr(os, "getloadavg") else None
-
-
-def _cpu_seconds(work: Callable[[int], object], amount: int) -> float:
-    """Returns the CPU time in seconds that this thread spends in `work(amount)`."""
-    begin = time.thread_time_ns()
-    work(amount)
-    return (time.thread_time_ns() - begin) / NS

@@ -126,22 +126,9 @@ def _hashing() -> Iterator[Case]:
 
     def batch_workload(backend: ModuleType, size: int) -> Work:
         buffer, offsets = bytes(size * MESSAGE_BYTES), array("I", range(0, size * MESSAGE_BYTES + 1, MESSAGE_BYTES))
+        return _repeated(backend.sha256d_many, buffer, offsets)
 
-        def work(calls: int) -> None:
-            for _ in range(calls):
-                backend.sha256d_many(buffer, offsets)
-
-        return work
-
-    def tree(backend: ModuleType) -> Work:
-        leaves = b"".join(i.to_bytes(32, "little") for i in range(LEAVES))
-
-        def work(calls: int) -> None:
-            for _ in range(calls):
-                backend.merkle_root(leaves)
-
-        return work
-
+    leaves, merkle = b"".join(i.to_bytes(32, "little") for i in range(LEAVES)), f"merkle root of {LEAVES:,}"
     yield Case("hashing", HASHLIB, "hashes/s", loop(_hashlib_double))
     yield Case("hashing", REFERENCE, "hashes/s", batch_workload(reference, BATCH), BATCH)
     yield Case("hashing", PYTHON, "hashes/s", loop(_python_double))
@@ -149,8 +136,8 @@ def _hashing() -> Iterator[Case]:
     yield from _kernel_cases(
         "sha256:", f"hashing, {LEAVES:,} a call", "hashes/s", batch_workload(native, LEAVES), LEAVES
     )
-    yield Case(f"merkle root of {LEAVES:,}", HASHLIB, "leaves/s", tree(reference), LEAVES)
-    yield from _kernel_cases("sha256:", f"merkle root of {LEAVES:,}", "leaves/s", tree(native), LEAVES)
+    yield Case(merkle, HASHLIB, "leaves/s", _repeated(reference.merkle_root, leaves), LEAVES)
+    yield from _kernel_cases("sha256:", merkle, "leaves/s", _repeated(native.merkle_root, leaves), LEAVES)
 
 
 def _signatures() -> Iterator[Case]:
@@ -199,15 +186,14 @@ def _signatures() -> Iterator[Case]:
 def _chain() -> Iterator[Case]:
     """Yields the cases that decode, validate and connect a block. The pure Python verifier gets a smaller block."""
     large, small = Sample(BLOCK_TRANSFERS), Sample(REFERENCE_BLOCK_TRANSFERS)
-    name = f"chain, a block of {BLOCK_TRANSFERS:,} transfers"
-    yield Case(
-        name, LIBSODIUM, "transfers/s", large.connect_workload(one_by_one(native.verify_strict)), BLOCK_TRANSFERS
-    )
-    yield Case(name, OPENSSL, "transfers/s", large.connect_workload(one_by_one(_verify_with_openssl)), BLOCK_TRANSFERS)
-    yield Case(
-        name, REFERENCE, "transfers/s", small.connect_workload(one_by_one(reference.verify)), REFERENCE_BLOCK_TRANSFERS
-    )
-    yield from _kernel_cases("ed25519:", name, "transfers/s", large.connect_workload(verify_as_batch), BLOCK_TRANSFERS)
+    name, unit = f"chain, a block of {BLOCK_TRANSFERS:,} transfers", "transfers/s"
+    for implementation, verify, sample in (
+        (LIBSODIUM, native.verify_strict, large),
+        (OPENSSL, _verify_with_openssl, large),
+        (REFERENCE, reference.verify, small),
+    ):
+        yield Case(name, implementation, unit, sample.connect_workload(one_by_one(verify)), sample.transfers)
+    yield from _kernel_cases("ed25519:", name, unit, large.connect_workload(verify_as_batch), BLOCK_TRANSFERS)
 
 
 SUITES = {
@@ -216,6 +202,14 @@ SUITES = {
     "signatures": Suite(_signatures, LIBSODIUM, REFERENCE),
     "chain": Suite(_chain, LIBSODIUM, REFERENCE),
 }
+
+
+def _repeated(function: Callable[..., object], *arguments: object) -> Work:
+    def work(calls: int) -> None:
+        for _ in range(calls):
+            function(*arguments)
+
+    return work
 
 
 def _hashlib_double(message: bytes) -> bytes:
