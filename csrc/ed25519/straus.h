@@ -1,6 +1,16 @@
-/* Straus's method with sparse digits (1964; the non-adjacent form of width w). Internal to the core. */
+/* Sums of a few terms by Straus's method (1964), with sparse digits (the non-adjacent form). Internal to the core.
+ *
+ * Each step depends on the one before, so there is only one running sum. The includer defines its type `accumulator`,
+ * the type `summand` of a point that is prepared for addition, and the functions accumulator_clear, _double, _add,
+ * _add_affine, _to_summand and _store.
+ */
 #ifndef PYCHAIN_ED25519_STRAUS_H
 #define PYCHAIN_ED25519_STRAUS_H
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "ed25519.h"
 
 enum {
     DIGITS = 256 + 1,
@@ -9,11 +19,11 @@ enum {
     BASE_WIDTH = 8,           /* of the base points, whose multiples are precomputed */
 };
 
-/* Writes the sparse digits of x, which has `words` words: x = sum of digits[i] * 2^i, and among any `width` adjacent
+/* Writes the sparse digits of x, which has `count` words: x = sum of digits[i] * 2^i, and among any `width` adjacent
  * digits at most one is not 0. Returns the number of digits. */
-static int sparse_digits(int8_t digits[DIGITS], const uint64_t *x, int words, int width)
+static int sparse_digits(int8_t digits[DIGITS], const uint64_t *x, int count, int width)
 {
-    const int bits = 64 * words;
+    const int bits = 64 * count;
     int length = 0, carry = 0;
 
     memset(digits, 0, DIGITS);
@@ -25,7 +35,7 @@ static int sparse_digits(int8_t digits[DIGITS], const uint64_t *x, int words, in
             continue;
         }
         uint64_t window = at < bits ? x[at / 64] >> at % 64 : 0;
-        if (at % 64 != 0 && at / 64 + 1 < words)
+        if (at % 64 != 0 && at / 64 + 1 < count)
             window |= x[at / 64 + 1] << (64 - at % 64);
         int digit = (int)(window & ((1u << width) - 1)) + carry;
         carry = digit >> (width - 1) & 1;
@@ -37,87 +47,88 @@ static int sparse_digits(int8_t digits[DIGITS], const uint64_t *x, int words, in
     return length;
 }
 
-/* Computes the odd multiples p, 3p, 5p, ... */
-static void odd_multiples(addend table[TABLE], const affine *p)
-{
-    const point identity = point_identity(), one = point_add_affine(&identity, p), two = point_double(&one);
-    const addend step = point_to_addend(&two);
-    point multiple = one;
+/* One term of a sum. */
+struct straus_row {
+    int8_t digits[DIGITS];
+    summand table[TABLE]; /* the odd multiples p, 3p, 5p, ... */
+};
 
-    table[0] = point_to_addend(&one);
-    for (int i = 1; i < TABLE; i++) {
-        multiple = point_add(&multiple, &step);
-        table[i] = point_to_addend(&multiple);
+/* Fills the table with the odd multiples of p, or of -p if `minus` is set. */
+FIELD_PROCEDURE void odd_multiples(summand table[TABLE], const struct ed25519_affine *p, int minus)
+{
+    accumulator multiple, twice;
+    summand step;
+
+    accumulator_clear(&multiple);
+    accumulator_add_affine(&multiple, p, minus);
+    twice = multiple;
+    accumulator_double(&twice);
+    accumulator_to_summand(&step, &twice);
+    for (int i = 0; i < TABLE; i++) {
+        if (i > 0)
+            accumulator_add(&multiple, &step, 0);
+        accumulator_to_summand(&table[i], &multiple);
     }
 }
 
-static point add_digit(const point *sum, const addend table[TABLE], int digit)
+FIELD_FUNCTION void add_digit(accumulator *sum, const struct straus_row *row, int position)
 {
-    const addend q = addend_signed(&table[(digit < 0 ? -digit : digit) / 2], digit < 0);
+    const int digit = row->digits[position];
 
-    return point_add(sum, &q);
+    if (digit != 0)
+        accumulator_add(sum, &row->table[abs(digit) / 2], digit < 0);
 }
 
-struct straus_row {
-    int8_t digits[DIGITS];
-    addend table[TABLE];
-};
-
-static void straus(struct ed25519_point *out, const struct ed25519_affine *points, const struct ed25519_term *terms,
-                   size_t longs, size_t shorts, struct straus_row *rows)
+/* Computes a kernel's `sum`, with one row of work memory for each term. */
+FIELD_PROCEDURE void straus(struct ed25519_point *out, const struct ed25519_affine *points,
+                            const struct ed25519_term *terms, size_t longs, size_t shorts, struct straus_row *rows)
 {
+    accumulator sum;
     int length = 0;
 
     for (size_t i = 0; i < longs + shorts; i++) {
-        const affine p = load_affine(&points[terms[i].point]);
         const int own = sparse_digits(rows[i].digits, terms[i].scalar, i < longs ? SCALAR_WORDS : 2, WIDTH);
 
-        odd_multiples(rows[i].table, &p);
+        odd_multiples(rows[i].table, &points[terms[i].point], 0);
         length = own > length ? own : length;
     }
-    point sum = point_identity();
+    accumulator_clear(&sum);
     while (length-- > 0) {
-        sum = point_double(&sum);
+        accumulator_double(&sum);
         for (size_t i = 0; i < longs + shorts; i++)
-            if (rows[i].digits[length] != 0)
-                sum = add_digit(&sum, rows[i].table, rows[i].digits[length]);
+            add_digit(&sum, &rows[i], length);
     }
-    store_point(out, &sum);
+    accumulator_store(out, &sum);
 }
 
-/* Straus's method for one signature, with half-length scalars and the base point's own table. */
-static void single(struct ed25519_point *out, const struct ed25519_single *equation)
+/* Computes a kernel's `single`. The scalars have half the length, and the base point has its own table. */
+FIELD_PROCEDURE void straus_single(struct ed25519_point *out, const struct ed25519_single *equation)
 {
     struct straus_row rows[2];
     int8_t base[2][DIGITS];
-    const affine a = load_affine(equation->a), r = load_affine(equation->r);
-    const affine signed_a = affine_signed(&a, !equation->add_a), minus_r = affine_signed(&r, 1);
+    accumulator sum;
     int length = 0;
 
-    odd_multiples(rows[0].table, &signed_a);
-    odd_multiples(rows[1].table, &minus_r);
+    odd_multiples(rows[0].table, equation->a, !equation->add_a);
+    odd_multiples(rows[1].table, equation->r, 1);
     const int lengths[] = {
         sparse_digits(rows[0].digits, equation->u, 2, WIDTH), sparse_digits(rows[1].digits, equation->v, 2, WIDTH),
         sparse_digits(base[0], equation->vs, 2, BASE_WIDTH), sparse_digits(base[1], equation->vs + 2, 2, BASE_WIDTH)};
     for (int i = 0; i < 4; i++)
         length = lengths[i] > length ? lengths[i] : length;
 
-    point sum = point_identity();
+    accumulator_clear(&sum);
     while (length-- > 0) {
-        sum = point_double(&sum);
+        accumulator_double(&sum);
         for (int i = 0; i < 2; i++) {
             const int digit = base[i][length];
 
-            if (rows[i].digits[length] != 0)
-                sum = add_digit(&sum, rows[i].table, rows[i].digits[length]);
-            if (digit != 0) {
-                const affine multiple = load_affine(&ED25519_BASE[i][(digit < 0 ? -digit : digit) - 1]);
-                const affine q = affine_signed(&multiple, digit < 0);
-                sum = point_add_affine(&sum, &q);
-            }
+            add_digit(&sum, &rows[i], length);
+            if (digit != 0)
+                accumulator_add_affine(&sum, &ED25519_BASE[i][abs(digit) - 1], digit < 0);
         }
     }
-    store_point(out, &sum);
+    accumulator_store(out, &sum);
 }
 
 #endif
