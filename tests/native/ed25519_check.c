@@ -10,6 +10,18 @@
 
 #include "pychain.h"
 
+/* The program runs in the least usual floating-point state: it rounds upwards, flushes tiny numbers to zero, and traps
+ * at every exception, even an inexact result. The core's threads inherit that state. */
+#ifdef __x86_64__
+#include <xmmintrin.h>
+enum { DENORMALS_ARE_ZERO = 0x40, ODD_STATE = _MM_ROUND_UP | _MM_FLUSH_ZERO_ON | DENORMALS_ARE_ZERO };
+#define SET_ODD_STATE() _mm_setcsr(ODD_STATE)
+#define HAS_ODD_STATE() (_mm_getcsr() == ODD_STATE)
+#else
+#define SET_ODD_STATE() ((void)0)
+#define HAS_ODD_STATE() 1
+#endif
+
 enum { KEY = 32, SIGNATURE = 64, SMALL = 4, LONGEST = 300 };
 
 /* Encodings of points of order 1, 2, 4 and 8. */
@@ -152,8 +164,9 @@ int main(int arguments, char **argument)
 {
     static const size_t USUAL[] = {0, 1, 3, 5, 6, 7, 8, 9, 17, 64, 130, 512, 513};
     static const uint8_t SEED[32] = {7};
-    const size_t kernels = pychain_ed25519_init(), given = (size_t)arguments - 1;
 
+    SET_ODD_STATE();
+    const size_t kernels = pychain_ed25519_init(), given = (size_t)arguments - 1;
     for (size_t k = 0; k < kernels; k++) {
         const char *const kernel = pychain_ed25519_name(k);
 
@@ -170,6 +183,10 @@ int main(int arguments, char **argument)
                     printf("%s is wrong about a batch of %zu\n", kernel, count);
                     return 1;
                 }
+        }
+        if (!HAS_ODD_STATE()) {
+            printf("%s changed the floating-point state\n", kernel);
+            return 1;
         }
         printf("%s agrees\n", kernel);
     }
