@@ -1,5 +1,5 @@
-/* The self-test of a kernel. It verifies RFC 8032's signatures, corrupted copies and a signature of small order, both
- * in a batch and singly. */
+/* The self-test of a kernel. It verifies RFC 8032's signatures, corrupted copies, and signatures whose keys are outside
+ * the group of prime order, both in a batch and singly. */
 #include "selftest.h"
 
 #ifdef __SIZEOF_INT128__
@@ -39,6 +39,19 @@ static const struct {
      2},
 };
 
+/* A valid signature of the empty message. R is the base point, and the key is the base point plus the point of order 2.
+ * That key can be halved twice, so only the pairing in halving.h shows that it is outside the group of prime order. */
+static const struct {
+    uint8_t key[ENCODING], signature[SIGNATURE];
+} ORDER_2L = {
+    {0x95, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99,
+     0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99, 0x99},
+    {0x58, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66,
+     0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66, 0x66,
+     0xce, 0xf0, 0xf3, 0x60, 0x7d, 0x54, 0x28, 0x11, 0xb0, 0x92, 0x20, 0x3c, 0x0d, 0x89, 0x76, 0x95,
+     0x77, 0x0b, 0xc8, 0x35, 0xda, 0x2f, 0xdf, 0x20, 0xe7, 0xfd, 0x51, 0x6b, 0x24, 0x89, 0x89, 0x03},
+};
+
 /* A test batch: copies of the vectors, some of them corrupted, and the expected results. */
 struct trial {
     uint8_t keys[COUNT][ENCODING], signatures[COUNT][SIGNATURE], messages[COUNT * LONGEST_MESSAGE];
@@ -69,7 +82,9 @@ static void damage(struct trial *trial)
     memset(trial->keys[40], 0, ENCODING);
     memset(trial->signatures[40], 0, SIGNATURE);
     trial->keys[40][0] = trial->signatures[40][0] = 1; /* A and R the identity, S = 0: valid, and not in the group */
-    trial->expected[40] = VALID;
+    memcpy(trial->keys[39], ORDER_2L.key, ENCODING); /* it replaces a signature of the empty message */
+    memcpy(trial->signatures[39], ORDER_2L.signature, SIGNATURE);
+    trial->expected[39] = trial->expected[40] = VALID;
     trial->expected[5] = trial->expected[11] = trial->expected[20] = trial->expected[29] = trial->expected[36] = INVALID;
 }
 
