@@ -1,12 +1,13 @@
 """The CPU time of syncs and imports, the start of a node with a long chain, and the instructions of short commands.
 
-    python bench/against.py [PYTHON] [--only empty full reindex start commands] [--transports plain libp2p]
-                            [--rounds N] [--blocks N] [--transfers N]
+    python bench/against.py [PYTHON] [--only empty full latency reindex start commands] [--transports plain libp2p]
+                            [--rounds N] [--blocks N] [--transfers N] [--keep DIRECTORY]
 
 PYTHON is the interpreter of another installation to compare with. Each side makes its own data directories from the
 same chain files. --transports adds sides that sync without encryption or over libp2p. The CPU time of a sync runs from
 the connection until both nodes have stopped. `reindex` compares this installation's reindex with its import, on both
-chains. `commands` needs valgrind.
+chains. `latency` calls the API often during a sync of the full chain. `commands` needs valgrind. --keep keeps the chain
+files for the next run.
 """
 
 from __future__ import annotations
@@ -18,7 +19,10 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
+from dataclasses import astuple
 from pathlib import Path
+from statistics import quantiles
 
 import chains
 from store import directory_bytes
@@ -82,6 +86,13 @@ def measure_sync(side: Pychain, datadir: Path) -> Results:
     }
 
 
+def measure_latency(side: Pychain, datadir: Path) -> Results:
+    with side.run_node(side.source) as source, side.run_node(datadir) as node:
+        _, latencies = sync(node, source)
+    p99 = quantiles(latencies, n=100, method="inclusive")[-1]
+    return {"p99 latency of getblockcount during the sync, ms": 1000 * p99}
+
+
 def measure_start(side: Pychain, _datadir: Path) -> Results:
     """Start the node that has the whole chain, and measure the time until its API answers."""
     begin = time.perf_counter()
@@ -110,27 +121,36 @@ def count_instructions(side: Pychain, datadir: Path) -> Results:
     return results
 
 
-def prepare(programs: dict[str, str], transports: list[str], directory: Path, shape: chains.Shape) -> list[Pychain]:
-    """Write one chain. Returns a side for each program and each transport, which has imported that chain."""
-    chains.write(directory / "files", shape)
+def prepare(
+    kept: Path, programs: dict[str, str], transports: list[str], directory: Path, shape: chains.Shape
+) -> list[Pychain]:
+    """Returns a side for each program and each transport, which has imported a chain of this shape.
+
+    kept: the directory of chain files. The chain is written there, unless an earlier run has done that.
+    """
+    files = kept / "-".join(map(str, ("chain", *astuple(shape))))
+    if not files.exists():
+        chains.write(files.with_suffix(".part"), shape)
+        files.with_suffix(".part").rename(files)
     sides = [Pychain(name, program, directory) for name, program in programs.items()]
     sides += [TRANSPORTS[name](name, sys.executable, directory) for name in transports]
     for side in sides:
-        shutil.copytree(directory / "files", side.directory)
+        shutil.copytree(files, side.directory)
         side.import_chain(side.source)
     return sides
 
 
-def compare_syncs(sides: list[Pychain], rounds: int) -> None:
+def compare_syncs(sides: list[Pychain], rounds: int, *measures: Callable[[Pychain, Path], Results]) -> None:
     for side in sides:  # an unmeasured sync compiles the modules that a node imports late
         with tempfile.TemporaryDirectory() as datadir:
             measure_sync(side, Path(datadir))
-    compare(sides, measure_sync, rounds)
+    for measure in measures:
+        compare(sides, measure, rounds)
 
 
-def compare_reindex(directory: Path, shape: chains.Shape, rounds: int) -> None:
+def compare_reindex(kept: Path, directory: Path, shape: chains.Shape, rounds: int) -> None:
     print(f"# a reindex of {shape.accounts + shape.transfers:,} transfers and {shape.empty:,} empty blocks", flush=True)
-    (side,) = prepare({"pychain": sys.executable}, [], directory, shape)
+    (side,) = prepare(kept, {"pychain": sys.executable}, [], directory, shape)
     time_command([*side.command(side.source), "chain", "reindex"])  # compiles the modules
     compare([side], measure_reindex, rounds)
 
@@ -145,40 +165,47 @@ def compare_starts(sides: list[Pychain], rounds: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("python", nargs="?")
-    parts = ["empty", "full", "reindex", "start", "commands"]
+    parts = ["empty", "full", "latency", "reindex", "start", "commands"]
     parser.add_argument("--only", nargs="+", choices=parts, default=parts)
     parser.add_argument("--transports", nargs="+", choices=TRANSPORTS, default=[])
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--blocks", type=int, default=30_000, help="the empty blocks that a node syncs")
     parser.add_argument("--transfers", type=int, default=200_000, help="the transfers in the chain of full blocks")
+    parser.add_argument("--keep", type=Path, metavar="DIRECTORY")
     arguments = parser.parse_args()
     programs = ({"earlier": arguments.python} if arguments.python else {}) | {"pychain": sys.executable}
     with tempfile.TemporaryDirectory() as temporary:
         directory = Path(temporary)
+        kept = arguments.keep or directory
         cache_bytecode(directory / "bytecode")
         if "empty" in arguments.only:
             print(f"# {arguments.blocks:,} empty blocks", flush=True)
             sides = prepare(
+                kept,
                 programs,
                 arguments.transports,
                 directory / "empty",
                 chains.Shape(accounts=0, transfers=0, empty=arguments.blocks),
             )
-            compare_syncs(sides, arguments.rounds)
-        if "full" in arguments.only:
+            compare_syncs(sides, arguments.rounds, measure_sync)
+        of_full_chain = {"full": measure_sync, "latency": measure_latency}
+        if measures := [measure for part, measure in of_full_chain.items() if part in arguments.only]:
             shape = chains.Shape(transfers=arguments.transfers)
             print(f"# {shape.accounts + shape.transfers:,} transfers in blocks of {shape.per_block:,}", flush=True)
-            sides = prepare(programs, arguments.transports, directory / "full", shape)
-            compare(sides[: len(programs)], measure_import, arguments.rounds)
-            compare_syncs(sides, arguments.rounds)
+            sides = prepare(kept, programs, arguments.transports, directory / "full", shape)
+            if "full" in arguments.only:
+                compare(sides[: len(programs)], measure_import, arguments.rounds)
+            compare_syncs(sides, arguments.rounds, *measures)
         if "reindex" in arguments.only:
             empty = chains.Shape(accounts=0, transfers=0, empty=arguments.blocks)
-            compare_reindex(directory / "reindex-empty", empty, arguments.rounds)
-            compare_reindex(directory / "reindex-full", chains.Shape(transfers=arguments.transfers), arguments.rounds)
+            compare_reindex(kept, directory / "reindex-empty", empty, arguments.rounds)
+            compare_reindex(
+                kept, directory / "reindex-full", chains.Shape(transfers=arguments.transfers), arguments.rounds
+            )
         if "start" in arguments.only:
             print(f"# a start with {START_BLOCKS:,} empty blocks", flush=True)
             sides = prepare(
-                programs, [], directory / "start", chains.Shape(accounts=0, transfers=0, empty=START_BLOCKS)
+                kept, programs, [], directory / "start", chains.Shape(accounts=0, transfers=0, empty=START_BLOCKS)
             )
             compare_starts(sides, arguments.rounds)
         if "commands" in arguments.only:
