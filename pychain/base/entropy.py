@@ -6,7 +6,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Sequence
+from itertools import accumulate
 from typing import Final, Protocol, TypeVar
 
 from pychain import native
@@ -82,6 +84,14 @@ class Random:
     def unit(self) -> float:
         """A uniform float in [0, 1) from 53 bits."""
         return (self.u64() >> 11) / (1 << 53)
+
+    def choice(self, items: Sequence[T]) -> T:
+        """Returns one of the items, each with the same probability."""
+        return items[self.below(len(items))]
+
+    def weighted_index(self, weights: Sequence[int]) -> int:
+        """Returns an index of `weights`, with a probability that is proportional to its weight."""
+        return bisect_right(list(accumulate(weights)), self.below(sum(weights)))
 
     def shuffled(self, items: Sequence[T]) -> list[T]:
         """Returns a new list with the items in uniformly random order (Fisher-Yates)."""

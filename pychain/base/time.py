@@ -11,6 +11,8 @@ from pychain.base.errors import ConfigError
 
 NS = 1_000_000_000
 """The number of nanoseconds in a second. Deadlines are integers, so that two runs can never differ by rounding."""
+MS = 1_000_000
+"""Nanoseconds in a millisecond."""
 MAX_WALL_S = 2**32 - 1
 """The last Unix second that a block header can hold, in February 2106."""
 

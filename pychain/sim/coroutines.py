@@ -70,8 +70,8 @@ class Task(Generic[T]):
     It runs immediately up to its first wait. Each later step is an action in the event queue.
     """
 
-    def __init__(self, timers: Timers, coroutine: Coroutine[Any, Any, T]) -> None:
-        self._timers = timers
+    def __init__(self, heap: EventHeap, coroutine: Coroutine[Any, Any, T]) -> None:
+        self._heap = heap
         self._coroutine = coroutine
         self.ended: Future[T] = Future()
         self.cancelled = False
@@ -90,7 +90,7 @@ class Task(Generic[T]):
         else:
             if not isinstance(awaited, Future):
                 raise TypeError(f"a coroutine in virtual time awaits {awaited!r}, which is not a simulation Future")
-            awaited.then(lambda: self._timers.soon(self._step))
+            awaited.then(lambda: self._heap.after(0, self._step))
 
     def cancel(self) -> None:
         """Cancel the coroutine at its current wait. Its `finally` clauses run."""
@@ -100,35 +100,18 @@ class Task(Generic[T]):
             self.ended.fail(CancelledError())
 
 
-class Timers:
-    """Schedules callbacks and sleeps for coroutines in the world's event queue."""
-
-    def __init__(self, heap: EventHeap) -> None:
-        self._heap = heap
-
-    @property
-    def now_ns(self) -> int:
-        return self._heap.now_ns
-
-    def soon(self, action: Callable[[], None]) -> None:
-        """Schedule an action for this instant, after those already scheduled."""
-        self._heap.at(self._heap.now_ns, action)
-
-    def later(self, delay_ns: int, action: Callable[[], None]) -> None:
-        self._heap.after(delay_ns, action)
-
-    def sleep(self, span_s: float) -> Future[None]:
-        """Returns a future that is done after `span_s` of virtual time."""
-        over: Future[None] = Future()
-        self.later(seconds(span_s), lambda: over.resolve(None))
-        return over
+def sleep(heap: EventHeap, span_s: float) -> Future[None]:
+    """Returns a future that is done after `span_s` of virtual time."""
+    over: Future[None] = Future()
+    heap.after(seconds(span_s), lambda: over.resolve(None))
+    return over
 
 
 class Signal:
     """A flag that coroutines can wait for, like `asyncio.Event`."""
 
-    def __init__(self, timers: Timers) -> None:
-        self._timers = timers
+    def __init__(self, heap: EventHeap) -> None:
+        self._heap = heap
         self._is_set = False
         self._waiting: dict[Future[bool], None] = {}
 
@@ -149,7 +132,7 @@ class Signal:
             return future
         self._waiting[future] = None
         if timeout_s is not None:
-            self._timers.later(seconds(timeout_s), lambda: self._time_out(future))
+            self._heap.after(seconds(timeout_s), lambda: self._time_out(future))
         return future
 
     def _time_out(self, future: Future[bool]) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import fields, replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from pychain import native
@@ -94,7 +95,7 @@ class DrivenHost(Host):
         """The names of the connected hosts, in the order in which they connected."""
         return list(dict.fromkeys(connection.name for connection in self._connections.values()))
 
-    def after(self, delay_s: float, action: Callable[[], None]) -> None:
+    def after(self, delay_s: float, action: Callable[[], object]) -> None:
         """Run an action after `delay_s` of virtual time, unless the node crashes or stops first."""
         self.later(seconds(delay_s), action)
 
@@ -116,7 +117,7 @@ class DrivenHost(Host):
 
     def request(self, request: Request) -> None:
         """Send the node a request, such as `SetMining`."""
-        self.after(0, lambda: self._send_request(request))
+        self.after(0, lambda: self.ask(request))
 
     def send(self, peer: str, message: Fields) -> None:
         """Send an extra message to a peer, bypassing the node. Does nothing if the peer is not connected."""
@@ -136,9 +137,6 @@ class DrivenHost(Host):
         """
         fees = sum([transfer.fee for transfer in transfers])
         return Work(template_on(self.node.queries.rulebook, parent, self.now.wall_s, transfers, fees), recipient)
-
-    def _send_request(self, request: Request) -> None:
-        self.ask(request)
 
     # --- between the node and the world
 
@@ -189,10 +187,8 @@ class DrivenHost(Host):
     def _intercept(self, peer: int, data: bytes) -> None:
         """Send the node's outgoing bytes, after letting the participant replace, delay or drop each message."""
         connection = self._connections.get(peer)
-        payloads = [] if connection is None else _payloads(connection.sent, data)
-        decisions = [
-            (payload, *self._decide(connection.name, payload)) for payload in payloads if connection is not None
-        ]
+        payloads = _payloads(connection.sent, data) if connection else []
+        decisions = [(payload, *self._decide(connection.name, payload)) for payload in payloads if connection]
         # If the participant has changed nothing, the bytes are sent and acknowledged as on an ordinary host.
         if all(decision is message for _, message, decision in decisions):
             self._world.send(peer, data)
@@ -201,7 +197,8 @@ class DrivenHost(Host):
             if decision is message:
                 self._world.send(peer, frame(payload), counted=False)
             elif isinstance(decision, Delayed):
-                self._send_later(peer, decision)
+                delayed = frame(encode(decision.message))
+                self.after(decision.delay_s, partial(self._world.send, peer, delayed, counted=False))
             elif decision is not None:
                 self._world.send(peer, frame(encode(decision)), counted=False)
         # The node waits for its bytes to be acknowledged. They were not sent as it wrote them, so do that here.
@@ -225,10 +222,6 @@ class DrivenHost(Host):
             return message, decision
         delay_s = self.participant.announces(peer, entry)
         return message, None if delay_s is None else Delayed(message, delay_s) if delay_s else message
-
-    def _send_later(self, peer: int, delayed: Delayed) -> None:
-        data = frame(encode(delayed.message))
-        self.after(delayed.delay_s, lambda: self._world.send(peer, data, counted=False))
 
     def _publish(self, effect: Publish) -> None:
         super()._publish(effect)
@@ -262,15 +255,13 @@ class _DrivenMiner(Miner):
         self._chosen = self._driven.participant.work(Work(effect.template, effect.recipient))
         if self._chosen is None:
             self.halt()
-        else:
-            template, time = self._chosen.template, self._chosen.time
-            # A normal template would move its timestamp forward with the clock.
-            if time is not None:
-                template = _FixedTimeTemplate(
-                    **{field.name: getattr(template, field.name) for field in fields(template)}
-                )
-                template = replace(template, time=time)
-            super().start(StartMining(template, self._chosen.recipient, effect.load))
+            return
+        template = self._chosen.template
+        # A normal template would move its timestamp forward with the clock.
+        if self._chosen.time is not None:
+            values = {field.name: getattr(template, field.name) for field in fields(template)}
+            template = replace(_FixedTimeTemplate(**values), time=self._chosen.time)
+        super().start(StartMining(template, self._chosen.recipient, effect.load))
 
     def _on_template(self, answer: Answer) -> None:
         if self._offered is not None and isinstance(answer, BlockTemplate):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from functools import partial
 
 from pychain.sim.chronicle import Progress
 
@@ -13,7 +12,8 @@ def adapt_progress(progress: Progress, tell: Callable[[int, int, int], None] | N
     """Returns the callback to use for the arguments `progress` and `tell` of `play`."""
     if tell is None and _accepts_events(progress):
         return progress
-    return partial(_call_old_progress, tell or progress)
+    old: Callable[..., None] = tell or progress
+    return lambda now_ns, events, height, goal: old(now_ns, height, goal)
 
 
 def _accepts_events(progress: Progress) -> bool:
@@ -25,8 +25,3 @@ def _accepts_events(progress: Progress) -> bool:
     except ValueError:  # some built-in functions have no signature
         pass
     return True
-
-
-def _call_old_progress(tell: Callable[..., None], now_ns: int, events: int, height: int, goal: int) -> None:
-    """Call a progress callback of version 0.1, which takes no event count."""
-    tell(now_ns, height, goal)

@@ -18,13 +18,8 @@ from pychain.chain.target import work_from_target
 from pychain.chain.transaction import Coinbase
 from pychain.ledger.mining import REFRESH_NS
 from pychain.ledger.template import BlockTemplate
-from pychain.node.effects import (
-    StartMining,
-    StopMining,
-)
-from pychain.node.inputs import (
-    BlockMined,
-)
+from pychain.node.effects import StartMining, StopMining
+from pychain.node.inputs import BlockMined
 from pychain.node.requests import Answer, GetTemplate
 
 if TYPE_CHECKING:

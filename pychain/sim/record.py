@@ -17,7 +17,7 @@ from pychain.base.formats import decode_document
 from pychain.base.registry import Origin
 from pychain.base.time import NS
 from pychain.sim.events import MAX_MARKS, Mark
-from pychain.sim.play import Report, Run, Value
+from pychain.sim.play import Run, Value
 
 FORMAT = "pychain-sim-trace"
 MAX_RECORD_BYTES = 1_000_000
@@ -61,11 +61,8 @@ def record_of(run: Run, sources: str = "") -> Record:
         parameters=report.parameters,
         plugins=report.plugins,
     )
-    return Record(head=head, marks=[*run.marks, _end(report)])
-
-
-def _end(report: Report) -> Mark:
-    return Mark(events=report.events, virtual_ns=round(report.virtual_s * NS), digest=report.digest)
+    end = Mark(events=report.events, virtual_ns=round(report.virtual_s * NS), digest=report.digest)
+    return Record(head=head, marks=[*run.marks, end])
 
 
 def encode_record(record: Record) -> bytes:
@@ -92,8 +89,13 @@ def describe_divergence(record: Record, again: Record) -> str | None:
     """Describe when two runs first diverged, in virtual time and event numbers. Returns None if they are identical."""
     agreed, apart = _find_divergence(record.marks, again.marks)
     if apart is not None:
-        return f"{_describe_span(agreed, apart)}, {_events_between(agreed, apart)}"
-    return _difference_of_ends(record.marks[-1], again.marks[-1], agreed)
+        first, last = agreed.events + 1, apart.events
+        events = f"event {first:,}" if first == last else f"events {first:,} to {last:,}"
+        return f"{_describe_span(agreed, apart)}, {events}"
+    earlier, later = sorted([record.marks[-1], again.marks[-1]], key=lambda mark: mark.events)
+    if earlier == later:
+        return None
+    return f"{_describe_span(agreed, earlier)}: one ends after {earlier.events:,} events, one after {later.events:,}"
 
 
 def find_divergent_events(marks: Sequence[Mark], others: Sequence[Mark]) -> range | None:
@@ -117,32 +119,11 @@ def _find_divergence(marks: Sequence[Mark], others: Sequence[Mark]) -> tuple[Mar
         # Runs of different lengths keep different checkpoints, and only common ones can be compared.
         if other is None:
             continue
-        if _comparable_digest(other, mark) != _comparable_digest(mark, other):
+        # Only the final checkpoint has a full digest.
+        if not (mark.digest.startswith(other.digest) or other.digest.startswith(mark.digest)):
             return agreed, mark
         agreed = mark
     return agreed, None
-
-
-def _comparable_digest(mark: Mark, reference: Mark) -> str:
-    """Returns a checkpoint's digest, cut to the length of another's, because only the final one has a full digest."""
-    return mark.digest[: len(reference.digest)]
-
-
-def _difference_of_ends(end: Mark, other: Mark, agreed: Mark) -> str | None:
-    """Describe how the ends of two runs differ after the checkpoint `agreed`. Returns None if they are equal."""
-    if end == other:
-        return None
-    earlier, later = sorted([end, other], key=_events)
-    return f"{_describe_span(agreed, earlier)}: one ends after {earlier.events:,} events, one after {later.events:,}"
-
-
-def _events(mark: Mark) -> int:
-    return mark.events
-
-
-def _events_between(one: Mark, other: Mark) -> str:
-    first = one.events + 1
-    return f"event {first:,}" if first == other.events else f"events {first:,} to {other.events:,}"
 
 
 def _describe_span(one: Mark, other: Mark) -> str:

@@ -8,16 +8,19 @@ each is the latency of one way here; SimBlock takes the whole.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Sequence
+from functools import cache
+from itertools import accumulate, combinations
 
 from msgspec import Struct, structs
 
 from pychain import native
 from pychain.base.errors import ConfigError
 from pychain.base.registry import Registry, Table
+from pychain.base.time import MS
 from pychain.sim.network import LinkModel
 
-MS = 1_000_000
 MBIT_BYTES = 125_000
 VARIANTS = 16
 """Each pair of hosts gets one of this many latencies, from 0.5 to 1.5 times the mean for their two regions."""
@@ -60,10 +63,9 @@ def regions_from_table(name: str, rows: Sequence[Sequence[float]]) -> Regions:
         )
     if min(min(row) for row in rows) < 0 or not sum(share) or min(*up, *down) * MBIT_BYTES < 1:
         raise ConfigError("shares and times must not be negative, and bandwidths must be more than 0")
-    for one in range(count):
-        for other in range(one):
-            if round_trips[one][other] != round_trips[other][one]:
-                raise ConfigError(f"regions {other} and {one} have two round trips, but both directions must be equal")
+    for one, other in combinations(range(count), 2):
+        if round_trips[one][other] != round_trips[other][one]:
+            raise ConfigError(f"regions {one} and {other} have two round trips, but both directions must be equal")
     whole = sum(share)
     return Regions(
         name=name,
@@ -119,18 +121,13 @@ class Geography:
         self._salt = seed.to_bytes(8, "big")
         self._locations: dict[str, tuple[int, int]] = {}
         """By host, its region and a random byte that selects the latency variants of its links."""
-        self._links: dict[tuple[float, int], LinkModel] = {}
-        """The links that hosts have used, by mean round trip and variant."""
 
     def link(self, source: str, target: str) -> LinkModel:
         """Returns the link between two hosts. It is the same in both directions."""
         (source_region, source_byte), (target_region, target_byte) = self._locate(source), self._locate(target)
         # XOR is symmetric, so both directions get the same variant.
-        kind = self.regions.round_trip_ms[source_region][target_region], (source_byte ^ target_byte) % VARIANTS
-        link = self._links.get(kind)
-        if link is None:
-            link = self._links[kind] = _link_variant(*kind)
-        return link
+        variant = (source_byte ^ target_byte) % VARIANTS
+        return _link_variant(self.regions.round_trip_ms[source_region][target_region], variant)
 
     def region(self, host: str) -> str:
         """Returns the name of a host's region."""
@@ -139,29 +136,21 @@ class Geography:
     def bandwidth(self, host: str) -> tuple[int, int]:
         """Returns a host's upload and download bandwidth in bytes per second."""
         region = self._locate(host)[0]
-        return (
-            int(self.regions.up_mbit[region] * MBIT_BYTES),
-            int(self.regions.down_mbit[region] * MBIT_BYTES),
-        )
+        return (int(self.regions.up_mbit[region] * MBIT_BYTES), int(self.regions.down_mbit[region] * MBIT_BYTES))
 
     def _locate(self, host: str) -> tuple[int, int]:
         """Returns a host's region index and its variant byte, deriving both from its name on first use."""
         location = self._locations.get(host)
         if location is None:
             drawn = native.sha256d(self._salt + host.encode())
-            location = self._locations[host] = (self._pick_region(int.from_bytes(drawn[:8], "big")), drawn[8])
+            # Each region gets a range of numbers that is as long as its share of the nodes.
+            ends = list(accumulate(self.regions.share))
+            region = bisect_right(ends, int.from_bytes(drawn[:8], "big") % ends[-1])
+            location = self._locations[host] = (region, drawn[8])
         return location
 
-    def _pick_region(self, number: int) -> int:
-        """Map a random number to a region index, weighted by the regions' shares of nodes."""
-        number %= sum(self.regions.share)
-        region = 0
-        while number >= self.regions.share[region]:
-            number -= self.regions.share[region]
-            region += 1
-        return region
 
-
+@cache
 def _link_variant(round_trip_ms: float, variant: int) -> LinkModel:
     """Returns a link whose one-way delay is 0.5 to 1.5 times half the round trip, depending on `variant`."""
     one_way_ns = int(round_trip_ms * MS) // 2 * (2 * variant + 1 + VARIANTS) // (2 * VARIANTS)

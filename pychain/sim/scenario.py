@@ -129,11 +129,10 @@ class Scenario(Generic[P]):
 
     def registries(self) -> dict[str, Registry[Any]]:
         """Returns the registry of each parameter whose value names a registry entry, such as a topology."""
-        notes = {field.name: _notes(field.type) for field in msgspec.structs.fields(self.parameters)}
         return {
-            name: note.extra[_REGISTRY]
-            for name, several in notes.items()
-            for note in several
+            field.name: note.extra[_REGISTRY]
+            for field in msgspec.structs.fields(self.parameters)
+            for note in _notes(field.type)
             if note.extra is not None and _REGISTRY in note.extra
         }
 

@@ -56,20 +56,12 @@ class Bitcoin(Topology):
         """Returns random links. Each node except the first dials a lower index, which keeps the graph connected."""
         rows = [{random.below(node): None} if node else {} for node in range(count)]
         for node, row in enumerate(rows):
-            for _ in range(_outbound(random) - len(row)):
+            outbound = 1 + random.weighted_index(OUTBOUND_SHARES)
+            for _ in range(outbound - len(row)):
                 other = random.below(count)
                 if other != node and node not in rows[other]:
                     row[other] = None
         return [list(row) for row in rows]
-
-
-def _outbound(random: Random) -> int:
-    """Draw a number of outbound connections from `OUTBOUND_SHARES`."""
-    drawn, number = random.below(sum(OUTBOUND_SHARES)), 0
-    while drawn >= OUTBOUND_SHARES[number]:
-        drawn -= OUTBOUND_SHARES[number]
-        number += 1
-    return number + 1
 
 
 class TableTopology(Topology):
@@ -108,11 +100,9 @@ def _connected_count(links: Mapping[int, Iterable[int]]) -> int:
         # A network of a single node needs no link.
         if node not in neighbours and nodes[-1]:
             raise ConfigError(f"node {node} has no link: the numbers of nodes begin at 0 and have no gaps")
-    reached, waiting = {0: None}, [0]
-    while waiting:
-        new = dict.fromkeys([other for other in neighbours.get(waiting.pop(), ()) if other not in reached])
-        reached.update(new)
-        waiting += new
+    reached, newest = {0}, {0}
+    while newest := {other for node in newest for other in neighbours.get(node, ())} - reached:
+        reached |= newest
     for node in nodes:
         if node not in reached:
             raise ConfigError(f"no links lead from node 0 to node {node}: the network must be connected")
@@ -123,13 +113,6 @@ TOPOLOGIES: Registry[Topology] = Registry(
     "topology",
     "pychain.topologies",
     Topology,
-    (
-        RegularTopology("ring"),
-        RegularTopology("full"),
-        RegularTopology("line"),
-        RegularTopology("star"),
-        Scattered(),
-        Bitcoin(),
-    ),
+    (*map(RegularTopology, ("ring", "full", "line", "star")), Scattered(), Bitcoin()),
     table=Table(TableTopology.columns, TableTopology),
 )

@@ -7,27 +7,10 @@ from operator import attrgetter
 from types import MappingProxyType
 from typing import Any, Final, get_args
 
-from pychain.node.effects import (
-    Commit,
-    Dial,
-    Effect,
-    Publish,
-    Reply,
-    StartMining,
-    VerifyBlocks,
-)
+from pychain.node import effects, inputs
+from pychain.node.effects import Effect
 from pychain.node.events import Event, TransferAccepted
-from pychain.node.inputs import (
-    Asked,
-    AskedTogether,
-    BlocksRead,
-    BlocksVerified,
-    BytesReceived,
-    DialFailed,
-    Input,
-    NameResolved,
-    PeerOpened,
-)
+from pychain.node.inputs import Input
 
 
 def _event_details(event: Event) -> object:
@@ -37,20 +20,20 @@ def _event_details(event: Event) -> object:
 
 _TRACE_DETAILS: Mapping[type[Input] | type[Effect], Callable[[Any], object]] = MappingProxyType(
     {
-        BytesReceived: attrgetter("peer"),  # the bytes are traced when they are sent
-        Publish: lambda published: _event_details(published.event),
-        PeerOpened: lambda opened: (opened.peer, str(opened.endpoint)),
-        DialFailed: lambda failed: str(failed.endpoint),
-        NameResolved: lambda resolved: resolved.name,
-        Dial: lambda dial: str(dial.endpoint),
-        BlocksVerified: lambda verified: verified.job,
-        BlocksRead: lambda read: read.job,
-        Asked: lambda asked: asked.request_id,
-        Commit: lambda commit: (commit.batch.tip, len(commit.batch.accounts)),
-        Reply: lambda reply: reply.request_id,
-        StartMining: lambda start: (start.template.prev_hash, start.template.coinbase_amount),
-        VerifyBlocks: lambda verify: {"job": verify.job, "raws": verify.raws},
-        AskedTogether: lambda together: len(together.asked),
+        inputs.BytesReceived: attrgetter("peer"),  # the bytes are traced when they are sent
+        effects.Publish: lambda published: _event_details(published.event),
+        inputs.PeerOpened: lambda opened: (opened.peer, str(opened.endpoint)),
+        inputs.DialFailed: lambda failed: str(failed.endpoint),
+        inputs.NameResolved: lambda resolved: resolved.name,
+        effects.Dial: lambda dial: str(dial.endpoint),
+        inputs.BlocksVerified: lambda verified: verified.job,
+        inputs.BlocksRead: lambda read: read.job,
+        inputs.Asked: lambda asked: asked.request_id,
+        effects.Commit: lambda commit: (commit.batch.tip, len(commit.batch.accounts)),
+        effects.Reply: lambda reply: reply.request_id,
+        effects.StartMining: lambda start: (start.template.prev_hash, start.template.coinbase_amount),
+        effects.VerifyBlocks: lambda verify: {"job": verify.job, "raws": verify.raws},
+        inputs.AskedTogether: lambda together: len(together.asked),
     }
 )
 """What the trace records of inputs and effects that have redundant fields, or fields that MessagePack cannot encode."""

@@ -340,9 +340,9 @@ def test_reset_connections_are_reestablished() -> None:
     stage.miners(mesh(4), 0)
     close_end = stage.world._close_end
 
-    def close_end_and_record(host: object, peer: int, reason: str) -> None:
+    def close_end_and_record(peer: int, reason: str) -> None:
         close_reasons.append(reason)
-        close_end(host, peer, reason)  # type: ignore[arg-type]
+        close_end(peer, reason)
 
     stage.world._close_end = close_end_and_record  # type: ignore[method-assign]
     stage.world.start()

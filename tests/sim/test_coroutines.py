@@ -8,16 +8,15 @@ from collections.abc import Generator
 import pytest
 
 from pychain.base.time import NS
-from pychain.sim.coroutines import CancelledError, Future, Signal, Task, Timers
+from pychain.sim.coroutines import CancelledError, Future, Signal, Task, sleep
 from pychain.sim.events import EventHeap
 
 
 class Scheduler:
-    """An event heap with timers, and a log of what ran."""
+    """An event heap, and a log of what ran."""
 
     def __init__(self) -> None:
         self.heap = EventHeap()
-        self.timers = Timers(self.heap)
         self.log: list[object] = []
 
     def run(self) -> None:
@@ -27,7 +26,7 @@ class Scheduler:
     async def sleeper(self, name: str, *durations_s: float) -> str:
         """Sleep for each duration in turn, and log the name and the time after each sleep."""
         for duration_s in durations_s:
-            await self.timers.sleep(duration_s)
+            await sleep(self.heap, duration_s)
             self.log.append((name, self.heap.now_ns / NS))
         return name
 
@@ -35,7 +34,7 @@ class Scheduler:
 def test_steps_run_by_time_and_then_by_scheduling_order() -> None:
     scheduler = Scheduler()
     tasks = [
-        Task(scheduler.timers, scheduler.sleeper(name, *durations_s))
+        Task(scheduler.heap, scheduler.sleeper(name, *durations_s))
         for name, durations_s in (("a", (2, 1)), ("b", (1, 1)))
     ]
     assert scheduler.log == []
@@ -46,11 +45,11 @@ def test_steps_run_by_time_and_then_by_scheduling_order() -> None:
 
 def test_coroutine_exception_is_raised_by_its_result() -> None:
     async def fail(scheduler: Scheduler) -> None:
-        await scheduler.timers.sleep(1)
+        await sleep(scheduler.heap, 1)
         raise ZeroDivisionError
 
     scheduler = Scheduler()
-    task = Task(scheduler.timers, fail(scheduler))
+    task = Task(scheduler.heap, fail(scheduler))
     scheduler.run()
     with pytest.raises(ZeroDivisionError):
         task.ended.result()
@@ -63,16 +62,16 @@ def test_signal_wakes_all_waiters_even_if_cleared_at_once() -> None:
         return await signal.wait(timeout_s), scheduler.heap.now_ns // NS
 
     scheduler = Scheduler()
-    signal = Signal(scheduler.timers)
-    tasks = [Task(scheduler.timers, wait(timeout_s)) for timeout_s in (None, 5, 2)]
-    scheduler.heap.at(3 * NS, lambda: (signal.set(), signal.clear()))  # type: ignore[arg-type, return-value]
+    signal = Signal(scheduler.heap)
+    tasks = [Task(scheduler.heap, wait(timeout_s)) for timeout_s in (None, 5, 2)]
+    scheduler.heap.at(3 * NS, lambda: (signal.set(), signal.clear()))
     scheduler.run()
     assert [task.ended.result() for task in tasks] == [(True, 3), (True, 3), (False, 2)]
-    late = Task(scheduler.timers, wait(1))
+    late = Task(scheduler.heap, wait(1))
     scheduler.run()
     assert late.ended.result() == (False, 6)
     signal.set()
-    assert Task(scheduler.timers, wait(None)).ended.result() == (True, 6), "a signal that is set must return at once"
+    assert Task(scheduler.heap, wait(None)).ended.result() == (True, 6), "a signal that is set must return at once"
 
 
 def test_cancelled_task_cleans_up_and_stops() -> None:
@@ -83,7 +82,7 @@ def test_cancelled_task_cleans_up_and_stops() -> None:
             scheduler.log.append("cleaned up")
 
     scheduler = Scheduler()
-    task = Task(scheduler.timers, work())
+    task = Task(scheduler.heap, work())
     scheduler.heap.at(1_500_000_000, task.cancel)
     scheduler.run()
     assert scheduler.log == [("work", 1), "cleaned up"]
@@ -101,7 +100,7 @@ def test_awaiting_a_foreign_future_raises_type_error() -> None:
         await ForeignAwaitable()
 
     with pytest.raises(TypeError, match="not a simulation Future"):
-        Task(Scheduler().timers, work())
+        Task(Scheduler().heap, work())
 
 
 def test_future_keeps_its_first_result() -> None:
@@ -118,7 +117,7 @@ def test_future_keeps_its_first_result() -> None:
 def test_simulation_runs_inside_a_running_asyncio_loop() -> None:
     async def inside() -> list[object]:
         scheduler = Scheduler()
-        Task(scheduler.timers, scheduler.sleeper("a", 1, 1))
+        Task(scheduler.heap, scheduler.sleeper("a", 1, 1))
         scheduler.run()
         return scheduler.log
 

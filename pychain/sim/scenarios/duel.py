@@ -11,8 +11,9 @@ from typing import Annotated
 from msgspec import Meta
 from msgspec.structs import asdict
 
+from pychain.base.time import MS
 from pychain.ledger.tree import Entry
-from pychain.sim.chronicle import MS, ratio
+from pychain.sim.chronicle import ratio
 from pychain.sim.host import Host
 from pychain.sim.participants.crowd import Crowd
 from pychain.sim.participants.participant import Participant

@@ -13,12 +13,12 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from pychain.base.entropy import Random
-from pychain.base.time import NS, seconds
+from pychain.base.time import MS, NS, seconds
 from pychain.libp2p.gossipsub import PROTOCOLS, Arrived, Gossipsub, Verdict
 from pychain.libp2p.keys import PeerId, peer_id
 from pychain.libp2p.protobuf import pop_prefixed
 from pychain.libp2p.pubsub import Message, decode_rpc
-from pychain.sim.chronicle import MS, Figures, percentile_ms, ratio
+from pychain.sim.chronicle import Figures, percentile_ms, ratio
 from pychain.sim.scenario import Delay, Parameters, Scenario
 from pychain.sim.stage import Stage, spec_of
 
