@@ -26,6 +26,8 @@ from pychain.sim.topologies import TOPOLOGIES
 
 Blocks = Annotated[int, Meta(ge=1, le=1_000_000, description="blocks until the end")]
 Interval = Annotated[float, Meta(ge=0.1, le=100_000, description="expected seconds between blocks")]
+TargetInterval = Annotated[int, Meta(ge=1, le=100_000, description="target seconds between blocks")]
+Window = Annotated[int, Meta(ge=4, le=10_000, description="blocks: half-life of asert, or window of other rules")]
 Delay = Annotated[float, Meta(ge=0.001, le=10_000, description="mean one-way delay of a link, ms")]
 """Above ten seconds, handshakes would time out."""
 Rate = Annotated[float, Meta(ge=0, le=100, description="transfers per second")]

@@ -21,7 +21,7 @@ from pychain.sim.participants.strategist import Strategist
 from pychain.sim.participants.strategy import Strategy
 from pychain.sim.revenue import revenue
 from pychain.sim.scenario import Blocks, Delay, Interval, Parameters
-from pychain.sim.scenarios.attack import ATTACKER, ATTACKER_LINK, Alpha, AttackFigures, finish
+from pychain.sim.scenarios.attack import ATTACKER, ATTACKER_LINK, Alpha, AttackFigures, add_attacker, finish
 from pychain.sim.stage import GENESIS_WORK, Stage, reward_key, spec_of
 
 GATE, NEAR, FAR = "gate", "near", "far"
@@ -99,26 +99,13 @@ def build(stage: Stage, duel: Duel, attacker: Participant) -> list[Host]:
     hash_rate = GENESIS_WORK / duel.interval
     gate = Participant()
     world.add(GATE, participant=gate)
-    honest = [
-        world.add(
-            name,
-            [GATE],
-            mine_to=reward_key(at),
-            hash_rate=share * (1 - duel.alpha) * hash_rate,
-            participant=Crowd(gate),
-        )
-        for at, (name, share) in enumerate([(NEAR, duel.gamma), (FAR, 1 - duel.gamma)])
-        if share
-    ]
+    honest = []
+    for index, (name, share) in enumerate([(NEAR, duel.gamma), (FAR, 1 - duel.gamma)]):
+        if share:
+            rate = share * (1 - duel.alpha) * hash_rate
+            honest.append(world.add(name, [GATE], mine_to=reward_key(index), hash_rate=rate, participant=Crowd(gate)))
     world.network.set_link(GATE, FAR, ATTACKER_LINK)
     for name in (GATE, NEAR, FAR):
         world.network.set_link(ATTACKER, name, ATTACKER_LINK)
-    world.add(
-        ATTACKER,
-        [GATE, *[host.name for host in honest]],
-        mine_to=reward_key(len(honest)),
-        hash_rate=hash_rate * duel.alpha,
-        participant=attacker,
-    )
-    stage.chronicle.unheard = {ATTACKER}
+    add_attacker(stage, [gate.host, *honest], reward_key(len(honest)), hash_rate * duel.alpha, attacker)
     return honest

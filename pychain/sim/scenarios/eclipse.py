@@ -16,7 +16,6 @@ from pychain.node.requests import RemovePeer
 from pychain.p2p.discovery.defences import Defences
 from pychain.p2p.limits import MAX_BLOCKS_ONLY, MAX_INBOUND
 from pychain.sim.chronicle import Figures, ratio
-from pychain.sim.host import Host
 from pychain.sim.participants.sybil import Sybil
 from pychain.sim.scenario import Delay, Interval, Parameters, Scenario
 from pychain.sim.scenarios.attack import ARRIVAL_S
@@ -69,12 +68,7 @@ def play(stage: Stage, eclipse: Eclipse) -> EclipseFigures:
     first = world.add("n0", discover=True, seeds=[], mine_to=reward_key(0), hash_rate=rate)
     honest = [first, *[world.add(f"n{i}", discover=True, seeds=["n0"]) for i in range(1, eclipse.nodes - 1)]]
     config = NodeConfig(world.rulebook, defences=defences, max_blocks_only=MAX_BLOCKS_ONLY * eclipse.anchors)
-    victim = world.add(
-        "victim",
-        discover=True,
-        seeds=["n0"],
-        config=config,
-    )
+    victim = world.add("victim", discover=True, seeds=["n0"], config=config)
     world.start()
     world.run_for(SETTLED_S)
     names = [f"s{i}" for i in range(eclipse.sybils)]
@@ -86,13 +80,14 @@ def play(stage: Stage, eclipse: Eclipse) -> EclipseFigures:
     known = [str(each.address) in allies for each in victim.node.queries.addresses()]
     for sybil in sybils:  # they disconnect, because the victim does not dial a peer that is already connected
         sybil.ask(RemovePeer(victim.address))
-    shares = []
+    hostile, shares = {sybil.address.host for sybil in sybils}, []
     for _ in range(eclipse.restarts):
         victim.stop()  # a clean stop saves the address table
         world.run_for(OFF_S)
         victim.start()
         world.run_for(SETTLED_S)
-        shares.append(hostile_share(victim, {world.address_of(name).host: None for name in names}))
+        is_hostile = [peer.address.host in hostile for peer in victim.node.queries.peers() if not peer.inbound]
+        shares.append(ratio(sum(is_hostile), len(is_hostile)))
     for sybil in sybils:
         sybil.stop()
     stage.settle([first], eclipse.interval, [*honest[1:], victim])
@@ -101,15 +96,9 @@ def play(stage: Stage, eclipse: Eclipse) -> EclipseFigures:
     return EclipseFigures(
         **asdict(figures),
         captured=ratio(sum(shares), len(shares)),
-        eclipsed=ratio(sum([share == 1 for share in shares]), len(shares)),
+        eclipsed=ratio(shares.count(1), len(shares)),
         known=ratio(sum(known), len(known)),
     )
-
-
-def hostile_share(victim: Host, hostile: dict[str, None]) -> float:
-    """Returns the fraction of a node's outbound peers whose IP addresses are in `hostile`."""
-    chosen = [peer.address.host in hostile for peer in victim.node.queries.peers() if not peer.inbound]
-    return ratio(sum(chosen), len(chosen))
 
 
 ECLIPSE = Scenario(

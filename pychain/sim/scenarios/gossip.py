@@ -62,8 +62,6 @@ class _Host:
         self.router = Gossipsub(None, Random(random.u64()), _message_id)
         self.links: dict[PeerId, tuple[_Host, int]] = {}
         """Each neighbour and the delay to it in ns, by its peer id."""
-        self.heard: dict[bytes, None] = {}
-        """The set of message contents that this host has published or received."""
 
 
 def _message_id(message: Message) -> bytes:
@@ -111,10 +109,9 @@ class _Network:
 
     def publish(self, number: int) -> None:
         """Publish a unique message from a random host."""
-        host = self.hosts[self._random.below(len(self.hosts))]
+        host = self._random.choice(self.hosts)
         data = number.to_bytes(8, "big").ljust(self._gossip.size, b".")
         self._published[data] = self.heap.now_ns
-        host.heard[data] = None
         host.router.publish(TOPIC, data, self.heap.now_ns)
         self._send(host)
 
@@ -137,7 +134,6 @@ class _Network:
 
     def _accept(self, host: _Host, arrived: Arrived) -> None:
         """Record a message's propagation delay and accept it, so that the router forwards it."""
-        host.heard[arrived.data] = None
         self.delays_ns.append(self.heap.now_ns - self._published[arrived.data])
         self.trace.record(self.heap.now_ns, host.name, "heard", arrived.identifier)
         host.router.judge(arrived.identifier, Verdict.ACCEPT)

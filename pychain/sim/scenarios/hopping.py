@@ -7,6 +7,7 @@ hopper's profit depends on the retarget rule.
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from itertools import pairwise
 from typing import Annotated
 
@@ -15,14 +16,13 @@ from msgspec.structs import asdict
 
 from pychain.base.time import NS
 from pychain.base.topology import mesh
-from pychain.consensus.retarget import RETARGET_RULES
 from pychain.consensus.rulebook import Rulebook
 from pychain.node.config import NodeConfig
-from pychain.sim.chronicle import Figures, percentile_ms, ratio
+from pychain.sim.chronicle import Figures, chain_headers, percentile_ms, ratio
 from pychain.sim.participants.hopper import Hopper
-from pychain.sim.scenario import Delay, Parameters, Retarget, Scenario
+from pychain.sim.scenario import Delay, Parameters, Retarget, Scenario, TargetInterval, Window
 from pychain.sim.scenarios.attack import stop_attack
-from pychain.sim.stage import GENESIS_WORK, PATIENCE, Stage, reward_key, spec_of
+from pychain.sim.stage import GENESIS_WORK, PATIENCE, Stage, retarget_params, reward_key, spec_of
 
 HERE, AWAY = "here", "away"
 """The hopping miner's machines: on the chain that is measured, and on the other one."""
@@ -40,10 +40,8 @@ class Hopping(Parameters, frozen=True, kw_only=True):
     ] = 4.0
     margin: Annotated[float, Meta(ge=0, lt=1, description="cost advantage at which the miner switches chains")] = 0.05
     blocks: Annotated[int, Meta(ge=10, le=1_000_000, description="blocks until the end")] = 400
-    window: Annotated[
-        int, Meta(ge=4, le=10_000, description="blocks: half-life of asert, or window of other rules")
-    ] = 20
-    interval: Annotated[int, Meta(ge=1, le=100_000, description="target seconds between blocks")] = 60
+    window: Window = 20
+    interval: TargetInterval = 60
     nodes: Annotated[int, Meta(ge=1, le=100, description="steady miners, all connected to each other")] = 1
     delay: Delay = 20.0
 
@@ -66,28 +64,16 @@ class HoppingFigures(Figures, kw_only=True):
 def play(stage: Stage, hopping: Hopping) -> HoppingFigures:
     """Run steady miners and a chain hopper until the chain is long enough, and return the hopper's advantage."""
     interval = hopping.interval
-    takes_window = "window" in RETARGET_RULES.named(hopping.retarget, stage.plugins).parameters
-    params = {"window": hopping.window} if takes_window else {}
-    spec = spec_of(interval, hopping.retarget, params, hopping.window * interval)
-    world = stage.open(spec, hopping.delay)
+    params = retarget_params(stage, hopping.retarget, window=hopping.window)
+    world = stage.open(spec_of(interval, hopping.retarget, params, hopping.window * interval), hopping.delay)
     rate = GENESIS_WORK / interval
     steady = stage.miners(mesh(hopping.nodes), rate)
     other_chain = Rulebook(replace(spec_of(interval), name="away", genesis_message="another chain"))
     away = Hopper(hopping.margin)
-    world.add(
-        AWAY,
-        mine_to=reward_key(0),
-        hash_rate=hopping.power * rate,
-        config=NodeConfig(other_chain, mine_interval_s=0),
-        participant=away,
-    )
-    hopper = world.add(
-        HERE,
-        [host.name for host in steady],
-        mine_to=reward_key(hopping.nodes),
-        hash_rate=hopping.power * rate,
-        participant=Hopper(hopping.margin, away),
-    )
+    here = Hopper(hopping.margin, away)
+    add_machine = partial(world.add, hash_rate=hopping.power * rate)
+    add_machine(AWAY, mine_to=reward_key(0), config=NodeConfig(other_chain, mine_interval_s=0), participant=away)
+    hopper = add_machine(HERE, [host.name for host in steady], mine_to=reward_key(hopping.nodes), participant=here)
     stage.chronicle.unheard = {AWAY}
     world.start()
     stage.play_to(hopping.blocks, interval * PATIENCE)
@@ -96,14 +82,11 @@ def play(stage: Stage, hopping: Hopping) -> HoppingFigures:
     stop_attack(stage, hopper, steady)
     stage.settle(steady, interval * (1 + hopping.power))
     # Blocks of the other chain would otherwise count as stale blocks of this one.
-    finder = stage.chronicle.finder
-    for block_hash in [each for each, name in finder.items() if name == AWAY]:
-        del finder[block_hash]
+    finder = stage.chronicle.finder = {block: name for block, name in stage.chronicle.finder.items() if name != AWAY}
     figures = stage.close(steady)
-    chain = stage.chronicle.chain(steady[0])
-    own = sum([finder[block_hash] == HERE for block_hash in chain])
-    times = [entry.header.time for height in range(1, len(chain) + 1) if (entry := steady[0].node.queries.at(height))]
-    waits = sorted([(after - before) * NS for before, after in pairwise(times)])
+    chain = chain_headers(steady[0])[1:]
+    own = sum([finder[header.hash] == HERE for header in chain])
+    waits = sorted([(after.time - before.time) * NS for before, after in pairwise(chain)])
     presence = ratio(mined_ns, lasted_ns)
     return HoppingFigures(
         **asdict(figures),

@@ -173,7 +173,7 @@ def run_fault_phase(
     for number in range(rounds):
         stage.world.run_for(plan.interval_s * (1 + random.below(8)) / 4)
         if number < plan.forged:
-            one, other, third = (hosts[random.below(len(hosts))] for _ in range(3))
+            one, other, third = (random.choice(hosts) for _ in range(3))
             if number == 0:
                 forger.heavier_but_shorter(one)
             forger.forge(one)
@@ -184,7 +184,7 @@ def run_fault_phase(
             EPISODES[name](payers, size)
         # The reorganisations take the last rounds, so the index counts from the end of `depths`.
         if rounds - number <= len(depths):
-            forger.reorganise(hosts[random.below(len(hosts))], depths[number - rounds])
+            forger.reorganise(random.choice(hosts), depths[number - rounds])
         if number == flood_round:
             flood(stage, plan, hosts, payers)
         if number < plan.rounds:
@@ -204,7 +204,7 @@ def flood(stage: Stage, plan: Plan, hosts: list[Host], payers: Payers) -> None:
     source = payers.flood(plan.payers.flood, has_memos=plan.payers.overflows)
     others = [host for host in hosts if host is not source]
     if plan.payers.pause_s:
-        paused = others[stage.random.below(len(others))]
+        paused = stage.random.choice(others)
         paused.pause()
         stage.world.heap.after(plan.payers.pause_s * NS, paused.resume)
     stage.world.run_for(plan.payers.pause_s + 1)

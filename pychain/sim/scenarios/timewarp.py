@@ -8,16 +8,14 @@ from __future__ import annotations
 from typing import Annotated
 
 from msgspec import Meta
-from msgspec.structs import asdict
 
 from pychain.base.topology import mesh
 from pychain.chain.target import target_from_bits
-from pychain.consensus.retarget import RETARGET_RULES
-from pychain.sim.chronicle import Figures, ratio
+from pychain.sim.chronicle import Figures, chain_headers, ratio
 from pychain.sim.participants.timewarper import TimeWarper
-from pychain.sim.scenario import Delay, Parameters, Retarget, Scenario
-from pychain.sim.scenarios.attack import ATTACKER, stop_attack
-from pychain.sim.stage import GENESIS_WORK, PATIENCE, Stage, reward_key, spec_of
+from pychain.sim.scenario import Delay, Parameters, Retarget, Scenario, TargetInterval
+from pychain.sim.scenarios.attack import add_attacker, finish
+from pychain.sim.stage import GENESIS_WORK, Stage, retarget_params, reward_key, spec_of
 
 FUTURE_SPACINGS = 12
 """A timestamp may be this many block intervals ahead of a node's clock. On Bitcoin that is two hours."""
@@ -35,7 +33,7 @@ class Timewarp(Parameters, frozen=True, kw_only=True):
     alpha: Annotated[float, Meta(gt=0, lt=1, description="the attacker's share of the hash rate")] = 0.6
     window: Annotated[int, Meta(ge=12, le=2016, description="blocks from one retarget to the next")] = 40
     windows: Annotated[int, Meta(ge=2, le=6, description="windows that the attack lasts")] = 5
-    interval: Annotated[int, Meta(ge=1, le=100_000, description="target seconds between blocks")] = 60
+    interval: TargetInterval = 60
     nodes: Annotated[int, Meta(ge=1, le=50, description="honest miners, all connected to each other")] = 1
     delay: Delay = 20.0
 
@@ -55,38 +53,22 @@ class TimewarpFigures(Figures, kw_only=True):
 
 def play(stage: Stage, timewarp: Timewarp) -> TimewarpFigures:
     """Run the time-warp attack for some retarget windows, and return how the difficulty changed."""
-    known = RETARGET_RULES.named(timewarp.retarget, stage.plugins).parameters
-    params = {name: value for name, value in (("window", timewarp.window), ("grace", GRACE)) if name in known}
+    params = retarget_params(stage, timewarp.retarget, window=timewarp.window, grace=GRACE)
     interval = timewarp.interval
-    world = stage.open(spec_of(interval, timewarp.retarget, params, FUTURE_SPACINGS * interval), timewarp.delay)
+    stage.open(spec_of(interval, timewarp.retarget, params, FUTURE_SPACINGS * interval), timewarp.delay)
     hash_rate = GENESIS_WORK / interval
     honest = stage.miners(mesh(timewarp.nodes), hash_rate * (1 - timewarp.alpha))
-    attacker = world.add(
-        ATTACKER,
-        [host.name for host in honest],
-        mine_to=reward_key(timewarp.nodes),
-        hash_rate=hash_rate * timewarp.alpha,
-        participant=TimeWarper(timewarp.window),
-    )
-    stage.chronicle.unheard = {ATTACKER}  # a block counts once the honest miners have it
-    world.start()
+    add_attacker(stage, honest, reward_key(timewarp.nodes), hash_rate * timewarp.alpha, TimeWarper(timewarp.window))
     end = timewarp.windows * timewarp.window
-    stage.play_to(end, interval * PATIENCE)
-    stop_attack(stage, attacker, honest)
-    stage.settle(honest, interval)
-    figures = stage.close(honest)
-    targets = [
-        target_from_bits(entry.header.bits)
-        for window in range(timewarp.windows + 1)
-        if (entry := honest[0].node.queries.at(max(1, window * timewarp.window))) is not None
-    ]
-    chain = stage.chronicle.chain(honest[0])
-    own = sum([stage.chronicle.finder[block_hash] == ATTACKER for block_hash in chain])
+    attack = finish(stage, end, interval, honest)
+    headers = chain_headers(honest[0])
+    first_of_windows = [headers[1], *headers[timewarp.window : end + 1 : timewarp.window]]
+    targets = [target_from_bits(header.bits) for header in first_of_windows]
     return TimewarpFigures(
-        **asdict(figures),
+        **{name: getattr(attack, name) for name in Figures.__struct_fields__},
         difficulty=ratio(targets[0], targets[-1]),
         fall=ratio(targets[-1], targets[-2]),
-        attacker_share=ratio(own, len(chain)),
+        attacker_share=attack.revenue,
     )
 
 

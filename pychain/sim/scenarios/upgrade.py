@@ -13,12 +13,11 @@ from pychain.chain.upgrades import Upgrade, Upgrades
 from pychain.consensus.rulebook import Rulebook
 from pychain.node.config import NodeConfig
 from pychain.node.events import NewTip
-from pychain.node.requests import SetMining
 from pychain.sim.chronicle import Figures
 from pychain.sim.conditions import Conditions, links, set_conditions
 from pychain.sim.host import Host
 from pychain.sim.scenario import Blocks, Delay, Interval, Rate, Scenario
-from pychain.sim.stage import GENESIS_WORK, Stage, reward_key, spec_of
+from pychain.sim.stage import GENESIS_WORK, Stage, reward_key, spec_of, stop_mining
 
 PATIENCE = 20
 """A group of miners may take this many times the expected time for its blocks."""
@@ -87,8 +86,7 @@ def play(stage: Stage, upgrade: UpgradeParameters) -> UpgradeFigures:
         for host in late:
             _upgrade_host(stage, host)
     stage.until(lambda: _all_reached(followers, upgrade.height + upgrade.blocks), slowest * upgrade.blocks)
-    for host in never:
-        host.ask(SetMining(None))
+    stop_mining(never)
     stage.settle([*followers, *late], upgrade.interval)
     late_names = {host.name for host in late}
     return UpgradeFigures(
