@@ -124,8 +124,8 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     return SwarmFigures(
         **asdict(figures),
         nodes=len(hosts),
-        faults=sum(faults.counts.values()),
-        forged=sum(forger.answers.values()),
+        faults=faults.injected,
+        forged=forger.answers.total(),
         rules=len(forger.answers),
         accepted=payments.accepted,
         dropped=payments.dropped,

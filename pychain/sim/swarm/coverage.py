@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from pychain.chain.block import Block
 from pychain.node.events import BlockRefused, Event, NewTip, PeerDown, TransferDropped
-from pychain.sim.host import Host
+from pychain.sim.host import Host, is_awake
 
 
 class Coverage:
@@ -38,7 +38,7 @@ class Coverage:
     def record_states(self, hosts: Iterable[Host], fault: str) -> None:
         """Record the sync, mempool and branch state of each node at the moment of a fault."""
         for host in hosts:
-            if not host.is_running or host.is_paused:
+            if not is_awake(host):
                 self.record("down at", fault)
                 continue
             queries = host.node.queries

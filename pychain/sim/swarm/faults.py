@@ -19,16 +19,15 @@ class Faults:
         self._hosts = hosts
         self._random = random
         self._weighted_names = [name for name, weight in zip(FAULTS, weights, strict=True) for _ in range(weight)]
-        self.counts: dict[str, int] = {}
-        """The number of times that each fault was injected."""
+        self.injected = 0
 
     def inject_next(self) -> str:
         """Inject one random fault, or undo one, and return its name. Returns "rest" if all weights are 0."""
         if not self._weighted_names:
             return "rest"
-        name = self._weighted_names[self._random.below(len(self._weighted_names))]
-        FAULTS[name](self, self._hosts[self._random.below(len(self._hosts))])
-        self.counts[name] = self.counts.get(name, 0) + 1
+        name = self._random.choice(self._weighted_names)
+        FAULTS[name](self, self._random.choice(self._hosts))
+        self.injected += 1
         return name
 
     def end(self) -> None:
@@ -88,7 +87,7 @@ class Faults:
 
     def lag(self, host: Host) -> None:
         """Make the link from a host to a random host slow, narrow and possibly lossy."""
-        other = self._hosts[self._random.below(len(self._hosts))]
+        other = self._random.choice(self._hosts)
         link = self._world.network.link
         slow = replace(link, latency_ns=10 * link.latency_ns, loss=0.05 * self._random.below(3), bytes_per_s=50_000)
         self._world.network.set_one_way_link(host.name, other.name, slow)

@@ -41,18 +41,13 @@ class Guide:
         parent = self._pick_parent()
         genes = parse_genes(parent.genes)
         for _ in range(1 + self._random.below(2)):
-            genes[GENES[self._random.below(len(GENES))]] = self._random.below(MAX_SEED)
+            genes[self._random.choice(GENES)] = self._random.below(MAX_SEED)
         return Configuration(parent.seed, "/".join([f"{name}:{seed}" for name, seed in sorted(genes.items())]))
 
     def _pick_parent(self) -> Configuration:
         """Pick a configuration from the corpus, favouring recent ones and those that reached more new features."""
         weights = [min(new_features, 8) * (1 + position) for position, (_, new_features) in enumerate(self._corpus)]
-        lot = self._random.below(sum(weights))
-        for (configuration, _), share in zip(self._corpus, weights, strict=True):
-            lot -= share
-            if lot < 0:
-                return configuration
-        raise AssertionError("a lot lies within the sum of all")
+        return self._corpus[self._random.weighted_index(weights)][0]
 
     def record_run(self, configuration: Configuration, features: Iterable[str]) -> int:
         """Record the features of a run, add it to the corpus if any is new, and return the number of new ones."""

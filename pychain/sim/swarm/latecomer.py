@@ -70,7 +70,7 @@ def _add_large_block(stage: Stage, forger: Forger, host: Host) -> None:
     oracle, key = stage.inspector.oracle, dev_key(0)
     stage.world.run_for(stage.world.rulebook.spec.spacing_s)
     draft = forger.draft(host)
-    first = oracle.state(draft.parent).account(key.public_key).sequence
+    first = draft.account(key).sequence
     draft.transfers = [sign_transfer(key, oracle.genesis.hash, first + n, _PAYMENT).raw for n in range(_TRANSFERS)]
     raw = draft.make()
     assert len(raw) > UNASKED_FRAME

@@ -8,7 +8,7 @@ cannot know the pending transfers of another that it does not reach.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping
 from functools import partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
@@ -111,12 +111,11 @@ class Program:
             txids = [call.result] if len(numbers) == 1 else call.result["txids"]
         except PychainError:
             txids = []
+        inspector = self._stage.inspector
         for number, txid in zip(numbers, map(parse_hash_hex, txids), strict=False):
-            self._stage.inspector.orders.on_acknowledged(
-                host, (self._key.public_key, self._name(number).encode()), txid
-            )
+            inspector.orders.on_acknowledged(host, (self._key.public_key, self._name(number).encode()), txid)
             if raw := self._signed.pop(txid, None):
-                self._stage.inspector.payments.on_accepted(host, raw)
+                inspector.payments.on_accepted(host, raw)
         if not txids:
             yield NS // 2
         return len(txids)
@@ -151,17 +150,17 @@ class Program:
 class Shop:
     """Runs the programs of a plan, and injects the faults of their node."""
 
-    def __init__(self, stage: Stage, plan: Orders, add: Callable[[str, Host], Host], peers: Sequence[Host]) -> None:
+    def __init__(self, stage: Stage, plan: Orders, add: Callable[[str, list[Host]], Host], peers: list[Host]) -> None:
         """Add the till to the world, without starting it.
 
-        add: adds a node with a name, which connects to the given peer.
-        peers: the nodes to choose that peer from.
+        add: adds a node with a name, which dials the given hosts. No other node depends on it for a connection.
+        peers: the nodes that the till and the spare may dial.
         """
         self._stage, self._heap, self._plan = stage, stage.world.heap, plan
         self._random = Random(plan.seed)
         self._add = add
         self._peers = self._random.shuffled(peers)
-        self._till = add(TILL, self._peers[0])
+        self._till = add(TILL, self._peers[:1])
         self.hosts = [self._till]
         """The till, and the spare once a program has moved."""
         self.is_calm = True
@@ -218,7 +217,7 @@ class Shop:
             yield STEP_NS
         if not self.is_calm:
             return
-        spare = self._add(SPARE, peer)
+        spare = self._add(SPARE, [peer])
         self.hosts.append(spare)
         spare.start()
         while self.is_calm and spare.node.queries.peer_outage() is not None:
@@ -229,9 +228,9 @@ class Shop:
     # --- the faults of the till
 
     def _schedule_fault(self) -> None:
-        name = self._plan.faults[self._random.below(len(self._plan.faults))]
+        name = self._random.choice(self._plan.faults)
         if name is not None and not self._is_closing:
-            self._run(self._inject(name, FAULT_DELAYS_NS[self._random.below(len(FAULT_DELAYS_NS))]))
+            self._run(self._inject(name, self._random.choice(FAULT_DELAYS_NS)))
 
     def _inject(self, name: str, delay_ns: int) -> Script:
         yield delay_ns
@@ -260,7 +259,7 @@ class Shop:
     def jump(self) -> Script:
         """Set the till's clock forward or back by days, and correct it later. The till may restart in between."""
         days = DEV_JUMPS_DAYS if self._till.rulebook.spec.dev else JUMPS_DAYS
-        self._set_clock(days[self._random.below(len(days))] * DAY_S)
+        self._set_clock(self._random.choice(days) * DAY_S)
         self._jumps += 1
         self._heap.after(self._random.below(MAX_WRONG_CLOCK_S * NS), partial(self._correct_clock, self._jumps))
         if self._random.below(4) == 0:

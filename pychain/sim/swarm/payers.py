@@ -13,7 +13,7 @@ from pychain.base.entropy import Random
 from pychain.base.time import NS
 from pychain.chain.transaction import MAX_MEMO_BYTES, Transfer
 from pychain.sim.checkers.payments import PaymentChecker
-from pychain.sim.host import Host
+from pychain.sim.host import Host, is_awake
 from pychain.sim.swarm.hostile import Forger
 from pychain.sim.world import World
 from pychain.wallet.keys import PrivateKey, dev_key
@@ -75,7 +75,7 @@ class Wallet:
     def _pay(self) -> None:
         """Sign and submit the current payment, if the node is up, no answer is outstanding, and there are funds."""
         host = self._host
-        if self._order is None or not host.is_running or host.is_paused or self._asked_life_ns == host.started_ns:
+        if self._order is None or not is_awake(host) or self._asked_life_ns == host.started_ns:
             return
         key, payment = self._order
         if host.node.queries.account(key.public_key).balance:
@@ -119,7 +119,7 @@ class Payers:
         return sign_transfer(key, self.world.rulebook.spec.genesis_hash, sequence, payment)
 
     def _any_host(self) -> Host:
-        return self.hosts[self._random.below(len(self.hosts))]
+        return self._random.choice(self.hosts)
 
     def _payment(self, recipient: bytes = SHOP, amount: int = 1_000, memo: bytes = b"") -> Payment:
         """Returns a payment with a random fee rate between `FEE_RATE` and twice that."""
@@ -141,6 +141,9 @@ class Payers:
                 host.crash()
                 host.start()
 
+    def _crash_soon(self, host: Host) -> None:
+        host.later(0, partial(self._crash, host))
+
     def _run(self, script: Script, host: Host) -> None:
         """Run a script. Each step waits for its condition, and for `host` to be up and to have settled."""
 
@@ -148,7 +151,7 @@ class Payers:
             if condition is None or self.is_over:
                 self.scripts -= 1
                 return
-            if host.is_running and not host.is_paused and not host.node.queries.is_settling and condition():
+            if is_awake(host) and not host.node.queries.is_settling and condition():
                 condition = next(script, None)
             self.world.heap.after(STEP_NS, partial(poll, condition))
 
@@ -218,9 +221,7 @@ class Payers:
 
         def drop(transfer: Transfer) -> None:
             if host.is_running:
-                self.checker.cancel(
-                    host, transfer.txid, lambda: host.later(0, partial(self._crash, host)) if crashes else None
-                )
+                self.checker.cancel(host, transfer.txid, lambda: self._crash_soon(host) if crashes else None)
 
         self._wallet(host, self._rich.pop(), 1).then = lambda transfer: self._soon(3, partial(drop, transfer))
 
@@ -243,7 +244,7 @@ class Payers:
                 yield lambda: host.node is not life
             self._forger.disconnect_transfers(host, key, conflicts=False)
             yield lambda: paid[0].txid in host.node.queries.pending or not self.crashes
-            self.checker.cancel(host, paid[0].txid, lambda: host.later(0, partial(self._crash, host)))
+            self.checker.cancel(host, paid[0].txid, partial(self._crash_soon, host))
 
         self._run(script(), host)
 
@@ -283,7 +284,7 @@ class Payers:
 
         def is_delivered() -> bool:
             nonlocal next_ns
-            if host.is_running and not host.is_paused and not any(answers):
+            if is_awake(host) and not any(answers):
                 if host.node.queries.transaction(transfer.txid) is not None:
                     return True
                 if self.world.heap.now_ns >= next_ns:
