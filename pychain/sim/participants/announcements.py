@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 from pychain import native
 from pychain.chain.header import HEADER_BYTES
 from pychain.p2p.messages import Block, CompactBlock, Fields, GetHeaders, Headers, Inv, Kind, Want
@@ -25,25 +27,24 @@ class PeerRequests:
     """Tracks the unanswered requests of peers, to distinguish responses from unsolicited announcements."""
 
     def __init__(self) -> None:
-        self._headers: dict[str, int] = {}
+        self._headers: Counter[str] = Counter()
         """The number of unanswered `GetHeaders` requests of each peer."""
-        self._blocks: dict[tuple[str, bytes], None] = {}
-        """The set of (peer name, block hash) pairs of announced blocks."""
+        self._blocks: set[tuple[str, bytes | None]] = set()
+        """The peer name and the block hash of each unanswered request for a block."""
 
     def record_request(self, peer: str, message: Fields) -> None:
         """Record a peer's message if it requests headers or blocks."""
         if isinstance(message, GetHeaders):
-            self._headers[peer] = self._headers.get(peer, 0) + 1
+            self._headers[peer] += 1
         elif isinstance(message, Want) and message.kind is not Kind.TRANSACTION:
-            self._blocks.update(dict.fromkeys([(peer, block_hash) for block_hash in message.hashes]))
+            self._blocks.update((peer, block_hash) for block_hash in message.hashes)
 
     def match_response(self, peer: str, message: Fields) -> bool:
         """Returns True if an outgoing message answers a request of the peer, and then forgets that request."""
-        if isinstance(message, Headers):
-            due = self._headers.get(peer, 0)
-            self._headers[peer] = max(0, due - 1)
-            return due > 0
-        if isinstance(message, (Block, CompactBlock)):
-            # Recorded requests have the value None, so `message` as the default means that there was no request.
-            return self._blocks.pop((peer, announced_block(message) or b""), message) is None
+        if isinstance(message, Headers) and self._headers[peer]:
+            self._headers[peer] -= 1
+            return True
+        if isinstance(message, (Block, CompactBlock)) and (request := (peer, announced_block(message))) in self._blocks:
+            self._blocks.remove(request)
+            return True
         return False

@@ -42,5 +42,5 @@ class Hopper(Participant):
     def _move(self, other: Hopper) -> None:
         """Move the hash rate from this host to `other`."""
         self._is_here, other._is_here = False, True
-        for machine in (self, other):
-            machine.host.mine()
+        self.host.mine()
+        other.host.mine()

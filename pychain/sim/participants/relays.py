@@ -51,11 +51,8 @@ class TransferWithholder(Participant):
     name = "transfer-withholder"
 
     def outgoing(self, peer: str, message: Fields) -> Fields | None:
-        return (
-            None
-            if isinstance(message, Txs) or (isinstance(message, Inv) and message.kind is Kind.TRANSACTION)
-            else message
-        )
+        has_transfers = isinstance(message, Txs) or (isinstance(message, Inv) and message.kind is Kind.TRANSACTION)
+        return None if has_transfers else message
 
 
 class Spammer(Participant):
