@@ -90,14 +90,12 @@ def run_all(cells: Sequence[Cell], jobs: int, done: Callable[[Report], None]) ->
             outcomes.append(run_cell(cell))
             done(outcomes[-1].report)
         return outcomes
-    finished: dict[int, Outcome] = {}
     with worker_pool(min(jobs, len(cells))) as pool:
         with starting_workers():
-            indexes = {pool.submit(run_cell, cell): index for index, cell in enumerate(cells)}
-        for future in as_completed(indexes):
-            outcome = finished[indexes[future]] = future.result()
-            done(outcome.report)
-    return [finished[index] for index in range(len(cells))]
+            futures = [pool.submit(run_cell, cell) for cell in cells]
+        for future in as_completed(futures):
+            done(future.result().report)
+    return [future.result() for future in futures]
 
 
 @contextmanager
@@ -121,8 +119,12 @@ def worker_pool(count: int) -> Iterator[ProcessPoolExecutor]:
 @contextmanager
 def starting_workers() -> Iterator[None]:
     """Workers that start in this block are isolated, and delay Ctrl-C until `_begin_worker` has run."""
-    with _block_interrupts(), isolated_workers():
-        yield
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
+    try:
+        with isolated_workers():
+            yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
 
 
 def run_cell(
@@ -151,16 +153,6 @@ def play_cell(
     """Load a cell's plug-ins again and run its scenario. Raises ConfigError if a plug-in's file has changed."""
     plugins = [reload_plugin(origin, *REGISTRIES, given=sources.get(origin.file)) for origin in cell.plugins]
     return play(SCENARIOS.named(cell.scenario, plugins), cell.seed, cell.parameters, progress, plugins, watch)
-
-
-@contextmanager
-def _block_interrupts() -> Iterator[None]:
-    """Block SIGINT inside this context, so that new workers cannot be interrupted before `_begin_worker` has run."""
-    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
-    try:
-        yield
-    finally:
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
 
 
 def _begin_worker() -> None:
