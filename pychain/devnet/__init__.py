@@ -5,7 +5,7 @@ This package starts daemons and controls them through their API. It does not imp
 - `network.Devnet` starts the network and injects faults, and `processes` manages the processes.
 - `record` and `directory` let commands in other shells find a running devnet.
 - `links` describes the links as data, `relay` is the process that forwards their bytes, and `control` is its client.
-- `observer` polls the nodes, `view` and `watch` display their state continuously, and `status` reports it once.
+- `observer` polls the nodes, `view` renders their state continuously, and `status` reports it once.
 - `load` sends transfers, `session` runs a devnet in the foreground, and `audit` checks it at the end.
 """
 

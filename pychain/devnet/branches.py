@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 
 import msgspec
@@ -66,7 +66,7 @@ class Branches:
         """Returns up to RECENT_BLOCKS cached blocks that end at `tip`, in ascending height, and evicts all lower
         blocks.
         """
-        found = self._up_to(tip, {})[-RECENT_BLOCKS:]
+        found = self._up_to(tip)[-RECENT_BLOCKS:]
         if found:
             for block in [block for block in self._blocks.values() if block.height < found[0].height]:
                 del self._blocks[block.hash], self._parents[block.hash]
@@ -77,24 +77,22 @@ class Branches:
 
         `tips` pairs each tip's hash with the nodes on it.
         """
-        active = {block.hash: None for block in chain}
+        active = {block.hash for block in chain}
         others = [block for block in self._blocks.values() if block.hash not in active]
-        extended = {self._parents[block.hash]: None for block in others}
+        extended = {self._parents[block.hash] for block in others}
         branches = []
-        placed: dict[int, None] = {}
-        for leaf in sorted(others, key=lambda block: -block.height):
-            # A block with a child is not the tip of a branch.
-            if leaf.hash in extended:
-                continue
+        placed: set[int] = set()
+        leaves = [block for block in others if block.hash not in extended]
+        for leaf in sorted(leaves, key=lambda block: -block.height):
             blocks = self._up_to(leaf.hash, active)
-            hashes = {block.hash: None for block in blocks}
+            hashes = {block.hash for block in blocks}
             # Branches can share blocks, but each node is listed only on the first branch that contains its tip.
             nodes = [index for tip, indexes in tips if tip in hashes for index in indexes if index not in placed]
-            placed.update(dict.fromkeys(nodes))
+            placed.update(nodes)
             branches.append(Branch(tuple(blocks), tuple(nodes)))
         return tuple(branches)
 
-    def _up_to(self, tip: str, known: dict[str, None]) -> list[MinedBlock]:
+    def _up_to(self, tip: str, known: Container[str] = ()) -> list[MinedBlock]:
         """Returns the cached blocks that end at `tip`, in ascending height, starting after the nearest ancestor in
         `known`.
         """

@@ -57,7 +57,8 @@ class ForkDemo:
             self._stage, self._cut_at_s = "cut", elapsed_s
             self._cut_height = max(node.height for node in snapshot.alive)
         elif self._stage == "cut" and self._should_reconnect(snapshot, elapsed_s - self._cut_at_s):
-            await self._reconnect()
+            # Unlike `heal`, this keeps any lag that the user has added.
+            await self._devnet.partition([range(self._devnet.plan.count)])
             # On a very slow machine one side may have mined nothing, and then there is no fork to resolve.
             self._stage = "healing" if snapshot.standing == "fork" else "ended"
         elif self._stage == "healing" and snapshot.standing != "fork":
@@ -73,10 +74,6 @@ class ForkDemo:
         has_branches = all(node.height >= self._cut_height + BRANCH_BLOCKS for node in snapshot.alive)
         return cut_for_s >= (MIN_CUT_S if has_branches else MAX_CUT_S)
 
-    async def _reconnect(self) -> None:
-        """Restore all cut links. Unlike `Devnet.heal`, this keeps any lag that the user has added."""
-        await self._devnet.partition([range(self._devnet.plan.count)])
-
     def _caption(self) -> str:
         node = f"node{self._node}"
         step = {
@@ -86,9 +83,5 @@ class ForkDemo:
             "resolved": "Demo over: the branch with more work won, and the other side reorganised.",
             "ended": "",
         }[self._stage]
-        load = (
-            f"Each mining thread is limited to {self._load:.0%} of a core, for about one block a second."
-            if self._load < 1
-            else ""
-        )
-        return "\n".join(filter(None, (step, load)))
+        load = f"Each mining thread is limited to {self._load:.0%} of a core, for about one block a second."
+        return "\n".join(filter(None, (step, load if self._load < 1 else "")))

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import chain
 
 import msgspec
 
+from pychain.base.time import MS
 from pychain.devnet.errors import DevnetError, WrongNodesError
 
 Groups = tuple[tuple[int, ...], ...]
@@ -16,8 +18,6 @@ MAX_LAG_MS = 60_000.0
 
 MAX_LOSS = 0.5
 """The highest packet loss. With more, TCP would give up."""
-MS = 1_000_000
-"""Nanoseconds in a millisecond."""
 
 
 class Quality(msgspec.Struct, frozen=True):
@@ -93,19 +93,14 @@ def complete_groups(groups: Iterable[Iterable[int]], count: int) -> Groups:
 
     Raises WrongNodesError if a node does not exist or is in two groups.
     """
-    named: list[tuple[int, ...]] = []
-    seen: dict[int, None] = {}
-    for group in groups:
-        members = tuple(dict.fromkeys(group))
-        for index in members:
-            check_index(index, count)
-            if index in seen:
-                raise WrongNodesError(f"node{index} is in two groups")
-        seen.update(dict.fromkeys(members))
-        if members:
-            named.append(members)
-    rest = tuple(index for index in range(count) if index not in seen)
-    return (*named, rest) if rest else tuple(named)
+    named = [tuple(dict.fromkeys(group)) for group in groups]
+    rest = list(range(count))
+    for index in chain.from_iterable(named):
+        check_index(index, count)
+        if index not in rest:
+            raise WrongNodesError(f"node{index} is in two groups")
+        rest.remove(index)
+    return tuple(group for group in (*named, tuple(rest)) if group)
 
 
 def check_index(index: int, count: int) -> None:

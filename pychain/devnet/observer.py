@@ -16,6 +16,7 @@ from typing import Literal
 import msgspec
 
 from pychain.client import Call, Client, ClientError, RefusedError
+from pychain.client.answers import Answers
 from pychain.client.results import ChainInfo, Connections, MempoolInfo, MiningInfo
 from pychain.devnet.branches import Branch, Branches, MinedBlock
 
@@ -164,8 +165,11 @@ class Observer:
         if client is None:
             return None
         try:
-            answers = await client.batch(_POLL, timeout_s=POLL_TIMEOUT_S)
-            chain, mining, network, mempool = _convert_answers(answers)
+            answers = Answers(_POLL, await client.batch(_POLL, timeout_s=POLL_TIMEOUT_S))
+            chain: ChainInfo = answers.get("getblockchaininfo", ChainInfo)
+            mining: MiningInfo = answers.get("getmininginfo", MiningInfo)
+            network: Connections = answers.get("getnetworkinfo", Connections)
+            mempool: MempoolInfo = answers.get("getmempoolinfo", MempoolInfo)
             if watched.tip not in (None, chain.bestblockhash):
                 await self._note_reorganisation(index, client, watched)
         except ClientError:
@@ -208,35 +212,12 @@ class Observer:
 
         A fork counts as resolved only when all nodes agree again.
         """
+        height = max((node.height for node in alive), default=0)
         if standing == "fork" and not self._forked:
-            self._news.append(f"fork: the nodes are on different branches at height {_max_height(alive):,}")
+            self._news.append(f"fork: the nodes are on different branches at height {height:,}")
         elif standing == "agree" and self._forked:
-            self._news.append(f"healed: all on one branch again at height {_max_height(alive):,}")
+            self._news.append(f"healed: all on one branch again at height {height:,}")
         self._forked = standing == "fork" or (self._forked and standing == "behind")
-
-
-def _convert_answers(answers: Sequence[object]) -> tuple[ChainInfo, MiningInfo, Connections, MempoolInfo]:
-    """Convert the results of the `_POLL` batch to their types.
-
-    Raises ClientError if one is an error or is malformed.
-    """
-    for answer in answers:
-        if isinstance(answer, RefusedError):
-            raise answer
-    try:
-        return (
-            msgspec.convert(answers[0], ChainInfo),
-            msgspec.convert(answers[1], MiningInfo),
-            msgspec.convert(answers[2], Connections),
-            msgspec.convert(answers[3], MempoolInfo),
-        )
-    except msgspec.ValidationError as error:
-        raise ClientError(f"the node's answer has the wrong form: {error}") from None
-
-
-def _max_height(alive: Sequence[NodeState]) -> int:
-    """Returns the greatest height among the nodes, or 0 if there are none."""
-    return max((node.height for node in alive), default=0)
 
 
 async def _not_on_chain(leader: Client, hashes: Sequence[str]) -> list[str]:
