@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from pychain.sim.scenario import Parameters as Parameters, Scenario as Scenario
     from pychain.sim.scenarios import SCENARIOS as SCENARIOS
     from pychain.sim.scenarios.doublespend import expected_success as expected_success
-    from pychain.sim.scenarios.selfish import expected_revenue as expected_revenue
+    from pychain.sim.scenarios.duel import expected_revenue as expected_revenue
     from pychain.sim.stage import GENESIS_WORK as GENESIS_WORK, Stage as Stage, spec_of as spec_of
     from pychain.sim.topologies import Topology as Topology
     from pychain.sim.world import World as World

@@ -8,7 +8,7 @@ import pytest
 
 from pychain.sim.participants.strategy import Action, Fork, selfish, stubborn
 from pychain.sim.revenue import best_strategy, revenue
-from pychain.sim.scenarios.selfish import expected_revenue
+from pychain.sim.scenarios.duel import expected_revenue
 
 
 @pytest.mark.parametrize(("alpha", "gamma"), [(0.1, 0), (0.25, 0.5), (0.35, 0), (0.3, 1)])

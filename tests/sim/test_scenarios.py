@@ -16,14 +16,13 @@ from pychain.sim.scenario import Scenario
 from pychain.sim.scenarios import SCENARIOS, scenario_named
 from pychain.sim.scenarios.churn import ChurnFigures
 from pychain.sim.scenarios.doublespend import DoublespendFigures, expected_success
-from pychain.sim.scenarios.duel import DuelFigures
+from pychain.sim.scenarios.duel import DuelFigures, expected_revenue
 from pychain.sim.scenarios.gossip import GossipFigures
 from pychain.sim.scenarios.hashrate import HashrateFigures
 from pychain.sim.scenarios.hopping import HoppingFigures
 from pychain.sim.scenarios.internet import InternetFigures
 from pychain.sim.scenarios.latency import LatencyFigures
 from pychain.sim.scenarios.partition import PartitionFigures
-from pychain.sim.scenarios.selfish import expected_revenue
 from pychain.sim.scenarios.upgrade import UpgradeFigures
 
 REVENUE_STDDEV = 1.1

@@ -12,17 +12,15 @@ from pychain.sim.scenario import Scenario
 from pychain.sim.scenarios.attack import ATTACK
 from pychain.sim.scenarios.churn import CHURN
 from pychain.sim.scenarios.doublespend import DOUBLESPEND
+from pychain.sim.scenarios.duel import OPTIMAL, SELFISH, STUBBORN
 from pychain.sim.scenarios.eclipse import ECLIPSE
 from pychain.sim.scenarios.gossip import GOSSIP
 from pychain.sim.scenarios.hashrate import HASHRATE
 from pychain.sim.scenarios.hopping import HOPPING
 from pychain.sim.scenarios.internet import INTERNET
 from pychain.sim.scenarios.latency import LATENCY
-from pychain.sim.scenarios.optimal import OPTIMAL
 from pychain.sim.scenarios.partition import PARTITION
 from pychain.sim.scenarios.race import RACE
-from pychain.sim.scenarios.selfish import SELFISH
-from pychain.sim.scenarios.stubborn import STUBBORN
 from pychain.sim.scenarios.swarm import SWARM
 from pychain.sim.scenarios.timewarp import TIMEWARP
 from pychain.sim.scenarios.upgrade import UPGRADE

@@ -1,4 +1,10 @@
-"""The shared code of `selfish`, `stubborn` and `optimal`: one withholding miner against many small honest miners.
+"""One miner that withholds its blocks against many small honest miners, with its revenue compared with theory.
+
+- `selfish`: Eyal and Sirer, "Majority is not Enough: Bitcoin Mining is Vulnerable" (Financial Cryptography 2014).
+- `stubborn` takes more risks: Nayak, Kumar, Miller and Shi, "Stubborn Mining: Generalizing Selfish Mining and Combining
+  with an Eclipse Attack" (EuroS&P 2016).
+- `optimal` solves for the best strategy before the run: Sapirshtein, Sompolinsky and Zohar, "Optimal Selfish Mining
+  Strategies in Bitcoin" (Financial Cryptography 2016).
 
 The honest hash rate is on two hosts. In a tie, `near` (a share gamma) gets the attacker's block first, and `far` gets
 the honest block first. Both publish their blocks through a third host, `gate`, so that neither prefers its own.
@@ -11,6 +17,7 @@ from typing import Annotated
 from msgspec import Meta
 from msgspec.structs import asdict
 
+from pychain.base.errors import ConfigError
 from pychain.base.time import MS
 from pychain.ledger.tree import Entry
 from pychain.sim.chronicle import ratio
@@ -18,10 +25,18 @@ from pychain.sim.host import Host
 from pychain.sim.participants.crowd import Crowd
 from pychain.sim.participants.participant import Participant
 from pychain.sim.participants.strategist import Strategist
-from pychain.sim.participants.strategy import Strategy
-from pychain.sim.revenue import revenue
-from pychain.sim.scenario import Blocks, Delay, Interval, Parameters
-from pychain.sim.scenarios.attack import ATTACKER, ATTACKER_LINK, Alpha, AttackFigures, add_attacker, finish
+from pychain.sim.participants.strategy import Strategy, selfish, stubborn
+from pychain.sim.revenue import best_strategy, revenue
+from pychain.sim.scenario import Blocks, Delay, Grid, Interval, Parameters, Scenario
+from pychain.sim.scenarios.attack import (
+    ATTACKER,
+    ATTACKER_LINK,
+    Alpha,
+    AttackFigures,
+    add_attacker,
+    attacker_control_variate,
+    finish,
+)
 from pychain.sim.stage import GENESIS_WORK, Stage, reward_key, spec_of
 
 GATE, NEAR, FAR = "gate", "near", "far"
@@ -109,3 +124,88 @@ def build(stage: Stage, duel: Duel, attacker: Participant) -> list[Host]:
         world.network.set_link(ATTACKER, name, ATTACKER_LINK)
     add_attacker(stage, [gate.host, *honest], reward_key(len(honest)), hash_rate * duel.alpha, attacker)
     return honest
+
+
+def expected_revenue(alpha: float, gamma: float) -> float:
+    """Returns a selfish miner's theoretical share of the chain's blocks (Eyal and Sirer, equation 8).
+
+    alpha: its share of the hash rate.
+    gamma: the share of the honest hash rate that mines on its branch in a tie.
+    """
+    above = alpha * (1 - alpha) ** 2 * (4 * alpha + gamma * (1 - 2 * alpha)) - alpha**3
+    return above / (1 - alpha * (1 + (2 - alpha) * alpha))
+
+
+def play_selfish(stage: Stage, duel: Duel) -> DuelFigures:
+    """Run Eyal and Sirer's selfish-mining strategy against honest miners."""
+    return play(stage, duel, selfish)
+
+
+def with_gamma(grid: Grid) -> Grid:
+    """Translate the parameters `near` and `nodes` of version 0.1 into `gamma`.
+
+    In that version, `near` of the `nodes` honest miners saw the attacker's block first, except for the miner whose own
+    block made the tie.
+    """
+    if "gamma" in grid or not grid.keys() & {"near", "nodes"}:
+        return grid
+    try:
+        miners = [(int(near), int(nodes)) for near in grid.get("near", [0]) for nodes in grid.get("nodes", [2])]
+    except ValueError:
+        raise ConfigError("scenario 'selfish': near and nodes must be whole numbers") from None
+    if not all(0 <= near <= nodes and nodes for near, nodes in miners):
+        raise ConfigError("scenario 'selfish': near must be at most nodes")
+    gammas = [near * (nodes - 1) / nodes**2 for near, nodes in miners]
+    return {name: values for name, values in grid.items() if name not in ("near", "nodes")} | {"gamma": gammas}
+
+
+SELFISH = Scenario(
+    "selfish",
+    "a miner that hides its blocks (Eyal and Sirer 2014): its revenue against its share",
+    Duel,
+    play_selfish,
+    ("revenue", "expected_revenue", "found_share", "seen_gamma"),
+    todays=with_gamma,
+    luck=attacker_control_variate,
+)
+
+
+class Stubborn(Duel, frozen=True, kw_only=True):
+    """The parameters of `stubborn`. With `lead`, `equal_fork` and `trail` all 0, the strategy is selfish mining."""
+
+    lead: Annotated[
+        int, Meta(ge=0, le=1, description="1: only match the public branch when it could be overridden")
+    ] = 1
+    equal_fork: Annotated[int, Meta(ge=0, le=1, description="1: withhold a block that breaks a tie")] = 1
+    trail: Annotated[int, Meta(ge=0, le=10, description="blocks that it may fall behind without giving up")] = 0
+
+
+def play_stubborn(stage: Stage, given: Stubborn) -> DuelFigures:
+    """Run the stubborn-mining strategy that the parameters describe against honest miners."""
+    return play(stage, given, stubborn(lead=bool(given.lead), equal_fork=bool(given.equal_fork), trail=given.trail))
+
+
+STUBBORN = Scenario(
+    "stubborn",
+    "a miner that hides its blocks and takes more risks (Nayak et al. 2016): its revenue",
+    Stubborn,
+    play_stubborn,
+    ("revenue", "expected_revenue", "found_share", "seen_gamma"),
+    luck=attacker_control_variate,
+)
+
+
+def play_optimal(stage: Stage, duel: Duel) -> DuelFigures:
+    """Compute the optimal withholding strategy for alpha and gamma, and run it against honest miners."""
+    strategy, _ = best_strategy(duel.alpha, duel.gamma)
+    return play(stage, duel, strategy)
+
+
+OPTIMAL = Scenario(
+    "optimal",
+    "a miner that hides its blocks by the best strategy there is (Sapirshtein et al. 2016)",
+    Duel,
+    play_optimal,
+    ("revenue", "expected_revenue", "found_share", "seen_gamma"),
+    luck=attacker_control_variate,
+)
