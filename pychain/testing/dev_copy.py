@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from pychain.base.toml_text import toml_text
 from pychain.chain.spec import ChainSpec, packaged_spec
 from pychain.ledger.mempool import network_limits
-from pychain.testing.toml_text import toml_text
 
 _NEVER = 2**31 - 1
 """The highest activation height that a spec may have."""

@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 from nacl.signing import SigningKey
 
 from pychain.base.errors import ConfigError
+from pychain.base.toml_text import toml_text
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import LAST_TIME
@@ -22,7 +23,6 @@ from pychain.chain.spec import MAX_SPEC_BYTES, PACKAGED_NETWORKS, packaged_spec,
 from pychain.chain.target import bits_from_target, target_from_bits
 from pychain.consensus.specification.network import read_network
 from pychain.testing.conformance.network import Network
-from pychain.testing.toml_text import toml_text
 from tests.support.builder import spec_of
 from tests.support.strategies import bytes32, mutants
 

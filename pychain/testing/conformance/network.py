@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
+from pychain.base.toml_text import toml_text
 from pychain.consensus.specification import network as specification
 from pychain.consensus.specification.state import subsidy
-from pychain.testing.toml_text import toml_text
 
 GENESIS_TIME = 1_700_000_000
 EASY_BITS = 0x207FFFFF
