@@ -1,31 +1,44 @@
-"""Writes the TOML of chain specs and settings. The standard library only reads TOML."""
+"""Writes the TOML of chain specs, settings and fault schedules. The standard library only reads TOML."""
 
 from __future__ import annotations
 
-import json
 from typing import Any
+
+import msgspec
 
 
 def toml_text(table: dict[str, Any], path: str = "") -> str:
     """Serialise nested tables, arrays, strings, integers and booleans as TOML. `path` is the dotted name of `table`."""
     lines, rest = [], []
     for key, value in table.items():
-        name = f"{path}.{_string(key)}" if path else _string(key)
+        name = f"{path}.{_value(key)}" if path else _value(key)
         if isinstance(value, dict):
             rest.append(f"[{name}]\n{toml_text(value, name)}")
         elif isinstance(value, list) and all(isinstance(entry, dict) for entry in value):
             rest.extend(f"[[{name}]]\n{toml_text(entry, name)}" for entry in value)
         else:
-            lines.append(f"{_string(key)} = {_scalar(value)}\n")
+            lines.append(f"{_value(key)} = {_value(value)}\n")
     return "".join(lines + rest)
 
 
-def _scalar(value: object) -> str:
-    if isinstance(value, list):
-        return f"[{', '.join(_scalar(entry) for entry in value)}]"
-    return _string(value) if isinstance(value, str) else json.dumps(value)
+def toml_pairs(table: dict[str, Any]) -> str:
+    """Serialise a table as one line `key = value` for each key, without a heading. Nested tables are inline."""
+    return "".join(f"{pair}\n" for pair in _pairs(table))
 
 
-def _string(value: str) -> str:
-    """Quote a TOML basic string. TOML has the same escapes as JSON, but also requires DEL to be escaped."""
-    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
+def _pairs(table: dict[str, Any]) -> list[str]:
+    """Returns `key = value` for each key of a table. TOML has no null, so a key whose value is None is left out."""
+    return [
+        f"{key if key.isidentifier() else _value(key)} = {_value(value)}"
+        for key, value in table.items()
+        if value is not None
+    ]
+
+
+def _value(value: object) -> str:
+    if isinstance(value, dict):
+        return f"{{ {', '.join(_pairs(value))} }}"
+    if isinstance(value, (list, tuple)):
+        return f"[{', '.join(map(_value, value))}]"
+    # Strings, numbers and booleans are written as in JSON, but TOML also requires DEL to be escaped.
+    return msgspec.json.encode(value).decode().replace("\x7f", "\\u007f")

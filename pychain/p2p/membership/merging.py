@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
@@ -10,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.input import parse_toml
+from pychain.base.toml_text import toml_pairs
 from pychain.chain.spec import parse_spec
 from pychain.p2p.limits import MAX_REPORTED_CHOICES
 from pychain.p2p.membership.manifest import VerifiedManifest
@@ -148,8 +148,7 @@ def merge_upgrades(kept_text: str, other_text: str, chain_height: int) -> str:
                 merged[name] = sorted([*ours, *added], key=lambda each: each["height"])
         if merged == kept:
             return kept_text
-        lines = "".join(f"{name} = {_format_value(value)}\n" for name, value in merged.items())
-        text = f"{_UPGRADE_TABLES.sub('', kept_text).rstrip()}\n\n[upgrades]\n{lines}"
+        text = f"{_UPGRADE_TABLES.sub('', kept_text).rstrip()}\n\n[upgrades]\n{toml_pairs(merged)}"
         parse_spec(text)
         return text if parse_toml(text) == parse_toml(kept_text) | {"upgrades": merged} else kept_text
     except (ConfigError, DecodeError):
@@ -163,14 +162,3 @@ def _as_list(value: Any) -> list[dict[str, Any]]:
 def _is_new(upgrade: dict[str, Any], ours: list[dict[str, Any]]) -> bool:
     """Returns True if none of `ours` has the upgrade's height, or is the same upgrade at another height."""
     return not any(upgrade["height"] == each["height"] or upgrade | {"height": each["height"]} == each for each in ours)
-
-
-def _format_value(value: object) -> str:
-    """Format a value of `[upgrades]` as TOML. Its strings, keys and integers are written as in JSON."""
-    if isinstance(value, list):
-        return f"[{', '.join(map(_format_value, value))}]"
-    if isinstance(value, dict):
-        keys = [key if key.isidentifier() else json.dumps(key) for key in value]
-        pairs = [f"{key} = {_format_value(each)}" for key, each in zip(keys, value.values(), strict=True)]
-        return f"{{ {', '.join(pairs)} }}"
-    return json.dumps(value)
