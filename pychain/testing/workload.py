@@ -5,6 +5,7 @@ The funded keys send them in turn, and they are tracked until they are confirmed
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import NamedTuple
 
 from pychain.chain.hashes import hash_hex
@@ -82,10 +83,8 @@ class Payments:
 
 def _try_send(node: Node, raw: str) -> None:
     """Submit a transfer and ignore errors. Unconfirmed transfers are sent again at the end of the run."""
-    try:
+    with suppress(RpcError, UnansweredError):
         node.call("sendrawtransaction", raw)
-    except (RpcError, UnansweredError):
-        return
 
 
 def _is_mined(node: Node, txid: str) -> bool:
