@@ -132,6 +132,10 @@ class Recording:
         """
         self._blocks: dict[str, int] = {}
         """The number of each block in the recording, by hex hash."""
+        self.links: dict[tuple[int, int], LinkState] = {}
+        """The last state of each link, by its pair of node numbers."""
+        self._states: dict[int, NodeState] = {}
+        """The last state of each node, by its number."""
 
     def add(self, happening: RecordedEvent) -> None:
         """Append an event, and compact the recording if it has grown too large."""
@@ -140,6 +144,18 @@ class Recording:
         self.now_s = max(self.now_s, happening.at)
         if len(self._events) >= self._compact_at:
             self._compact()
+
+    def update_link(self, at_s: float, pair: tuple[int, int], state: LinkState) -> None:
+        """Record the state of the link between a pair of nodes, if it has changed."""
+        if self.links.get(pair, "closed") != state:
+            self.links[pair] = state
+            self.add(LinkChanged(at_s, *pair, state))
+
+    def update_node(self, at_s: float, node: int, state: NodeState) -> None:
+        """Record the state of a node, if it has changed."""
+        if self._states.get(node, "running") != state:
+            self._states[node] = state
+            self.add(NodeChanged(at_s, node, state))
 
     def knows(self, block_hash: str) -> bool:
         """Returns True if the block has been recorded."""

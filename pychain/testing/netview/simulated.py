@@ -19,16 +19,15 @@ from pychain.node.events import Event, NewTip
 from pychain.p2p import messages
 from pychain.p2p.connections.framing import FrameReader
 from pychain.p2p.limits import frame_limit
+from pychain.p2p.messages import MessageType
 from pychain.sim.host import Host
 from pychain.sim.play import Report, Value, play
 from pychain.sim.scenario import Scenario
 from pychain.sim.world import NO_END, World
 from pychain.testing.netview.recording import (
     Carried,
-    LinkChanged,
     LinkState,
     NodeAdded,
-    NodeChanged,
     NodeState,
     Recording,
     TipChanged,
@@ -38,14 +37,7 @@ from pychain.testing.netview.recording import (
 
 SAMPLE_NS = NS // 4
 """The shortest interval between two samples of the traffic and of the hosts' states, which have no events."""
-CARRIERS = frozenset(
-    {
-        messages.MessageType.HEADERS,
-        messages.MessageType.COMPACT_BLOCK,
-        messages.MessageType.BLOCK,
-        messages.MessageType.TXS,
-    }
-)
+CARRIERS = frozenset({MessageType.HEADERS, MessageType.COMPACT_BLOCK, MessageType.BLOCK, MessageType.TXS})
 
 
 def record(
@@ -56,11 +48,8 @@ def record(
     given: values for the scenario's parameters, by name.
     """
     recording = Recording(scenario.name)
-
-    def watch(world: World) -> None:
-        SimulationRecorder(world, recording).start()
-
-    return play(scenario, seed, given, watch=watch).report, recording
+    played = play(scenario, seed, given, watch=lambda world: SimulationRecorder(world, recording).start())
+    return played.report, recording
 
 
 class _InFlight:
@@ -86,12 +75,8 @@ class SimulationRecorder:
         self._nodes: dict[str, int] = {}
         """The index of each node, by host name."""
         self._names: list[str] = []
-        self._states: dict[str, NodeState] = {}
-        """The last state of each node, by host name."""
         self._ends: dict[tuple[int, int], int] = {}
         """The number of open connection ends between each pair of nodes."""
-        self._links: dict[tuple[int, int], LinkState] = {}
-        """The last state of each link, by its pair of node indexes."""
         self._in_flight: dict[tuple[str, int], _InFlight] = {}
         """The data in flight on each connection, by (receiving host's name, its end of the connection)."""
         self._received: dict[tuple[bytes, int], None] = {}
@@ -177,7 +162,7 @@ class SimulationRecorder:
         """Record a hop for a message with transfers, or for each block in the message that is new to `target`."""
         at_s, sent_s = self._now_s, round_time(sent_ns / NS)
         ends = self._node_number(source), self._node_number(target)
-        if payload[0] == messages.MessageType.TXS:
+        if payload[0] == MessageType.TXS:
             self._recording.add(Carried(at_s, sent_s, *ends, None))
             return
         for header in _headers(payload):
@@ -229,9 +214,7 @@ class SimulationRecorder:
         """Record whether the link between a pair of nodes is cut, open or closed, if that has changed."""
         is_cut = self._world.network.is_cut(self._names[pair[0]], self._names[pair[1]])
         state: LinkState = "cut" if is_cut else "open" if self._ends[pair] > 0 else "closed"
-        if self._links.get(pair, "closed") != state:
-            self._links[pair] = state
-            self._recording.add(LinkChanged(self._now_s, *pair, state))
+        self._recording.update_link(self._now_s, pair, state)
 
     def _sample(self) -> None:
         """Record the total traffic and any host that was started, paused or stopped.
@@ -243,11 +226,8 @@ class SimulationRecorder:
             return
         self._sampled_ns = now_ns
         for host in self._world.hosts.values():
-            number = self._node_number(host)
             state: NodeState = "down" if not host.is_running else "paused" if host.is_paused else "running"
-            if self._states.get(host.name, "running") != state:
-                self._states[host.name] = state
-                self._recording.add(NodeChanged(self._now_s, number, state))
+            self._recording.update_node(self._now_s, self._node_number(host), state)
         self._recording.add(Traffic(self._now_s, self._bytes))
 
 
@@ -255,8 +235,7 @@ def _headers(payload: bytes) -> list[Header]:
     """Returns the block headers in a `headers`, `compact_block` or `block` message, and an empty list for any other
     message.
     """
-    message = messages.decode(payload)
-    match message:
+    match messages.decode(payload):
         case messages.Headers(headers):
             return [decode_header(raw) for raw in headers]
         case messages.CompactBlock(header):

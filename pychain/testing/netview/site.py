@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from http import HTTPStatus
 from importlib.resources import files
 from urllib.parse import parse_qs
 
 from pychain.api.http.assets import load_files
-from pychain.api.http.guard import BasicAuth, HostGuard
+from pychain.api.http.guard import BasicAuth, Credential, HostGuard
 from pychain.api.http.limiter import RateLimiter
 from pychain.api.http.message import JSON, NO_SNIFF, Files, Request, Response, RouteDef
 from pychain.api.http.router import Router
@@ -21,7 +21,7 @@ from pychain.testing.netview.recording import Recording
 FILE = "network.html"
 
 
-def routes(recording: Recording) -> Iterator[RouteDef]:
+def _routes(recording: Recording) -> Iterator[RouteDef]:
     """Yields the routes that serve the network view of `recording` at the root of a site."""
 
     def news(request: Request) -> Response:
@@ -47,12 +47,13 @@ def routes(recording: Recording) -> Iterator[RouteDef]:
 
 
 class ViewSite:
-    """A read-only HTTP server on loopback for the network view."""
+    """An HTTP server on loopback for the network view. Anybody may read it."""
 
-    def __init__(self, recording: Recording) -> None:
-        router = Router(HostGuard(), BasicAuth({}), RateLimiter(0), open_reads=True)
-        router.mount(routes(recording))
-        self._server = HttpServer(router)
+    def __init__(self, recording: Recording, users: Mapping[str, Credential] | None = None) -> None:
+        """`users` has the credential of each user of the locked routes, which a subclass may mount."""
+        self._router = Router(HostGuard(), BasicAuth(users or {}), RateLimiter(0), open_reads=True)
+        self._router.mount(_routes(recording))
+        self._server = HttpServer(self._router)
         self.url = ""
 
     async def start(self, port: int = 0) -> None:
