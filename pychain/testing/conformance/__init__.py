@@ -2,10 +2,7 @@
 
     python -m pychain.testing.conformance -- COMMAND      # tests any implementation over JSON-RPC
 
-`limits` defines the test network, `story` is the language of the cases, and `cases` lists them all. `driver` is the
-interface of a chain under test, which `reference` implements with the specification and `rpc` over HTTP. `story.play`
-runs a case on a driver.
-
-In the diagrams a chain grows to the right, `*` marks the final tip, and a rejection code is written next to the block
-that gets it.
+`limits` defines the test network, `story` is the language of the cases, and `cases` lists them all and explains their
+diagrams. `driver` is the interface of a chain under test, which `reference` implements with the specification and `rpc`
+over HTTP. `story.play` runs a case on a driver.
 """

@@ -1,23 +1,15 @@
 """Cases for fork choice: branches, ties, reorganisations, invalid branches, and blocks that arrive before their
 parents.
-
-Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
-with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
-the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
 """
 
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import partial
 
 from pychain.testing.conformance.forge import Forged
 from pychain.testing.conformance.limits import ALICE, ALICE_FUNDS, BOB, BOB_FUNDS, CAROL, NETWORK, SUBSIDY
-from pychain.testing.conformance.network import GENESIS_TIME, Network
-from pychain.testing.conformance.story import Case, Story, case
-
-CASES: list[Case] = []
-fork_case = partial(case, into=CASES)
+from pychain.testing.conformance.network import GENESIS_TIME
+from pychain.testing.conformance.story import Story, case
 
 HARDER_BITS = 0x201FFFFF
 """A quarter of the easy target, so a block has four times the work."""
@@ -25,7 +17,7 @@ WORK = replace(NETWORK, start_time=GENESIS_TIME, retarget="bitcoin", retarget_pa
 LENGTH = replace(WORK, fork_choice="longest")
 
 
-@fork_case()
+@case()
 def first_seen_wins_a_tie(story: Story) -> None:
     """
     genesis -> a1*
@@ -35,7 +27,7 @@ def first_seen_wins_a_tie(story: Story) -> None:
     story.branch("b1", story.genesis)
 
 
-@fork_case()
+@case()
 def one_more_block_wins(story: Story) -> None:
     """
     genesis -> a1
@@ -46,7 +38,7 @@ def one_more_block_wins(story: Story) -> None:
     story.grow("b2", b1)
 
 
-@fork_case()
+@case()
 def tie_again_at_a_greater_height(story: Story) -> None:
     """
     genesis -> a1 -> a2
@@ -59,7 +51,7 @@ def tie_again_at_a_greater_height(story: Story) -> None:
     story.grow("b3", b2)
 
 
-@fork_case()
+@case()
 def there_and_back(story: Story) -> None:
     """
     genesis -> a1 -> a2 -------------> a3 -> a4*
@@ -74,7 +66,7 @@ def there_and_back(story: Story) -> None:
     story.grow("a4", a3)
 
 
-@fork_case()
+@case()
 def three_branches(story: Story) -> None:
     """
     genesis -> a1 -> a2
@@ -89,7 +81,7 @@ def three_branches(story: Story) -> None:
     story.grow("c3", c2)
 
 
-@fork_case()
+@case()
 def long_partition(story: Story) -> None:
     """
     genesis -> a1 -> ... -> a20
@@ -104,7 +96,7 @@ def long_partition(story: Story) -> None:
     story.grow("b21", tip)
 
 
-@fork_case()
+@case()
 def state_follows_the_branch(story: Story) -> None:
     """
     genesis -> a1 (alice pays bob 10) -> a2 (bob pays carol 505)
@@ -121,7 +113,7 @@ def state_follows_the_branch(story: Story) -> None:
     story.account(CAROL, balance=3, sequence=0)
 
 
-@fork_case()
+@case()
 def same_transfer_on_both_branches(story: Story) -> None:
     """
     genesis -> a1 (t)
@@ -136,7 +128,7 @@ def same_transfer_on_both_branches(story: Story) -> None:
     story.is_rejected(story.block("b3", b2, [pay]), "bad-tx-sequence")
 
 
-@fork_case()
+@case()
 def double_spend_across_branches(story: Story) -> None:
     """
     genesis -> a1 (bob pays alice all) ----------> a2 -> a3*
@@ -152,7 +144,7 @@ def double_spend_across_branches(story: Story) -> None:
     story.account(CAROL, balance=0, sequence=0)
 
 
-@fork_case()
+@case()
 def transfer_that_needs_the_other_branch(story: Story) -> None:
     """
     genesis -> a1 (alice pays carol) -> a2 (carol pays bob)*
@@ -166,7 +158,7 @@ def transfer_that_needs_the_other_branch(story: Story) -> None:
     story.is_rejected(story.block("b3", b2, [spend]), "bad-tx-balance")
 
 
-@fork_case()
+@case()
 def reward_of_the_branch_matures(story: Story) -> None:
     """
     genesis -> a1 (to carol) -> a2 -> a3
@@ -184,7 +176,7 @@ def reward_of_the_branch_matures(story: Story) -> None:
     story.account(ALICE, balance=ALICE_FUNDS + SUBSIDY, sequence=0)
 
 
-@fork_case()
+@case()
 def reward_of_the_other_branch_is_no_money(story: Story) -> None:
     """
     genesis -> a1 (to carol) -> a2 -> a3 -> a4 (carol pays bob)*
@@ -201,7 +193,7 @@ def reward_of_the_other_branch_is_no_money(story: Story) -> None:
     story.is_rejected(story.block("b5", tip, [spend]), "bad-tx-balance")
 
 
-@fork_case()
+@case()
 def invalid_block_inside_the_heavier_branch(story: Story) -> None:
     """
     genesis -> a1 -> a2*
@@ -216,7 +208,7 @@ def invalid_block_inside_the_heavier_branch(story: Story) -> None:
     story.is_rejected(story.block("b4", b2), "bad-prevblk")
 
 
-@fork_case()
+@case()
 def valid_part_of_an_invalid_branch(story: Story) -> None:
     """
     genesis -> a1
@@ -232,7 +224,7 @@ def valid_part_of_an_invalid_branch(story: Story) -> None:
     story.is_rejected(b3, "bad-cb-height")
 
 
-@fork_case()
+@case()
 def side_branch_after_an_invalid_one(story: Story) -> None:
     """
     genesis -> a1 --------------------------> a2 -> a3*
@@ -245,7 +237,7 @@ def side_branch_after_an_invalid_one(story: Story) -> None:
     story.grow("a3", a2)
 
 
-@fork_case()
+@case()
 def descendants_of_the_invalid(story: Story) -> None:
     """
     genesis -> b1 -> b2 (claims too much) -> b3 -> b4       bad-prevblk for b3; b4 has no parent here
@@ -260,7 +252,7 @@ def descendants_of_the_invalid(story: Story) -> None:
     story.grow("c2", b1)
 
 
-@fork_case()
+@case()
 def invalid_for_good(story: Story) -> None:
     """
     genesis -> b1 (claims too little)       sent three times: rejected each time
@@ -273,7 +265,7 @@ def invalid_for_good(story: Story) -> None:
     story.is_rejected(b1, "bad-cb-amount")
 
 
-@fork_case()
+@case()
 def known_block_again(story: Story) -> None:
     """
     genesis -> a1 -> a2*        each sent again, and the losing b1 too: nothing changes
@@ -286,7 +278,7 @@ def known_block_again(story: Story) -> None:
         story.is_kept(known)
 
 
-@fork_case()
+@case()
 def child_before_its_parent(story: Story) -> None:
     """
     genesis -> b1 -> b2*        b2 first: prev-blk-not-found, which is not a rejection
@@ -298,7 +290,7 @@ def child_before_its_parent(story: Story) -> None:
     story.becomes_tip(b2)
 
 
-@fork_case()
+@case()
 def family_in_reverse(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3 -> b4*        sent b4 b3 b2 b1, then in order
@@ -319,7 +311,7 @@ def _build_chain(story: Story, prefix: str, length: int) -> list[Forged]:
     return blocks[1:]
 
 
-@fork_case()
+@case()
 def block_of_nowhere(story: Story) -> None:
     """
     genesis -> b1*
@@ -331,7 +323,7 @@ def block_of_nowhere(story: Story) -> None:
     story.grow("b1", story.genesis)
 
 
-@fork_case()
+@case()
 def time_is_judged_by_the_branch(story: Story) -> None:
     """
     genesis -> a1 -> a2 -> a3           late times
@@ -363,7 +355,7 @@ def _fast_and_slow(story: Story) -> tuple[list[Forged], list[Forged]]:
     return fast[1:], slow[1:]
 
 
-@fork_case(WORK)
+@case(WORK)
 def work_beats_length(story: Story) -> None:
     """
     genesis -> f1 f2 f3 F4 F5*              2 + 2 + 2 + 8 + 8 hashes of work
@@ -376,7 +368,7 @@ def work_beats_length(story: Story) -> None:
         story.is_kept(block)
 
 
-@fork_case(WORK)
+@case(WORK)
 def work_beats_length_when_it_comes_second(story: Story) -> None:
     """
     genesis -> s1 s2 s3 s4 s5 s6
@@ -391,7 +383,7 @@ def work_beats_length_when_it_comes_second(story: Story) -> None:
         story.becomes_tip(block)
 
 
-@fork_case(LENGTH)
+@case(LENGTH)
 def length_beats_work_where_the_spec_says_longest(story: Story) -> None:
     """
     genesis -> f1 f2 f3 F4 F5
@@ -405,16 +397,12 @@ def length_beats_work_where_the_spec_says_longest(story: Story) -> None:
     story.becomes_tip(slow[5])
 
 
-@fork_case()
+@case()
 def other_genesis(story: Story) -> None:
     """
     genesis*
     genesis' -> x1      a block of a chain whose rules differ by one second of spacing: prev-blk-not-found
     """
-    other = Story(_with_spacing(story.network, story.network.spacing_s + 1))
+    other = Story(replace(story.network, spacing_s=story.network.spacing_s + 1))
     assert other.genesis.hash != story.genesis.hash
     story.is_pending(other.block("x1", other.genesis), "prev-blk-not-found")
-
-
-def _with_spacing(network: Network, spacing_s: int) -> Network:
-    return replace(network, spacing_s=spacing_s)

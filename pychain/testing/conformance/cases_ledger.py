@@ -1,14 +1,8 @@
-"""Level 3 cases: the coinbase, sequence numbers and balances, checked in block order against the parent's state.
-
-Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
-with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
-the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
-"""
+"""Level 3 cases: the coinbase, sequence numbers and balances, checked in block order against the parent's state."""
 
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import partial
 
 from pychain.consensus.specification.state import MAX_HALVINGS
 from pychain.testing.conformance.limits import (
@@ -23,16 +17,13 @@ from pychain.testing.conformance.limits import (
     NOBODY,
     SUBSIDY,
 )
-from pychain.testing.conformance.story import Case, Story, case
-
-CASES: list[Case] = []
-ledger_case = partial(case, into=CASES)
+from pychain.testing.conformance.story import Story, case
 
 AT_ONCE = replace(NETWORK, maturity=0)
 NEXT_BLOCK = replace(NETWORK, maturity=1)
 
 
-@ledger_case()
+@case()
 def coinbase_names_its_height(story: Story) -> None:
     """
     genesis -> b1 -> b2, b3, b4     names heights 1, 3, 0 at height 2: bad-cb-height
@@ -44,7 +35,7 @@ def coinbase_names_its_height(story: Story) -> None:
     story.grow("b5", b1)
 
 
-@ledger_case()
+@case()
 def claim_is_exact(story: Story) -> None:
     """
     genesis -> b1, b2, b3, b4       one unit more, one less, nothing, all there is: bad-cb-amount
@@ -55,7 +46,7 @@ def claim_is_exact(story: Story) -> None:
     story.grow("b5", story.genesis)
 
 
-@ledger_case()
+@case()
 def claim_includes_all_fees(story: Story) -> None:
     """
     genesis -> b1, b2, b3       without the fees 7 + 5, with one of them, with one unit more: bad-cb-amount
@@ -70,7 +61,7 @@ def claim_includes_all_fees(story: Story) -> None:
     story.grow("b4", story.genesis, pays, claim=SUBSIDY + 12)
 
 
-@ledger_case()
+@case()
 def subsidy_halves(story: Story) -> None:
     """
     genesis -> b1 -> ... -> b5 -> b6        at the halving interval, the whole subsidy: bad-cb-amount
@@ -83,7 +74,7 @@ def subsidy_halves(story: Story) -> None:
     story.grow("b7", tip, claim=SUBSIDY // 2)
 
 
-@ledger_case(replace(NETWORK, halving_interval=1, initial_subsidy=13))
+@case(replace(NETWORK, halving_interval=1, initial_subsidy=13))
 def subsidy_rounds_down_to_nothing(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3 -> b4 -> b5*      13 halved each block: 6, 3, 1, 0, 0
@@ -94,7 +85,7 @@ def subsidy_rounds_down_to_nothing(story: Story) -> None:
     story.is_rejected(story.block("b6", tip, claim=1), "bad-cb-amount")
 
 
-@ledger_case(replace(NETWORK, halving_interval=1, initial_subsidy=2**62))
+@case(replace(NETWORK, halving_interval=1, initial_subsidy=2**62))
 def subsidy_ends_after_64_halvings(story: Story) -> None:
     """
     genesis -> b1 -> ... -> b62 -> ... -> b66*      b62 creates the last unit, and no shift wraps around after 64
@@ -104,7 +95,7 @@ def subsidy_ends_after_64_halvings(story: Story) -> None:
         tip = story.grow(f"b{height}", tip, claim=2**62 // 2**height)
 
 
-@ledger_case(replace(NETWORK, halving_interval=0, initial_subsidy=0))
+@case(replace(NETWORK, halving_interval=0, initial_subsidy=0))
 def chain_without_subsidy(story: Story) -> None:
     """
     genesis -> b1       claims one unit: bad-cb-amount
@@ -115,7 +106,7 @@ def chain_without_subsidy(story: Story) -> None:
     story.grow("b2", story.genesis, [pay], claim=3)
 
 
-@ledger_case()
+@case()
 def reward_matures(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3       maturity 2: b1's reward is credited by b3, after its transfers: bad-tx-balance
@@ -133,7 +124,7 @@ def reward_matures(story: Story) -> None:
     story.account(CAROL, balance=SUBSIDY - 1, sequence=1)
 
 
-@ledger_case(NEXT_BLOCK)
+@case(NEXT_BLOCK)
 def reward_matures_in_the_next_block(story: Story) -> None:
     """
     genesis -> b1 -> b2         maturity 1: not yet in b2, bad-tx-balance
@@ -148,7 +139,7 @@ def reward_matures_in_the_next_block(story: Story) -> None:
     story.account(BOB, balance=BOB_FUNDS + SUBSIDY, sequence=0)
 
 
-@ledger_case(AT_ONCE)
+@case(AT_ONCE)
 def reward_matures_at_once(story: Story) -> None:
     """
     genesis -> b1       maturity 0: still after the block's own transfers, bad-tx-balance
@@ -161,7 +152,7 @@ def reward_matures_at_once(story: Story) -> None:
     story.grow("b3", b2, [spend])
 
 
-@ledger_case(AT_ONCE)
+@case(AT_ONCE)
 def fees_mature_with_the_reward(story: Story) -> None:
     """
     genesis -> b1*      the miner gets subsidy and fees, even if it paid the fee itself
@@ -171,7 +162,7 @@ def fees_mature_with_the_reward(story: Story) -> None:
     story.account(BOB, balance=BOB_FUNDS + 10, sequence=0)
 
 
-@ledger_case()
+@case()
 def genesis_pays_nobody(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3*      no reward of height 0 ever matures
@@ -182,7 +173,7 @@ def genesis_pays_nobody(story: Story) -> None:
         story.account(NOBODY, balance=0, sequence=0)
 
 
-@ledger_case()
+@case()
 def allocations_are_there_from_the_start(story: Story) -> None:
     """
     genesis -> b1*      alice and bob spend what genesis gave them, all of it
@@ -198,7 +189,7 @@ def allocations_are_there_from_the_start(story: Story) -> None:
     story.account(ALICE, balance=0, sequence=1)
 
 
-@ledger_case()
+@case()
 def exact_balance(story: Story) -> None:
     """
     genesis -> b1, b2       amount, or fee, one unit over the balance: bad-tx-balance
@@ -213,7 +204,7 @@ def exact_balance(story: Story) -> None:
     story.account(BOB, balance=0, sequence=1)
 
 
-@ledger_case()
+@case()
 def spend_chain_within_a_block(story: Story) -> None:
     """
     genesis -> b1       carol spends before alice pays carol: bad-tx-balance
@@ -231,7 +222,7 @@ def spend_chain_within_a_block(story: Story) -> None:
     story.account(CAROL, balance=100, sequence=1)
 
 
-@ledger_case()
+@case()
 def sequences_run_within_a_block(story: Story) -> None:
     """
     genesis -> b1, b2       0 2 and 1 0: bad-tx-sequence
@@ -244,7 +235,7 @@ def sequences_run_within_a_block(story: Story) -> None:
     story.account(ALICE, balance=ALICE_FUNDS - 3, sequence=3)
 
 
-@ledger_case()
+@case()
 def transfer_twice_in_a_block(story: Story) -> None:
     """
     genesis -> b1       the same transfer twice (not as merkle neighbours): bad-tx-sequence
@@ -253,7 +244,7 @@ def transfer_twice_in_a_block(story: Story) -> None:
     story.is_rejected(story.block("b1", story.genesis, [pay, pay]), "bad-tx-sequence")
 
 
-@ledger_case()
+@case()
 def replay_on_the_same_chain(story: Story) -> None:
     """
     genesis -> b1 -> b2         the transfer of b1 again: bad-tx-sequence
@@ -269,7 +260,7 @@ def replay_on_the_same_chain(story: Story) -> None:
     story.grow("b4", b1)
 
 
-@ledger_case()
+@case()
 def to_oneself(story: Story) -> None:
     """
     genesis -> b1       more than the balance: bad-tx-balance, though it would come back
@@ -283,7 +274,7 @@ def to_oneself(story: Story) -> None:
     story.account(BOB, balance=BOB_FUNDS - 3, sequence=1)
 
 
-@ledger_case()
+@case()
 def nothing_from_an_absent_account(story: Story) -> None:
     """
     genesis -> b1 -> b3*    amount 0 and fee 0, in b1 with a memo: this needs no funds, and the sequence moves on
@@ -299,7 +290,7 @@ def nothing_from_an_absent_account(story: Story) -> None:
     story.account(CAROL, balance=0, sequence=2)
 
 
-@ledger_case(replace(NETWORK, halving_interval=0, initial_subsidy=0, allocations=((ALICE.key, 2**63 - 1),)))
+@case(replace(NETWORK, halving_interval=0, initial_subsidy=0, allocations=((ALICE.key, 2**63 - 1),)))
 def greatest_supply(story: Story) -> None:
     """
     genesis -> b1 -> b2*        2^63 - 1 units go from alice to bob and, as a fee, to the miner
@@ -311,7 +302,7 @@ def greatest_supply(story: Story) -> None:
     story.account(BOB, balance=0, sequence=1)
 
 
-@ledger_case()
+@case()
 def state_error_leaves_no_trace(story: Story) -> None:
     """
     genesis -> b1       two good transfers, then one too many: bad-tx-balance, and none of them happened

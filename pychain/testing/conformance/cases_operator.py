@@ -1,22 +1,12 @@
-"""Cases for `invalidateblock` and `reconsiderblock`, which work as in Bitcoin Core.
-
-Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
-with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
-the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
-"""
+"""Cases for `invalidateblock` and `reconsiderblock`, which work as in Bitcoin Core."""
 
 from __future__ import annotations
 
-from functools import partial
-
 from pychain.testing.conformance.limits import ALICE, BOB, BOB_FUNDS, SUBSIDY
-from pychain.testing.conformance.story import Case, Story, case
-
-CASES: list[Case] = []
-operator_case = partial(case, into=CASES)
+from pychain.testing.conformance.story import Story, case
 
 
-@operator_case()
+@case()
 def tip_invalidated_and_reconsidered(story: Story) -> None:
     """
     genesis -> b1 -> b2*        invalidate b2: b1 is the tip; reconsider b2: b2 again
@@ -29,7 +19,7 @@ def tip_invalidated_and_reconsidered(story: Story) -> None:
     story.account(BOB, balance=BOB_FUNDS + 7, sequence=0)
 
 
-@operator_case()
+@case()
 def everything_invalidated(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3*      invalidate b1: genesis is the tip; reconsider b1: b3 again
@@ -41,7 +31,7 @@ def everything_invalidated(story: Story) -> None:
     story.reconsider(b1, tip=b3)
 
 
-@operator_case()
+@case()
 def branch_takes_over(story: Story) -> None:
     """
     genesis -> a1 -> a2 -> a3*      invalidate a2: the other branch leads; reconsider a2: a3 again
@@ -56,7 +46,7 @@ def branch_takes_over(story: Story) -> None:
     story.reconsider(a2, tip=a3)
 
 
-@operator_case()
+@case()
 def losing_branch_invalidated(story: Story) -> None:
     """
     genesis -> a1
@@ -71,7 +61,7 @@ def losing_branch_invalidated(story: Story) -> None:
     story.becomes_tip(b2)
 
 
-@operator_case()
+@case()
 def child_of_the_invalidated(story: Story) -> None:
     """
     genesis -> b1 -> b2         b1 invalidated: b2 is bad-prevblk
@@ -83,7 +73,7 @@ def child_of_the_invalidated(story: Story) -> None:
     story.grow("c1", story.genesis)
 
 
-@operator_case()
+@case()
 def reconsidering_a_descendant(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3*      invalidate b2, reconsider b3: its ancestor's invalid flag is cleared too
@@ -95,7 +85,7 @@ def reconsidering_a_descendant(story: Story) -> None:
     story.reconsider(b3, tip=b3)
 
 
-@operator_case()
+@case()
 def two_judgements_in_a_row(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3*      invalidate b3, then b2; reconsidering b2 clears both
@@ -108,7 +98,7 @@ def two_judgements_in_a_row(story: Story) -> None:
     story.reconsider(b2, tip=b3)
 
 
-@operator_case()
+@case()
 def reconsidering_does_not_make_valid(story: Story) -> None:
     """
     genesis -> b1* -> b2 (claims too much)      bad-cb-amount, and again after it was reconsidered
@@ -120,7 +110,7 @@ def reconsidering_does_not_make_valid(story: Story) -> None:
     story.is_rejected(b2, "bad-cb-amount")
 
 
-@operator_case()
+@case()
 def reconsidering_does_not_verify(story: Story) -> None:
     """
     genesis -> b1* -> b2 (has bad signature)     bad-tx-signature, also after it was reconsidered
@@ -132,7 +122,7 @@ def reconsidering_does_not_verify(story: Story) -> None:
     story.is_rejected(b2, "bad-tx-signature")
 
 
-@operator_case()
+@case()
 def growing_while_invalidated(story: Story) -> None:
     """
     genesis -> a1 -> a2 -> a3 -> a4*    a1 invalidated; c1 and c2 grow; a1 reconsidered: a3 is heavier, and continues

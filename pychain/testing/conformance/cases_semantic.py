@@ -1,26 +1,17 @@
 """Level 2 cases, which need only the block itself: proof of work, merkle root, coinbase position and transfer
 limits.
-
-Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
-with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
-the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
 """
 
 from __future__ import annotations
-
-from functools import partial
 
 from pychain.consensus.specification.encoding import U64_MAX
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.forge import MINER
 from pychain.testing.conformance.limits import ALICE, BOB, CAROL, SEQUENCE_LIMIT, SUBSIDY
-from pychain.testing.conformance.story import Case, Story, case
-
-CASES: list[Case] = []
-semantic_case = partial(case, into=CASES)
+from pychain.testing.conformance.story import Story, case
 
 
-@semantic_case()
+@case()
 def no_proof_of_work(story: Story) -> None:
     """
     genesis -> b1       a nonce whose hash is above the target: high-hash
@@ -32,7 +23,7 @@ def no_proof_of_work(story: Story) -> None:
     assert b1.header[:76] == b2.header[:76]
 
 
-@semantic_case()
+@case()
 def bits_that_encode_no_target(story: Story) -> None:
     """
     genesis -> b1..b5   bits negative, zero (two ways), over 256 bits, over pow_limit: bad-bits-encoding
@@ -44,7 +35,7 @@ def bits_that_encode_no_target(story: Story) -> None:
         story.is_rejected(block, "bad-bits-encoding", raw=raw_header + block.raw[80:])
 
 
-@semantic_case()
+@case()
 def any_version(story: Story) -> None:
     """
     genesis -> v0 -> v1 -> v2 -> v3 -> v4*      versions 0, -1, 2^31 - 1, -2^31, and version-rolling bits
@@ -54,7 +45,7 @@ def any_version(story: Story) -> None:
         tip = story.grow(f"v{number}", tip, version=version)
 
 
-@semantic_case()
+@case()
 def body_of_another_block(story: Story) -> None:
     """
     genesis -> b1*      with b2's body, with a transfer more, with one less: bad-txnmrklroot; then with its own
@@ -76,7 +67,7 @@ def body_of_another_block(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@semantic_case()
+@case()
 def body_in_another_order(story: Story) -> None:
     """
     genesis -> b1*      two transfers swapped: bad-txnmrklroot; then in order
@@ -90,7 +81,7 @@ def body_in_another_order(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@semantic_case()
+@case()
 def root_that_fits_nothing(story: Story) -> None:
     """
     genesis -> b1       a merkle root of zeros: bad-txnmrklroot, and so is the internal order reversed
@@ -103,7 +94,7 @@ def root_that_fits_nothing(story: Story) -> None:
     story.is_rejected(b2, "bad-txnmrklroot")
 
 
-@semantic_case()
+@case()
 def signature_is_part_of_the_id(story: Story) -> None:
     """
     genesis -> b1*      the transfer's signature altered in the body: another txid, so bad-txnmrklroot
@@ -114,7 +105,7 @@ def signature_is_part_of_the_id(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@semantic_case()
+@case()
 def last_of_three_doubled(story: Story) -> None:
     """
     genesis -> b1*      t0 t1 t2 sent as t0 t1 t2 t2: the same root (CVE-2012-2459), bad-txns-duplicate; then as made
@@ -131,7 +122,7 @@ def last_of_three_doubled(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@semantic_case()
+@case()
 def last_pair_of_six_doubled(story: Story) -> None:
     """
     genesis -> b1*      t0..t5 sent as t0..t5 t4 t5: equal nodes one level up, bad-txns-duplicate; then as made
@@ -146,7 +137,7 @@ def last_pair_of_six_doubled(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@semantic_case()
+@case()
 def mutant_after_the_good_body(story: Story) -> None:
     """
     genesis -> b1 -> b2*    b1 is accepted, then sent again mutated: the bytes are refused, the block stays
@@ -160,7 +151,7 @@ def mutant_after_the_good_body(story: Story) -> None:
     story.grow("b2", b1)
 
 
-@semantic_case()
+@case()
 def lone_coinbase_doubled(story: Story) -> None:
     """
     genesis -> b1*      one transaction: its root is its txid, so doubling it changes the root: bad-txnmrklroot
@@ -170,7 +161,7 @@ def lone_coinbase_doubled(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@semantic_case()
+@case()
 def header_over_a_mutated_tree(story: Story) -> None:
     """
     genesis -> b1       commits to t0 t1 t2 t2: no body of it is unmutated, bad-txns-duplicate
@@ -180,7 +171,7 @@ def header_over_a_mutated_tree(story: Story) -> None:
     story.is_rejected(b1, "bad-txns-duplicate")
 
 
-@semantic_case()
+@case()
 def coinbase_missing(story: Story) -> None:
     """
     genesis -> b1       only transfers: bad-cb-missing
@@ -197,7 +188,7 @@ def coinbase_missing(story: Story) -> None:
     story.is_rejected(story.block("b3", b2), "bad-prevblk")
 
 
-@semantic_case()
+@case()
 def coinbase_twice(story: Story) -> None:
     """
     genesis -> b1       two coinbases first: bad-cb-multiple
@@ -212,7 +203,7 @@ def coinbase_twice(story: Story) -> None:
     story.is_rejected(story.block("b2", story.genesis, transactions=[reward, pay, another]), "bad-cb-multiple")
 
 
-@semantic_case()
+@case()
 def sequence_that_is_never_valid(story: Story) -> None:
     """
     genesis -> b1       sequence 2^64 - 1: bad-tx-sequence-limit
@@ -224,7 +215,7 @@ def sequence_that_is_never_valid(story: Story) -> None:
     story.is_rejected(b2, "bad-tx-sequence")
 
 
-@semantic_case()
+@case()
 def amount_and_fee_overflow(story: Story) -> None:
     """
     genesis -> b1       amount + fee = 2^64: bad-tx-amount-overflow
@@ -240,7 +231,7 @@ def amount_and_fee_overflow(story: Story) -> None:
     story.is_rejected(b3, "bad-tx-balance")
 
 
-@semantic_case()
+@case()
 def work_is_judged_before_the_body(story: Story) -> None:
     """
     genesis -> b1       no proof of work and a wrong body: high-hash

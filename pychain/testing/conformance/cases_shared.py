@@ -1,27 +1,19 @@
-"""Cases for multisig (shared) accounts: thresholds, spending paths, timelocks, hash locks and their activation.
-
-Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
-with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
-the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
-"""
+"""Cases for multisig (shared) accounts: thresholds, spending paths, timelocks, hash locks and their activation."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from functools import partial
 from hashlib import sha256
 
 from pychain.consensus.specification.transactions import MAX_MARK_BYTES, MAX_MEMO_BYTES, SIGNATURE_BYTES
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.keys import Signer
 from pychain.testing.conformance.limits import ALICE, BOB, CAROL, NETWORK, START_TIME
-from pychain.testing.conformance.story import Case, Story, case
+from pychain.testing.conformance.story import Story, case
 from pychain.testing.conformance.wire import Way
 
-CASES: list[Case] = []
 ADOPTED = replace(NETWORK, upgrades=({"height": 1, "shared_accounts": True},))
-shared_case = partial(case, ADOPTED, into=CASES)
 
 KEYS = (ALICE.key, BOB.key, CAROL.key)
 TWO_OF_THREE = wire.condition(Way(needed=2, keys=KEYS, lock=0, until=0, digest=b""))
@@ -63,7 +55,7 @@ def spend(
     return body + bitmap.to_bytes(2, "little") + b"".join(signatures) + preimage
 
 
-@shared_case()
+@case(ADOPTED)
 def two_of_three_pay(story: Story) -> None:
     """
     genesis -> b1       pays 1,000 to a 2-of-3 multisig account
@@ -86,7 +78,7 @@ def two_of_three_pay(story: Story) -> None:
     story.account(account, balance=0, sequence=3)
 
 
-@shared_case()
+@case(ADOPTED)
 def exactly_the_needed_sign(story: Story) -> None:
     """
     genesis -> b1* -> one signature, or three: bad-tx-witness
@@ -109,7 +101,7 @@ def exactly_the_needed_sign(story: Story) -> None:
         story.is_rejected(story.block(name, b1, [payment]), code)
 
 
-@shared_case()
+@case(ADOPTED)
 def ways_open(story: Story) -> None:
     """
     genesis -> b1 -> Carol one block early: bad-txns-nonfinal
@@ -132,7 +124,7 @@ def ways_open(story: Story) -> None:
     story.grow("b3", b2, [spend(story, VAULT, way=1, signers={0: CAROL}, sequence=1)])
 
 
-@shared_case()
+@case(ADOPTED)
 def time_is_the_median_before_the_block(story: Story) -> None:
     """
     genesis -> b1 -> b2             at the lock's time
@@ -148,7 +140,7 @@ def time_is_the_median_before_the_block(story: Story) -> None:
     story.grow("b4", b3, [payment], time=UNTIL_TIME + 20)
 
 
-@shared_case()
+@case(ADOPTED)
 def a_condition_has_bounds(story: Story) -> None:
     """Each block is on genesis and permanently invalid.
 
@@ -172,7 +164,7 @@ def a_condition_has_bounds(story: Story) -> None:
     story.is_rejected(story.block("memo", story.genesis, [long]), "bad-tx-memo-length")
 
 
-@case(replace(NETWORK, upgrades=({"height": 3, "shared_accounts": True},)), into=CASES)
+@case(replace(NETWORK, upgrades=({"height": 3, "shared_accounts": True},)))
 def shared_accounts_begin_at_a_height(story: Story) -> None:
     """
     genesis -> b1 -> b2     with a payment from a shared account: needs-newer-version
@@ -191,7 +183,7 @@ def shared_accounts_begin_at_a_height(story: Story) -> None:
 OPTIONAL_MARK = (*ADOPTED.upgrades, {"height": 3, "shared_accounts": True})
 
 
-@case(replace(NETWORK, upgrades=(*OPTIONAL_MARK, {"height": 4, "max_block_bytes": 100_000})), into=CASES)
+@case(replace(NETWORK, upgrades=(*OPTIONAL_MARK, {"height": 4, "max_block_bytes": 100_000})))
 def the_mark_of_shared_accounts_is_optional(story: Story) -> None:
     """
     genesis -> b1 -> b2                 b2 has a payment from a shared account, below the height of the mark
@@ -211,10 +203,7 @@ def the_mark_of_shared_accounts_is_optional(story: Story) -> None:
     story.grow("b7", b5)
 
 
-@case(
-    replace(NETWORK, upgrades=(ADOPTED.upgrades[0], {"height": 3, "max_block_bytes": 100_000}, OPTIONAL_MARK[1])),
-    into=CASES,
-)
+@case(replace(NETWORK, upgrades=(ADOPTED.upgrades[0], {"height": 3, "max_block_bytes": 100_000}, OPTIONAL_MARK[1])))
 def another_upgrade_at_its_height_needs_the_mark(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3       no mark: bad-cb-mark

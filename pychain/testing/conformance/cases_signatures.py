@@ -1,15 +1,10 @@
 """Level 2 cases for signatures.
 
 They must follow ZIP-215 exactly, and cover the domain, the chain and every byte of the transfer.
-
-Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
-with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
-the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
 """
 
 from __future__ import annotations
 
-from functools import partial
 from hashlib import sha512
 
 from nacl import bindings
@@ -18,10 +13,7 @@ from pychain.consensus.specification.signatures import L as ED25519_ORDER
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.keys import Signer, signer
 from pychain.testing.conformance.limits import ALICE, BOB
-from pychain.testing.conformance.story import Case, Story, case
-
-CASES: list[Case] = []
-signature_case = partial(case, into=CASES)
+from pychain.testing.conformance.story import Story, case
 
 _P = 2**255 - 19
 
@@ -83,7 +75,7 @@ def _resigned(transfer: bytes, signature: bytes) -> bytes:
     return transfer[:-64] + signature
 
 
-@signature_case()
+@case()
 def every_byte_is_signed(story: Story) -> None:
     """
     genesis -> s0..s7   sender, sequence, recipient, amount, fee, memo, R or S altered: bad-tx-signature
@@ -99,7 +91,7 @@ def every_byte_is_signed(story: Story) -> None:
     story.grow("b1", story.genesis, [pay])
 
 
-@signature_case()
+@case()
 def signed_by_another(story: Story) -> None:
     """
     genesis -> b1       alice's transfer with bob's signature: bad-tx-signature
@@ -112,7 +104,7 @@ def signed_by_another(story: Story) -> None:
     story.is_rejected(story.block("b2", b1), "bad-prevblk")
 
 
-@signature_case()
+@case()
 def signed_for_another_chain(story: Story) -> None:
     """
     genesis -> b1       the same transfer signed under another genesis hash: bad-tx-signature
@@ -122,7 +114,7 @@ def signed_for_another_chain(story: Story) -> None:
     story.transaction(elsewhere, code="bad-tx-signature")
 
 
-@signature_case()
+@case()
 def signed_without_the_domain(story: Story) -> None:
     """
     genesis -> b1, b2   the body signed bare, and under the genesis hash without the domain: bad-tx-signature
@@ -134,7 +126,7 @@ def signed_without_the_domain(story: Story) -> None:
     story.is_rejected(b2, "bad-tx-signature")
 
 
-@signature_case()
+@case()
 def one_bad_signature_among_good(story: Story) -> None:
     """
     genesis -> b1       the second of three transfers is not signed: bad-tx-signature
@@ -146,7 +138,7 @@ def one_bad_signature_among_good(story: Story) -> None:
     story.grow("b2", story.genesis, pays)
 
 
-@signature_case()
+@case()
 def scalar_not_below_the_order(story: Story) -> None:
     """
     genesis -> b1       S + L for S: the equation holds, but S is not canonical: bad-tx-signature
@@ -159,7 +151,7 @@ def scalar_not_below_the_order(story: Story) -> None:
     story.grow("b2", story.genesis, [pay])
 
 
-@signature_case()
+@case()
 def small_order_keys_sign_anything(story: Story) -> None:
     """
     genesis -> b1*      196 transfers: each of the 14 encodings of small-order points as key, with each as R, S = 0
@@ -180,7 +172,7 @@ def _unsigned(key: bytes, sequence: int, r: bytes, s: int) -> bytes:
     return wire.transfer_body(key, sequence=sequence, recipient=BOB.key, amount=0, fee=0) + r + s.to_bytes(32, "little")
 
 
-@signature_case()
+@case()
 def mixed_order_key(story: Story) -> None:
     """
     genesis -> b1*      eight transfers of a key with a small-order part: whether the equation without the cofactor
@@ -208,7 +200,7 @@ def _signed_for_mixed_key(story: Story, key: bytes, scalar: bytes, sequence: int
     return body + point + bindings.crypto_core_ed25519_scalar_add(r, product)
 
 
-@signature_case()
+@case()
 def no_point_of_the_curve(story: Story) -> None:
     """
     genesis -> b1       the key is no point: bad-tx-signature
@@ -221,7 +213,7 @@ def no_point_of_the_curve(story: Story) -> None:
     story.is_rejected(b2, "bad-tx-signature")
 
 
-@signature_case()
+@case()
 def recipient_that_is_no_point(story: Story) -> None:
     """
     genesis -> b1*      alice pays 32 bytes that are not a valid key: consensus does not check this
@@ -230,7 +222,7 @@ def recipient_that_is_no_point(story: Story) -> None:
     story.account(NO_POINT, balance=5, sequence=0)
 
 
-@signature_case()
+@case()
 def keys_of_rfc_8032(story: Story) -> None:
     """
     genesis -> b1*      transfers by the keys of RFC 8032, 7.1, tests 1 to 3

@@ -1,15 +1,10 @@
 """Level 1 cases: encodings, counts and sizes.
 
 A malformed message must not mark the block with its header as invalid.
-
-Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
-with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
-the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
 """
 
 from __future__ import annotations
 
-from functools import partial
 from itertools import count
 
 from pychain.consensus.specification.transactions import (
@@ -22,16 +17,13 @@ from pychain.consensus.specification.transactions import (
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.forge import MINER, Forged
 from pychain.testing.conformance.limits import ALICE, BOB, COINBASE_BYTES, MAX_BLOCK_BYTES, SUBSIDY, TRANSFER_BYTES
-from pychain.testing.conformance.story import Case, Story, case
-
-CASES: list[Case] = []
-structure_case = partial(case, into=CASES)
+from pychain.testing.conformance.story import Story, case
 
 BLOCK_OVERHEAD = 80 + 1 + COINBASE_BYTES + MIN_EXTRA_BYTES
 """The size of a block without its transfers, if it has the shortest coinbase and fewer than 253 transactions."""
 
 
-@structure_case()
+@case()
 def less_than_a_block(story: Story) -> None:
     """
     genesis -> b1*      nothing, 79 bytes, the header alone: bad-blk-encoding; then the whole block
@@ -42,7 +34,7 @@ def less_than_a_block(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@structure_case()
+@case()
 def more_than_a_block(story: Story) -> None:
     """
     genesis -> b1*      with a trailing byte, or a second copy of itself: bad-blk-encoding
@@ -53,7 +45,7 @@ def more_than_a_block(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@structure_case()
+@case()
 def count_in_a_longer_form(story: Story) -> None:
     """
     genesis -> b1*      tx_count 1 as fd0100, fe01000000, ff0100000000000000: bad-blk-encoding
@@ -65,7 +57,7 @@ def count_in_a_longer_form(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@structure_case()
+@case()
 def count_of_253_in_its_shortest_form(story: Story) -> None:
     """
     genesis -> b1*      253 transactions: the count takes three bytes; in five of them it is bad-blk-encoding
@@ -77,7 +69,7 @@ def count_of_253_in_its_shortest_form(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@structure_case()
+@case()
 def count_that_lies(story: Story) -> None:
     """
     genesis -> b1*      two transactions announced as 1, 3, 65,535 and 2^64 - 1: bad-blk-encoding
@@ -88,7 +80,7 @@ def count_that_lies(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@structure_case()
+@case()
 def no_transactions_at_all(story: Story) -> None:
     """
     genesis -> b1*      the header over an empty body: bad-txnmrklroot
@@ -98,7 +90,7 @@ def no_transactions_at_all(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@structure_case()
+@case()
 def transaction_of_a_later_type(story: Story) -> None:
     """
     genesis -> n1 -> n2 -> n3   a transaction of type 3, of type 255, none: needs-newer-version, all three
@@ -116,7 +108,7 @@ def transaction_of_a_later_type(story: Story) -> None:
     story.grow("b1", story.genesis)
 
 
-@structure_case()
+@case()
 def later_type_beside_broken_rules(story: Story) -> None:
     """
     genesis -> n1, n2, n3       a later type with a transfer that nobody signed, without a coinbase, with a second one:
@@ -128,7 +120,7 @@ def later_type_beside_broken_rules(story: Story) -> None:
         story.is_rejected(story.block(name, story.genesis, transactions=body), "needs-newer-version")
 
 
-@structure_case()
+@case()
 def later_type_that_is_no_transaction(story: Story) -> None:
     """
     genesis -> b1, b2, b3       type 2 in 154 bytes, with a length past the end, with nothing after the type:
@@ -140,7 +132,7 @@ def later_type_that_is_no_transaction(story: Story) -> None:
         story.is_rejected(story.block(name, story.genesis, transactions=[reward, raw]), "bad-blk-encoding")
 
 
-@structure_case()
+@case()
 def memo_length_past_the_end(story: Story) -> None:
     """
     genesis -> b1       the last transfer's memo_len promises one byte more than there is: bad-blk-encoding
@@ -151,7 +143,7 @@ def memo_length_past_the_end(story: Story) -> None:
     story.is_rejected(b1, "bad-blk-encoding")
 
 
-@structure_case()
+@case()
 def memo_length_at_its_greatest(story: Story) -> None:
     """
     genesis -> b1       memo_len 65,535 with nothing after it: bad-blk-encoding
@@ -161,7 +153,7 @@ def memo_length_at_its_greatest(story: Story) -> None:
     story.is_rejected(b1, "bad-blk-encoding")
 
 
-@structure_case()
+@case()
 def extra_length_past_the_end(story: Story) -> None:
     """
     genesis -> b1       extra_len 255 over 32 bytes of extra: bad-blk-encoding
@@ -172,7 +164,7 @@ def extra_length_past_the_end(story: Story) -> None:
     story.is_rejected(b1, "bad-blk-encoding")
 
 
-@structure_case()
+@case()
 def block_of_the_greatest_size(story: Story) -> None:
     """
     genesis -> b1*      max_block_bytes exactly
@@ -194,7 +186,7 @@ def block_of_the_greatest_size(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@structure_case()
+@case()
 def good_block_padded_past_the_greatest_size(story: Story) -> None:
     """
     genesis -> b1*      under megabytes of trailing zeros: bad-blk-length, and b1 is not marked invalid
@@ -204,7 +196,7 @@ def good_block_padded_past_the_greatest_size(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@structure_case()
+@case()
 def memo_at_its_longest(story: Story) -> None:
     """
     genesis -> b1*      memo of 512 bytes
@@ -222,7 +214,7 @@ def memo_at_its_longest(story: Story) -> None:
     story.becomes_tip(b1)
 
 
-@structure_case()
+@case()
 def extra_at_its_longest(story: Story) -> None:
     """
     genesis -> b1*      extra of 100 bytes
@@ -236,7 +228,7 @@ def extra_at_its_longest(story: Story) -> None:
     story.grow("b1", story.genesis, extra=bytes(MAX_EXTRA_BYTES))
 
 
-@structure_case()
+@case()
 def extra_at_its_shortest(story: Story) -> None:
     """
     genesis -> b1*      extra of 32 bytes
@@ -251,7 +243,7 @@ def extra_at_its_shortest(story: Story) -> None:
     story.grow("b1", story.genesis, [pay], extra=bytes(MIN_EXTRA_BYTES))
 
 
-@structure_case()
+@case()
 def short_extra_alone(story: Story) -> None:
     """
     genesis -> b1       a lone coinbase of 77 bytes: shorter than any transaction may be, so bad-blk-encoding
@@ -260,7 +252,7 @@ def short_extra_alone(story: Story) -> None:
     story.is_rejected(b1, "bad-blk-encoding")
 
 
-@structure_case()
+@case()
 def inner_node_as_a_coinbase(story: Story) -> None:
     """
     genesis -> b1*      first over a body that is the 64 bytes under its merkle root, made to read as a coinbase with
@@ -289,7 +281,7 @@ def _block_whose_node_reads_as_coinbase(story: Story) -> Forged:
     return story.block("b1", story.genesis, transactions=[reward, pay])
 
 
-@structure_case()
+@case()
 def lone_transactions(story: Story) -> None:
     """
     genesis*            a transfer by itself is fine; cut, padded or under another type it is bad-tx-encoding, with a

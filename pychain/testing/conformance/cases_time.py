@@ -1,22 +1,13 @@
-"""Level 3 cases: the rules for a header's timestamp and difficulty bits, which depend on the headers before it.
-
-Each case's docstring is a diagram of its blocks. `a1 -> a2` means that block a2 is built on a1, and a line that begins
-with `->` is another branch from the block to the left of that arrow in a line above. `*` marks the tip at the end of
-the case. Notes say what is special about a block, and a code such as `bad-prevblk` is the rejection that it must get.
-"""
+"""Level 3 cases: the rules for a header's timestamp and difficulty bits, which depend on the headers before it."""
 
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import partial
 
 from pychain.consensus.specification.branch import MEDIAN_SPAN
 from pychain.testing.conformance.limits import ALICE, BOB, CLOCK, MAX_FUTURE_S, NETWORK, SPACING_S, START_TIME
 from pychain.testing.conformance.network import EASY_BITS, GENESIS_TIME
-from pychain.testing.conformance.story import Case, Story, case
-
-CASES: list[Case] = []
-time_case = partial(case, into=CASES)
+from pychain.testing.conformance.story import Story, case
 
 FROM_GENESIS = replace(NETWORK, start_time=GENESIS_TIME)
 BITCOIN = replace(FROM_GENESIS, retarget="bitcoin", retarget_params={"window": 4})
@@ -24,7 +15,7 @@ ASERT = replace(FROM_GENESIS, retarget="asert", genesis_bits=0x203FFFFF, spacing
 LWMA = replace(FROM_GENESIS, retarget="lwma", retarget_params={"window": 3})
 
 
-@time_case()
+@case()
 def first_block_at_the_start(story: Story) -> None:
     """
     genesis -> b1       one second before start_time: time-before-start
@@ -34,7 +25,7 @@ def first_block_at_the_start(story: Story) -> None:
     story.grow("b2", story.genesis, time=START_TIME)
 
 
-@time_case()
+@case()
 def start_binds_the_first_block_alone(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3*      median of (genesis, b1) is b1; b2 and b3 only pass their medians
@@ -44,7 +35,7 @@ def start_binds_the_first_block_alone(story: Story) -> None:
     story.grow("b3", b2, time=START_TIME + 6)
 
 
-@time_case(FROM_GENESIS)
+@case(FROM_GENESIS)
 def median_of_one(story: Story) -> None:
     """
     genesis -> b1       genesis' own time: time-too-old
@@ -54,7 +45,7 @@ def median_of_one(story: Story) -> None:
     story.grow("b2", story.genesis, time=GENESIS_TIME + 1)
 
 
-@time_case(FROM_GENESIS)
+@case(FROM_GENESIS)
 def median_of_two_is_the_later(story: Story) -> None:
     """
     genesis -> b1 -> b2     b1's time: time-too-old, since element 2 // 2 of the two is the later one
@@ -65,7 +56,7 @@ def median_of_two_is_the_later(story: Story) -> None:
     story.grow("b3", b1, time=GENESIS_TIME + 101)
 
 
-@time_case(FROM_GENESIS)
+@case(FROM_GENESIS)
 def median_of_three(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3       b1's time, the middle one: time-too-old
@@ -77,7 +68,7 @@ def median_of_three(story: Story) -> None:
     story.grow("b4", b2, time=GENESIS_TIME + 11)
 
 
-@time_case(FROM_GENESIS)
+@case(FROM_GENESIS)
 def median_of_eleven(story: Story) -> None:
     """
     genesis -> b1 -> ... -> b12 -> old      b7's time, sixth of the last eleven: time-too-old
@@ -90,7 +81,7 @@ def median_of_eleven(story: Story) -> None:
     story.grow("late", tip, time=GENESIS_TIME + 701)
 
 
-@time_case(FROM_GENESIS)
+@case(FROM_GENESIS)
 def median_forgets_the_twelfth(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> B3 -> b4 -> ... -> b14 -> old        b9's time, sixth of b4..b14: time-too-old
@@ -105,7 +96,7 @@ def median_forgets_the_twelfth(story: Story) -> None:
     story.grow("late", tip, time=GENESIS_TIME + 901)
 
 
-@time_case()
+@case()
 def too_old_for_good(story: Story) -> None:
     """
     genesis -> b1 -> b2         time-too-old
@@ -117,7 +108,7 @@ def too_old_for_good(story: Story) -> None:
     story.stays_out(story.block("b3", b2, time=b1.time + 1), "bad-prevblk")
 
 
-@time_case()
+@case()
 def too_far_ahead(story: Story) -> None:
     """
     genesis -> b1*      max_future_s ahead of the clock
@@ -128,7 +119,7 @@ def too_far_ahead(story: Story) -> None:
     story.grow("b1", story.genesis, time=CLOCK + MAX_FUTURE_S)
 
 
-@time_case()
+@case()
 def too_early_and_later_accepted(story: Story) -> None:
     """
     genesis -> b1 -> b2*        b1 one second too early, then the clock moves by one
@@ -145,7 +136,7 @@ def too_early_and_later_accepted(story: Story) -> None:
     story.becomes_tip(b2)
 
 
-@time_case()
+@case()
 def too_early_and_wrong(story: Story) -> None:
     """
     genesis -> b1       too early, and with a bad signature: whichever is checked first, it ends as bad-tx-signature
@@ -157,7 +148,7 @@ def too_early_and_wrong(story: Story) -> None:
     story.is_rejected(b1, "bad-tx-signature")
 
 
-@time_case()
+@case()
 def clock_behind_the_chain(story: Story) -> None:
     """
     genesis -> b1 -> b2*        the clock falls back by a day: b1 stays, b2 is too new until it is right again
@@ -170,7 +161,7 @@ def clock_behind_the_chain(story: Story) -> None:
     story.becomes_tip(b2)
 
 
-@time_case()
+@case()
 def bits_of_another_difficulty(story: Story) -> None:
     """
     genesis -> b1, b2       under `fixed`: harder and easier than genesis, bad-diffbits
@@ -182,7 +173,7 @@ def bits_of_another_difficulty(story: Story) -> None:
     story.stays_out(story.block("b3", b1, bits=EASY_BITS), "bad-prevblk")
 
 
-@time_case(replace(NETWORK, genesis_bits=0x207FFF00))
+@case(replace(NETWORK, genesis_bits=0x207FFF00))
 def bits_in_another_form(story: Story) -> None:
     """
     genesis -> b1       0x21007fff, the very target of 0x207fff00 in another encoding: bad-diffbits
@@ -192,7 +183,7 @@ def bits_in_another_form(story: Story) -> None:
     story.grow("b2", story.genesis)
 
 
-@time_case(BITCOIN)
+@case(BITCOIN)
 def bitcoin_window(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3 -> b4         bits as before: bad-diffbits
@@ -209,7 +200,7 @@ def bitcoin_window(story: Story) -> None:
     story.grow("b6", b5)
 
 
-@time_case(BITCOIN)
+@case(BITCOIN)
 def bitcoin_counts_one_interval_too_few(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3 -> b4*        blocks exactly on schedule: 3 intervals measured against 4, target * 30 / 40
@@ -220,7 +211,7 @@ def bitcoin_counts_one_interval_too_few(story: Story) -> None:
     story.grow("b4", tip, bits=0x205FFFFF)
 
 
-@time_case(ASERT)
+@case(ASERT)
 def asert_half_life_early(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3       bits as before: bad-diffbits
@@ -232,7 +223,7 @@ def asert_half_life_early(story: Story) -> None:
     story.grow("b4", b2, bits=0x201FFFFF)
 
 
-@time_case(ASERT)
+@case(ASERT)
 def asert_half_life_late(story: Story) -> None:
     """
     genesis -> b1 -> b2 -> b3 -> b4*       b2 came a half-life late: twice the target; b3 two more late: pow_limit
@@ -243,7 +234,7 @@ def asert_half_life_late(story: Story) -> None:
     story.grow("b4", b3, bits=0x207FFFFF)
 
 
-@time_case(ASERT)
+@case(ASERT)
 def asert_starts_any_time(story: Story) -> None:
     """
     genesis -> b1 -> b2*        b1 comes 80,000 s after genesis, which has no effect because b1 is the anchor
@@ -253,7 +244,7 @@ def asert_starts_any_time(story: Story) -> None:
     story.is_rejected(story.block("b3", b2, bits=EASY_BITS), "bad-diffbits")
 
 
-@time_case(LWMA)
+@case(LWMA)
 def lwma_after_its_window(story: Story) -> None:
     """
     genesis -> b1 -> .. -> b4 -> b5         genesis' bits up to b4
@@ -266,7 +257,7 @@ def lwma_after_its_window(story: Story) -> None:
     story.grow("b6", tip, bits=0x203FFFFF)
 
 
-@time_case(ASERT)
+@case(ASERT)
 def first_block_has_genesis_bits_under_asert(story: Story) -> None:
     """
     genesis -> b1       any other bits: bad-diffbits
@@ -276,7 +267,7 @@ def first_block_has_genesis_bits_under_asert(story: Story) -> None:
     story.grow("b2", story.genesis)
 
 
-@time_case(replace(BITCOIN, retarget_params={"window": 2}))
+@case(replace(BITCOIN, retarget_params={"window": 2}))
 def first_block_has_genesis_bits_under_bitcoin(story: Story) -> None:
     """
     genesis -> b1       any other bits: bad-diffbits

@@ -44,7 +44,10 @@ class Network(specification.Network):
 
     def toml(self) -> str:
         """Returns the network as the text of a chain spec file."""
-        return toml_text({"name": self.name, **_file_tables(self.committed()), **self._upgrades_table()})
+        tables = dict(self.committed())
+        # A chain spec file has the allocations under `genesis`.
+        tables["genesis"] = {**tables["genesis"], "allocations": tables.pop("allocations")}
+        return toml_text({"name": self.name, **tables, **self._upgrades_table()})
 
     def _upgrades_table(self) -> dict[str, Any]:
         """Returns the `[upgrades]` table of the chain spec file, or an empty dictionary if there are no upgrades."""
@@ -60,10 +63,3 @@ class Network(specification.Network):
             else:
                 tables.setdefault("max_block_bytes", []).append({**height, "value": upgrade["max_block_bytes"]})
         return {"upgrades": tables} if tables else {}
-
-
-def _file_tables(committed: dict[str, Any]) -> dict[str, Any]:
-    """Rearrange the consensus parameters as in a chain spec file, where `allocations` belongs under `genesis`."""
-    tables = dict(committed)
-    tables["genesis"] = {**tables["genesis"], "allocations": tables.pop("allocations")}
-    return tables
