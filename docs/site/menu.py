@@ -22,9 +22,9 @@ def build_menu() -> Menu:
     """Returns the menu. Its last section has the front page's links to pages outside of docs/."""
     project = [page for page in linked_pages(FRONT_PAGE) if not page.is_relative_to(DOCS)]
     return [
-        {"Overview": "README.md"},
+        entry(ROOT / "README.md"),
         entry(FRONT_PAGE),
-        *({name.capitalize(): folder_menu(DOCS / name)} for name in FOLDERS),
+        *(section(name.capitalize(), DOCS / name) for name in FOLDERS),
         {"The project": [entry(page) for page in project]},
     ]
 
@@ -40,19 +40,21 @@ def paths_in(menu: Menu) -> list[str]:
     return [path for target in targets for path in ([target] if isinstance(target, str) else paths_in(target))]
 
 
-def folder_menu(folder: Path) -> Menu:
-    """Returns the entries of a folder. A subfolder becomes a submenu, which has the title of its README.md."""
+def section(title: str, folder: Path) -> dict[str, str | Menu]:
+    """Returns the submenu of a folder. A subfolder becomes a submenu too, which has the title of its README.md."""
     index = folder / "README.md"
     pages = linked_pages(FRONT_PAGE)
     if index.exists():
         pages = [index, *pages, *linked_pages(index)]
     menu: Menu = []
     for page in dict.fromkeys(pages):
-        if page.parent == folder:
+        if page == index and title_of(page) == title:
+            menu.append(entry(page, "Overview"))
+        elif page.parent == folder:
             menu.append(entry(page))
         elif page.parent.parent == folder and page.name == "README.md":
-            menu.append({title_of(page): folder_menu(page.parent)})
-    return menu
+            menu.append(section(title_of(page), page.parent))
+    return {title: menu}
 
 
 def linked_pages(page: Path) -> list[Path]:
@@ -61,8 +63,8 @@ def linked_pages(page: Path) -> list[Path]:
     return list(dict.fromkeys((page.parent / link).resolve() for link in links))
 
 
-def entry(page: Path) -> dict[str, str | Menu]:
-    return {title_of(page): page.relative_to(ROOT).as_posix()}
+def entry(page: Path, title: str = "") -> dict[str, str | Menu]:
+    return {title or title_of(page): page.relative_to(ROOT).as_posix()}
 
 
 def title_of(page: Path) -> str:

@@ -7,7 +7,7 @@ use_directory_urls: false # a page stays in its directory, so that paths in <img
 extra_css: [site.css]
 theme:
   font: false # the fonts would be loaded from another host
-  features: [content.code.copy, navigation.footer, navigation.sections, search.highlight, toc.follow]
+  features: [content.code.copy, navigation.footer, search.highlight, toc.follow]
   palette:
     - { media: "(prefers-color-scheme: light)", scheme: default }
     - { media: "(prefers-color-scheme: dark)", scheme: slate }
