@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 import pytest
@@ -9,7 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain.api.events.ring import CHUNK_EVENTS, KEPT, MAX_CACHED_CHUNKS, Ring
-from pychain.api.events.views import KINDS, Kind, PeerEvent, SubprotocolEvent
+from pychain.api.events.views import KINDS, Kind, PeerEvent, SubprotocolEvent, TipEvent, to_api_events
+from pychain.node.events import NewTip
+from tests.support.vocabulary import NodeWithChain
 
 SMALL_CAPACITY: dict[Kind, int] = {"tip": 3, "reorg": 2, "tx": 5, "peer": 1, "subprotocol": 2}
 
@@ -148,3 +151,18 @@ def test_large_events_are_bounded_by_their_bytes() -> None:
     assert ring.covers(0, ("tip",))
     assert len(event_numbers(ring.chunk(oldest, KINDS).data)) == 4  # 256 KiB
     assert read_since(ring, oldest, KINDS) == list(range(oldest + 1, ring.last + 1))
+
+
+def test_tip_event_does_not_keep_the_hashes_of_its_blocks() -> None:
+    node = NodeWithChain()
+    node.mine()
+    [new_tip] = node.published(NewTip)
+    references = sys.getrefcount(new_tip)
+
+    [(_, build)] = to_api_events(new_tip, node.queries, "dev")
+    kept = sys.getrefcount(new_tip) - references
+    view = build()
+
+    assert kept == 0
+    assert isinstance(view, TipEvent)
+    assert (view.height, view.connected) == (1, 1)
