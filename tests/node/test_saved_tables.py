@@ -13,6 +13,7 @@ import pytest
 
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch
+from pychain.node.effects import Commit
 from pychain.node.requests import Ban, ClearBans
 from pychain.p2p import saved
 from tests.support.vocabulary import ALICE, CAROL, HOUR_S, SHOP, NodeWithChain
@@ -130,3 +131,23 @@ def test_damaged_tables_are_reported_as_unreadable() -> None:
     assert [text.partition(":")[0] for text in warnings] == [
         f"the table '{name}' is unreadable and starts empty" for name in TABLES
     ]
+
+
+def test_stop_saves_a_large_mempool_in_a_commit_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.node.tables.MAX_POOL_BYTES_PER_TURN", 100)
+    node, local, relayed = NodeWithChain(), ALICE.pay(SHOP), CAROL.pay(SHOP)
+    node.submit(local)
+    node.connect_peer().send_transfers(relayed)
+
+    node.hold(Commit)
+    node.stop()
+    commits = []
+    while not node.stopped:
+        [commit] = node.held
+        assert isinstance(commit, Commit)
+        commits.append({"own", "mempool"}.intersection(commit.batch.tables))
+        node.execute_oldest_held()
+    assert commits == [{"own"}, {"mempool"}]
+
+    node.restart()
+    assert sorted(node.mempool()) == sorted([local, relayed])
