@@ -46,7 +46,7 @@ class RelayManager(Manager):
         """The hashes of the recent blocks that each peer is known to have."""
 
     def peer_ready(self, peer: Peer, now: Now) -> None:
-        self._known[peer.peer_id] = RollingSet(limits.KNOWN_BLOCKS)
+        self.forget_known(peer.peer_id)
 
     def peer_closed(self, peer: Peer, now: Now) -> None:
         self._known.pop(peer.peer_id, None)
@@ -56,6 +56,10 @@ class RelayManager(Manager):
         known = self._known.get(peer_id)
         if known is not None:
             known.update(hashes)
+
+    def forget_known(self, peer_id: int) -> None:
+        """Forget which blocks a peer has, so that it gets an announcement of each block that joins our chain."""
+        self._known[peer_id] = RollingSet(limits.KNOWN_BLOCKS)
 
     def knows(self, peer_id: int, block_hash: bytes) -> bool:
         """Whether the peer is known to have this block."""

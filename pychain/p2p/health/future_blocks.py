@@ -1,7 +1,7 @@
 """Warns while this node refuses the blocks of peers because they are dated too far ahead (`time-too-new`).
 
 Nobody is penalised for such a block, because either clock may be the wrong one. Without a warning, the node would fall
-behind in silence.
+behind in silence. The peer is asked again when the block's time has come.
 """
 
 from __future__ import annotations
@@ -46,6 +46,8 @@ class FutureBlocks:
         self._clocks = clocks
         self._ask_headers = ask_headers
         self._refusals: dict[int, _Refusal] = {}
+        self._retry_s: dict[int, int] = {}
+        """The wall-clock second at which each peer's refused block becomes acceptable. It outlasts the warning."""
         self._first = ("", 0)
         """The peer whose block has begun the present warning, and the monotonic time of that refusal."""
         clocks.on_change = self._on_clock_change
@@ -87,11 +89,13 @@ class FutureBlocks:
                 self._record(headers, now)
 
     def _record(self, headers: HeaderList, now: Now) -> None:
-        peer = None if headers.peer is None else self._peers.get(headers.peer)
+        if headers.peer is None or (peer := self._peers.get(headers.peer)) is None:
+            return
         # The headers after the refused one are not checked, so their dates prove nothing. A presync does not report
         # which header it has refused.
         refused = headers.headers[-1 if headers.is_presync else headers.checked]
-        if peer is None or refused.time <= now.wall_s + self._max_future_s + MARGIN_S:
+        self._retry_s[peer.peer_id] = retry_s = refused.time - self._max_future_s
+        if retry_s <= now.wall_s + MARGIN_S:
             return
         if not self._refused(now):
             self._first = (name_peer(peer.peer_id, peer.member), now.mono_ns)
@@ -100,6 +104,13 @@ class FutureBlocks:
 
     def forget_peer(self, peer_id: int) -> None:
         self._refusals.pop(peer_id, None)
+        self._retry_s.pop(peer_id, None)
+
+    def on_tick(self, now: Now) -> None:
+        """Request the refused headers whose time has come. The ledger itself retries only those that were close."""
+        for peer_id in [each for each, retry_s in self._retry_s.items() if retry_s <= now.wall_s]:
+            del self._retry_s[peer_id]
+            self._ask_headers(peer_id, now)
 
     def _on_clock_change(self, changed: int | None, now: Now) -> None:
         """Request the refused headers again, so that a corrected clock takes effect without waiting for a block."""

@@ -117,6 +117,10 @@ class Holders:
     def free_bit(self, bit: int) -> None:
         """Free the bit of a disconnected peer, and clear it in all entries so that it can be reused."""
         self._used &= ~bit
+        self.clear_bit(bit)
+
+    def clear_bit(self, bit: int) -> None:
+        """Forget which transactions the peer with `bit` has."""
         for generation in (self._young, self._old):
             for txid, holders in generation.items():
                 if holders & bit:
