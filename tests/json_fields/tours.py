@@ -62,6 +62,8 @@ def without_node(pychain: Recorder) -> None:
     pychain("status", codes=[3])
     pychain("rpc-auth alice")
     pychain("rpc-auth alice --read-only")
+    Path("password.txt").write_text("battery staple")
+    pychain("rpc-auth alice --password-file password.txt")
     pychain("app new registry")
     pychain("sim list")
     Path("phrase.txt").write_text(pychain("wallet create")["mnemonic"])
@@ -81,7 +83,6 @@ def without_node(pychain: Recorder) -> None:
     pychain("wallet restore again --mnemonic-file phrase.txt")
     pychain("wallet restore several --mnemonic-file phrase.txt --accounts 2")
     pychain("wallet send {} 1 --offline --sequence 0 --fee 0.001 --output signed.json --yes", PAYEE)
-    Path("password.txt").write_text("battery staple")
     pychain("wallet password --new-password-file password.txt")
     pychain("wallet lock")
 
@@ -142,6 +143,8 @@ def stamps_and_files(pychain: Recorder) -> None:
         stamp = pychain("stamp contract.txt --account funded --no-wait --yes")
         pychain("mine 2")
         pychain("stamp contract.txt --txid {}", stamp["txid"])
+        node.rpc("dev_automine", 0.1)
+        pychain("stamp contract.txt annex.txt --account funded --force --yes")
         pychain("verify contract.txt")
         pychain("verify contract.txt --offline")
         pychain("doctor", codes=[0, 1])
@@ -168,8 +171,9 @@ def peers_and_miner(pychain: Recorder) -> None:
 
 def applications(pychain: Recorder) -> None:
     pychain("app new registry")
-    pychain("app check registry/registry.py")
     source = Path("registry/registry.py")
+    Path("unstable.py").write_text("import random\n" + source.read_text().replace("[item]", "[str(random.random())]"))
+    pychain("app check unstable.py", codes=[1])
     Path("changed.py").write_text(source.read_text().replace("[item] = tx", "[item.upper()] = tx"))
     Path("items.csv").write_text("item\nlamp\nbicycle\n")
     with _start_node(pychain, apps=[str(source.absolute())]).wait_ready() as node:
@@ -200,6 +204,9 @@ def private_network(pychain: Recorder) -> None:
         hrp = pychain("wallet create")["address"].rpartition("1")[0]
         pychain("network name shop {}", encode_address(hrp, dev_key(1).public_key), nullable=address)
         pychain("app publish registry/registry.py --no-check")
+        source = Path("registry/registry.py")
+        source.write_text(f"{source.read_text()}# changed\n")
+        pychain("app publish registry/registry.py --no-check --height 1 --rewrite")
         pychain("network revoke ben emil", nullable=address)
         pychain("network show", nullable=address)
         pychain("network members")
@@ -224,7 +231,7 @@ def simulation(pychain: Recorder) -> None:
     pychain("sim run quake.toml")
     pychain("sim shrink failing.toml")
     pychain.add("sim serve", _read_until("sim serve --nodes 1 --port 0 --paused", "}"))
-    pychain("bench mining --seconds 0.01", nullable=[".load", ".sources"])
+    pychain("bench mining signatures --seconds 0.01", nullable=[".load", ".sources"])
 
 
 def devnet(pychain: Recorder) -> None:
@@ -234,6 +241,7 @@ def devnet(pychain: Recorder) -> None:
         pychain("devnet partition 0 1")
         pychain("devnet heal")
         pychain("devnet lag 5 --jitter 1")
+        pychain("devnet lag 5 --between 0 1 --one-way --loss 0.01 --bandwidth 10000000")
         pychain("devnet lag 0")
         pychain("devnet load --rate 5 --seconds 1", nullable=[".confirmed_in_ms"])
         pychain("devnet chaos --every 200ms --for 300ms --depth 1", nullable=[".tip"])
