@@ -8,21 +8,14 @@ from __future__ import annotations
 
 from pychain.base.registry import Registry
 from pychain.sim.participants.feather import FeatherForker
-from pychain.sim.participants.participant import Delayed, Participant, Work
+from pychain.sim.participants.participant import Delayed as Delayed, Participant as Participant, Work as Work
 from pychain.sim.participants.relays import BlockWithholder, Laggard, Spammer, TransferWithholder, WholeBlocks
-from pychain.sim.participants.strategist import SelfishMiner, Strategist, StubbornMiner
-from pychain.sim.participants.withholding import Withholding
-
-__all__ = [
-    "PARTICIPANTS",
-    "Delayed",
-    "Participant",
-    "SelfishMiner",
-    "Strategist",
-    "StubbornMiner",
-    "Withholding",
-    "Work",
-]
+from pychain.sim.participants.strategist import (
+    SelfishMiner as SelfishMiner,
+    Strategist as Strategist,
+    StubbornMiner as StubbornMiner,
+)
+from pychain.sim.participants.withholding import Withholding as Withholding
 
 PARTICIPANTS: Registry[type[Participant]] = Registry(
     "participant",

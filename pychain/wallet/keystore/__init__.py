@@ -7,23 +7,13 @@
 - `agent`: the process that holds an unlocked wallet's keys for a limited time.
 """
 
-from pychain.wallet.keystore.accounts import DEFAULT_LABEL, AccountInfo, OpenWallet, wallet_of
-from pychain.wallet.keystore.errors import KeystoreError, WrongPasswordError
-from pychain.wallet.keystore.files import DEFAULT_WALLET, Keystore
-from pychain.wallet.keystore.kdf import COSTS, DEFAULT_COST, KdfCost
-from pychain.wallet.keystore.sealed import SealedWallet
-
-__all__ = [
-    "COSTS",
-    "DEFAULT_COST",
-    "DEFAULT_LABEL",
-    "DEFAULT_WALLET",
-    "AccountInfo",
-    "KdfCost",
-    "Keystore",
-    "KeystoreError",
-    "OpenWallet",
-    "SealedWallet",
-    "WrongPasswordError",
-    "wallet_of",
-]
+from pychain.wallet.keystore.accounts import (
+    DEFAULT_LABEL as DEFAULT_LABEL,
+    AccountInfo as AccountInfo,
+    OpenWallet as OpenWallet,
+    wallet_of as wallet_of,
+)
+from pychain.wallet.keystore.errors import KeystoreError as KeystoreError, WrongPasswordError as WrongPasswordError
+from pychain.wallet.keystore.files import DEFAULT_WALLET as DEFAULT_WALLET, Keystore as Keystore
+from pychain.wallet.keystore.kdf import COSTS as COSTS, DEFAULT_COST as DEFAULT_COST, KdfCost as KdfCost
+from pychain.wallet.keystore.sealed import SealedWallet as SealedWallet
