@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import cache
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -19,19 +19,14 @@ if TYPE_CHECKING:
     from pychain.api.method import Method
 
 
-class Caller(Protocol):
-    """A function that sends a JSON-RPC call to one node and returns the decoded result."""
-
-    def __call__(self, method: str, params: list[Any] | dict[str, Any], timeout_s: float, /) -> Any: ...
-
-
 class Rpc:
     """The JSON-RPC methods of one node, as attributes: `node.rpc.getblockcount()`.
 
     An unknown method name raises AttributeError. A call raises RpcError if the node returns an error.
     """
 
-    def __init__(self, call: Caller) -> None:
+    def __init__(self, call: Callable[[str, list[Any] | dict[str, Any], float], Any]) -> None:
+        """call: sends a method, its parameters and a timeout to the node, and returns the decoded result."""
         self._call = call
 
     def __getattr__(self, name: str) -> Callable[..., Any]:

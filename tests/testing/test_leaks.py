@@ -70,7 +70,7 @@ def measure(session):
     return {
         "objects": len(gc.get_objects()),
         "networks": sum(type(each) is Network for each in gc.get_objects()),
-        "files": session._directory and len([*session._directory.path.rglob("*")]),
+        "files": len([*session._directory.rglob("*")]),
         "descriptors": len(os.listdir("/proc/self/fd")),
         "threads": threading.active_count(),
         "processes": sum(len(path.read_text().split()) for path in Path("/proc/self/task").glob("*/children")),
