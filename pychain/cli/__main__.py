@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import sys
 
-from pychain.cli import reference, settings_page
+from pychain.cli.reference import commands_page, settings_page
 
 if __name__ == "__main__":
-    print((settings_page if sys.argv[1:] == ["settings"] else reference).page(), end="")
+    print(settings_page() if sys.argv[1:] == ["settings"] else commands_page(), end="")

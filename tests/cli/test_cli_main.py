@@ -14,9 +14,9 @@ import click
 import pytest
 
 from pychain import __version__
-from pychain.cli import node, settings_page
+from pychain.cli import node
 from pychain.cli.main import cli, run
-from pychain.cli.reference import page
+from pychain.cli.reference import commands_page, settings_page
 from pychain.daemon.settings import Options
 from pychain.wallet.keys import dev_key
 from pychain.wallet.keystore import Keystore, OpenWallet
@@ -58,11 +58,11 @@ def find_command(words: tuple[str, ...]) -> click.Command:
 def test_commands_page_matches_the_help_texts() -> None:
     path = Path(__file__).parent.parent.parent / "docs" / "reference" / "commands.md"
     written = path.read_text("utf-8").split()  # line breaks depend on the version of click
-    assert written == page().split(), "rewrite it: .ci/generate"
+    assert written == commands_page().split(), "rewrite it: .ci/generate"
 
 
 def test_commands_page_shows_the_common_options_once() -> None:
-    assert page().count("Load a plugin file; repeatable.") == 1
+    assert commands_page().count("Load a plugin file; repeatable.") == 1
 
 
 def test_sections_of_the_node_name_only_settings_and_flags() -> None:
@@ -72,7 +72,7 @@ def test_sections_of_the_node_name_only_settings_and_flags() -> None:
 
 def test_settings_page_matches_the_options() -> None:
     written = (Path(__file__).parent.parent.parent / "docs" / "reference" / "settings.md").read_text("utf-8")
-    assert written == settings_page.page(), "rewrite it: .ci/generate"
+    assert written == settings_page(), "rewrite it: .ci/generate"
 
 
 @pytest.mark.parametrize("words", all_commands(), ids=" ".join)
