@@ -28,15 +28,22 @@ _CONTROLS = re.compile("[\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 """Characters that JSON need not escape, although they control a terminal or the direction of its text."""
 
 
-def warn(line: str) -> None:
-    """Print a warning on standard error, like `note`, with the common options added to its hints."""
+def warn(*lines: str) -> None:
+    """Print each line as a warning on standard error, with the common options added to its hints."""
     ctx = click.get_current_context(silent=True)
-    note(f"warning: {line if ctx is None or ctx.obj is None else ctx.obj.add_options_to_hints(line)}")
+    for line in lines:
+        note(f"warning: {line if ctx is None or ctx.obj is None else ctx.obj.add_options_to_hints(line)}")
 
 
-def note(line: str) -> None:
-    """Print a message on standard error, so that it does not mix with the command's result."""
-    click.echo(escape_controls(line), err=True)
+def note(*lines: str) -> None:
+    """Print messages on standard error, so that they do not mix with the command's result."""
+    print_lines(*lines, err=True)
+
+
+def print_lines(*lines: str, err: bool = False) -> None:
+    """Print lines that may quote untrusted text. Line breaks and control codes within a line are escaped."""
+    for line in lines:
+        click.echo(escape_controls(line), err=err)
 
 
 def print_error(line: str) -> None:
@@ -133,7 +140,7 @@ def print_facts(facts: Iterable[tuple[str, object]]) -> None:
     """Print names and values in two aligned columns."""
     from pychain.cli.table import facts_lines
 
-    _print_lines(facts_lines([(name, escape_controls(str(value))) for name, value in facts], screen_width()))
+    _print_styled(facts_lines([(name, escape_controls(str(value))) for name, value in facts], screen_width()))
 
 
 def print_table(
@@ -159,7 +166,7 @@ def print_table(
         Column(title, [row[at] for row in cells], title in right, title in ids, title in notes, title in spare)
         for at, title in enumerate(columns)
     ]
-    _print_lines(table_lines(table, screen_width()))
+    _print_styled(table_lines(table, screen_width()))
 
 
 def screen_width() -> int | None:
@@ -171,7 +178,7 @@ def screen_width() -> int | None:
     return get_terminal_size().columns
 
 
-def _print_lines(lines: Iterable[str]) -> None:
+def _print_styled(lines: Iterable[str]) -> None:
     click.echo("".join(f"{line}\n" for line in lines), nl=False)
 
 
