@@ -95,6 +95,22 @@ def test_sign_warns_of_a_second_payment_with_the_same_sequence(
     assert "another payment with sequence 0" in others["bob"]("wallet", "sign", "2.json", "--yes").err
 
 
+def test_sign_reports_a_wallet_that_is_replaced_during_the_prompt(
+    online: Shell, others: dict[str, Shell], addresses: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    alice_wallet, bob = ("--wallet", tmp_path.name), others["bob"]
+    online.ok("wallet", "shared", "create", "two", addresses["alice"], addresses["bob"], *alice_wallet, "--json")
+    offline = ("--offline", "--sequence", "0", "--fee", "0.01", "--output", "pay.json")
+    assert online("wallet", "send", MINER, "1", "--account", "two", *offline, *alice_wallet).code == 0
+    bob.ok("wallet", "create", "other", "--account", "spare", *FAST_KDF, "--json")
+    other = tmp_path / "bob" / "wallets" / "other.json"
+    monkeypatch.setattr(
+        "pychain.cli.wallet.transfers.confirm", lambda *_, **__: other.replace(other.with_stem("default"))
+    )
+
+    assert "has no account 'main'" in bob.fails(EXIT_FAILURE, "wallet", "sign", "pay.json", "--yes")
+
+
 def test_send_explains_blocked_spending_paths_and_accepts_a_preimage(
     online: Shell, node: Daemon, addresses: dict[str, str], tmp_path: Path
 ) -> None:
