@@ -106,6 +106,11 @@ def test_unreached_hash_rate_trace_is_reported(second: int, is_reached: bool, sh
     assert (done.code, "no step of hash-rate trace 'rates' was reached" in done.err) == (0, not is_reached)
 
 
+def test_parameter_without_effect_is_reported(shell: Shell) -> None:
+    done = shell("sim", "run", "race", "--nodes", "1", "--set", "blocks=1", "--set", "delay=7")
+    assert (done.code, "delay=7.0 has no effect with nodes=1" in done.err) == (0, True)
+
+
 @pytest.mark.usefixtures("shell")
 def test_files_to_stamp_come_from_directories_and_lists() -> None:
     Path("papers/old").mkdir(parents=True)

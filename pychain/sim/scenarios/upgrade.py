@@ -11,23 +11,19 @@ from msgspec.structs import asdict
 
 from pychain.chain.upgrades import Upgrade, Upgrades
 from pychain.consensus.rulebook import Rulebook
-from pychain.node.config import NodeConfig
 from pychain.node.events import NewTip
 from pychain.sim.chronicle import Figures
-from pychain.sim.conditions import Conditions, links, set_conditions
+from pychain.sim.conditions import Conditions, add_miners
 from pychain.sim.host import Host
 from pychain.sim.scenario import Blocks, Delay, Interval, Rate, Scenario
-from pychain.sim.stage import GENESIS_WORK, Stage, reward_key, spec_of, stop_mining
+from pychain.sim.stage import GENESIS_WORK, Stage, spec_of, stop_mining
 
 PATIENCE = 20
 """A group of miners may take this many times the expected time for its blocks."""
 
 
 class UpgradeParameters(Conditions, frozen=True, kw_only=True):
-    """The parameters of `upgrade`.
-
-    All miners have the same hash rate, and the hard fork doubles the block size limit.
-    """
+    """The parameters of `upgrade`. The hard fork doubles the block size limit, and the first miners upgrade first."""
 
     nodes: Annotated[int, Meta(ge=2, le=100, description="miners, each connected with all others")] = 10
     followed: Annotated[float, Meta(gt=0, le=1, description="share of the miners that upgrade in time")] = 0.4
@@ -59,21 +55,13 @@ def play(stage: Stage, upgrade: UpgradeParameters) -> UpgradeFigures:
     old_rules = Rulebook(spec, stage.plugins)
     new = Upgrade(upgrade.height, max_block_bytes=2 * spec.max_block_bytes)
     world = stage.open(replace(spec, upgrades=Upgrades((new,))), upgrade.delay)
-    set_conditions(stage, upgrade)
+    hosts = add_miners(stage, upgrade, "full", upgrade.nodes, GENESIS_WORK / upgrade.interval)
     in_time = max(1, round(upgrade.followed * upgrade.nodes))
     last_late = in_time + round(upgrade.late * upgrade.nodes)
-    hosts = [
-        world.add(
-            f"n{index}",
-            [f"n{other}" for other in dialled],
-            mine_to=reward_key(index),
-            hash_rate=GENESIS_WORK / upgrade.interval / upgrade.nodes,
-            config=None if index < in_time else NodeConfig(old_rules, mine_interval_s=0),
-        )
-        for index, dialled in enumerate(links(stage, "full", upgrade.nodes))
-    ]
+    for host in hosts[in_time:]:
+        host.set_rulebook(old_rules)
     followers, late, never = hosts[:in_time], hosts[in_time:last_late], hosts[last_late:]
-    slowest = upgrade.interval * upgrade.nodes * PATIENCE
+    slowest = PATIENCE * GENESIS_WORK / min([host.hash_rate for host in hosts])
     world.start()
     stage.pay(followers, upgrade.transfers)
     stage.until(lambda: _all_reached(followers, upgrade.height), slowest * upgrade.height)
@@ -87,7 +75,7 @@ def play(stage: Stage, upgrade: UpgradeParameters) -> UpgradeFigures:
             _upgrade_host(stage, host)
     stage.until(lambda: _all_reached(followers, upgrade.height + upgrade.blocks), slowest * upgrade.blocks)
     stop_mining(never)
-    stage.settle([*followers, *late], upgrade.interval)
+    stage.settle([*followers, *late], slowest)
     late_names = {host.name for host in late}
     return UpgradeFigures(
         **asdict(stage.close([*followers, *late])),
