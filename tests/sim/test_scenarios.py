@@ -10,6 +10,7 @@ from math import sqrt
 import pytest
 
 from pychain.base.errors import ConfigError
+from pychain.base.time import NS
 from pychain.chain.spec import packaged_spec
 from pychain.sim.play import Report, Value, describe_error, play
 from pychain.sim.scenario import Scenario
@@ -24,6 +25,7 @@ from pychain.sim.scenarios.internet import InternetFigures
 from pychain.sim.scenarios.latency import LatencyFigures
 from pychain.sim.scenarios.partition import PartitionFigures
 from pychain.sim.scenarios.upgrade import UpgradeFigures
+from pychain.sim.world import World
 
 REVENUE_STDDEV = 1.1
 """Standard deviation of a selfish miner's revenue, times the root of the chain's length: 1.03 over 12 runs of 1,500
@@ -294,3 +296,15 @@ def test_error_description_names_the_file_relative_to_its_package() -> None:
         packaged_spec("nowhere")
     assert describe_error(user_error.value) == "ValueError in own.py:1: no"
     assert describe_error(package_error.value).startswith("ConfigError in chain/spec.py:")
+
+
+def slow_down_disks(world: World) -> None:
+    world.furnish = lambda host: setattr(host.disk, "commit_ns", 3 * NS)
+
+
+@pytest.mark.parametrize(
+    ("name", "seed"), [("partition", 3), *[pytest.param("swarm", seed, marks=pytest.mark.wide) for seed in (3, 34)]]
+)
+def test_scenario_waits_for_slow_commits(name: str, seed: int) -> None:
+    given: dict[str, Value] = {"blocks": 4, "transfers": 0, "nodes": 3} if name == "partition" else {}
+    assert play(SCENARIOS.named(name), seed, given, watch=slow_down_disks).report.failures == []

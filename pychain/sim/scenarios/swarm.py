@@ -19,7 +19,7 @@ from pychain.node.requests import SetMining
 from pychain.sim.chronicle import Figures
 from pychain.sim.host import Host
 from pychain.sim.scenario import Parameters, Scenario
-from pychain.sim.stage import TRAVEL_S, Stage, one_tip, reward_key
+from pychain.sim.stage import TRAVEL_S, Stage, one_tip, reward_key, writing_s
 from pychain.sim.swarm.coverage import Coverage
 from pychain.sim.swarm.faults import FAULTS, Faults
 from pychain.sim.swarm.hostile import Forger
@@ -95,7 +95,7 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     payers.crashes = False
     with payments.comparing_statuses():
         faults.end()
-    world.run_for(1)
+    world.run_for(writing_s(world))
     with payments.comparing_statuses():
         faults.end()  # some nodes were about to stop
     for name in (LIAR, SPOILER):
@@ -146,7 +146,7 @@ def mine_waiting_payments(stage: Stage, hosts: list[Host], miner: Host, step_s: 
     while (waiting := len(payments.waiting_transfers(hosts))) and idle < patience:
         world.run_for(step_s)
         block = miner.find_block()
-        world.run_for(1)
+        world.run_for(writing_s(world))
         stage.until(lambda: one_tip(hosts), TRAVEL_S)
         # A block with other transfers may have had no room, or may have brought the funding of those that wait.
         is_progress = (block is not None and block.count > 1) or len(payments.waiting_transfers(hosts)) < waiting

@@ -11,7 +11,7 @@ from msgspec import Struct
 from pychain.base.time import NS
 from pychain.p2p.limits import UNASKED_FRAME, block_timeout_ns
 from pychain.sim.host import Host
-from pychain.sim.stage import COMMIT_S, TRAVEL_S, Stage, one_tip
+from pychain.sim.stage import TRAVEL_S, Stage, one_tip, writing_s
 from pychain.sim.swarm.forge import RECIPIENT
 from pychain.sim.swarm.hostile import Forger
 from pychain.wallet.keys import dev_key
@@ -75,4 +75,4 @@ def _add_large_block(stage: Stage, forger: Forger, host: Host) -> None:
     raw = draft.make()
     assert len(raw) > UNASKED_FRAME
     forger.submit(host, raw)
-    stage.world.run_for(COMMIT_S)
+    stage.world.run_for(writing_s(stage.world))

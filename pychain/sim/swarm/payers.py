@@ -239,7 +239,7 @@ class Payers:
             yield lambda: paid and host.node.queries.transaction(paid[0].txid)
             if self.crashes:
                 host.stop()  # a clean stop writes a checkpoint
-                self.world.heap.after(NS // 2, restart)
+                self.world.heap.after(max(NS // 2, 3 * host.disk.commit_ns), restart)
                 life = host.node if host.is_running else None
                 yield lambda: host.node is not life
             self._forger.disconnect_transfers(host, key, conflicts=False)
