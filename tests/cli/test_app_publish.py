@@ -376,7 +376,7 @@ def test_malformed_applications_cause_a_warning_and_leave_revocations_valid(offi
 def test_full_manifest_has_room_for_revocations(office: Office) -> None:
     """Random bytes do not compress, so this application fills nearly all the space that applications may use."""
     assert office.publish(f"{FIRST}# {Random(1).randbytes(197_000).hex()}\n").code == 0
-    assert len(read_manifest(Path("admin")).message.body) > 220 * 1024
+    assert len(read_manifest(Path("admin")).all[0].message.body) > 220 * 1024
     names = [f"{number:032}" for number in range(500)]
     office.shell().ok("network", "invite", *names, "--host", "127.0.0.1")
     assert office.shell()("network", "revoke", *names, "--json").json["revoked"] == names
