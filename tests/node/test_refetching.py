@@ -133,16 +133,17 @@ def test_transfer_behind_the_block_that_makes_room_is_fetched_again() -> None:
     assert node.mempool() == [cheap]
 
 
-def test_mempools_are_requested_after_a_change_of_validity() -> None:
-    node, payment = NodeWithChain(), ALICE.pay(SHOP)
-    block = node.mine()
+def test_transfer_with_a_used_sequence_is_fetched_when_a_reorganisation_frees_it() -> None:
+    node, cheap, replacement = NodeWithChain(), ALICE.pay(SHOP, fee=1_000), ALICE.pay(SHOP, fee=5_000)
+    node.mine(cheap)
     peer = node.connect(RecoveryPeer)
     node.wait(60)
-    peer.mempool = [payment]
+    peer.mempool = [replacement]
+    peer.send_transfers(replacement)
 
-    node.request(InvalidateBlock(block.hash))
+    node.reorganise(depth=1)
     node.wait(5)
-    assert node.mempool() == [payment]
+    assert node.mempool() == [replacement]
 
 
 def test_transfer_is_announced_to_its_sender_if_that_has_asked_for_the_mempool_since() -> None:

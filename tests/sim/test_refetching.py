@@ -189,3 +189,9 @@ def test_nodes_recover_from_random_accidents(run_seed: int, seeds: int) -> None:
     random = Random(f"{run_seed}/{seeds}")
     for _ in range(seeds):
         assert_nodes_recover(random.getrandbits(32))
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("seed", [124, 127, 707985041, 1633761965])
+def test_nodes_recover_with_the_pinned_seeds(seed: int) -> None:
+    assert_nodes_recover(seed)
