@@ -79,8 +79,8 @@ def account_and_fee_options(function: Callable[..., None]) -> Callable[..., None
 
 
 def spending_path_options(function: Callable[..., None]) -> Callable[..., None]:
-    way_help = "Shared accounts: the spending path to use (default: an unlocked one)."
-    secret_help = "Shared accounts: read the preimage of a hash lock from FILE."
+    way_help = "Multisig accounts: the spending path to use (default: an unlocked one)."
+    secret_help = "Multisig accounts: read the preimage of a hash lock from FILE."
     way_option = click.option("--way", type=click.IntRange(1), metavar="N", help=way_help)
     secret_option = click.option("--secret-file", type=FilePath(), metavar="FILE", help=secret_help)
     return way_option(secret_option(function))

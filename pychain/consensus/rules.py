@@ -63,13 +63,13 @@ class Rule(Enum):
         "bad-cb-length", Level.STRUCTURE, Blame.BLOCK, "a coinbase's extra is not 32 to 132 bytes long"
     )
     TX_CONDITION = _Row(
-        "bad-tx-condition", Level.STRUCTURE, Blame.BLOCK, "what a shared account pays with is not a whole condition"
+        "bad-tx-condition", Level.STRUCTURE, Blame.BLOCK, "the condition in a multisig account's transfer is incomplete"
     )
     TX_WITNESS = _Row(
         "bad-tx-witness",
         Level.STRUCTURE,
         Blame.BLOCK,
-        "the condition has no such way, or that needs other signers, as many signatures or a preimage",
+        "the condition has no such spending path, or the signers, signatures or preimage do not match that path",
     )
     NEEDS_NEWER = _Row(
         "needs-newer-version",
@@ -97,7 +97,9 @@ class Rule(Enum):
     )
     TX_SEQUENCE_LIMIT = _Row("bad-tx-sequence-limit", Level.SEMANTIC, Blame.BLOCK, "sequence 2^64 - 1 is never valid")
     TX_AMOUNT_OVERFLOW = _Row("bad-tx-amount-overflow", Level.SEMANTIC, Blame.BLOCK, "amount + fee pass 2^64 - 1")
-    TX_PREIMAGE = _Row("bad-tx-preimage", Level.SEMANTIC, Blame.BLOCK, "the preimage does not have the way's hash")
+    TX_PREIMAGE = _Row(
+        "bad-tx-preimage", Level.SEMANTIC, Blame.BLOCK, "the preimage does not have the spending path's hash"
+    )
     TX_SIGNATURE = _Row("bad-tx-signature", Level.SEMANTIC, Blame.BLOCK, "a signature fails under ZIP-215")
 
     PREVIOUS_UNKNOWN = _Row("prev-blk-not-found", Level.CONTEXTUAL, Blame.NOBODY, "the parent is not known here")
@@ -121,7 +123,7 @@ class Rule(Enum):
         "bad-txns-nonfinal",
         Level.CONTEXTUAL,
         Blame.BLOCK,
-        "a shared account uses a spending path that is still timelocked",
+        "a multisig account uses a spending path that is still timelocked",
     )
     TX_SEQUENCE = _Row("bad-tx-sequence", Level.CONTEXTUAL, Blame.BLOCK, "sequence is not the account's next one")
     TX_BALANCE = _Row("bad-tx-balance", Level.CONTEXTUAL, Blame.BLOCK, "the balance does not cover amount + fee")

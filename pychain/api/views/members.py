@@ -37,11 +37,11 @@ class MemberView(Struct, kw_only=True):
     clock_offset: Annotated[int | None, Meta(description="the seconds by which its clock is ahead of ours")] = None
     version: Annotated[str | None, Meta(description="its pychain version, or another program's user agent")] = None
     manifest_serial: int | None = None
-    rules_digest: Annotated[str | None, Meta(description="equal for members that run with the same upgrades")] = None
+    rules_digest: Annotated[str | None, Meta(description="equal for members that run with the same hard forks")] = None
     choices: Annotated[list[str], Meta(description="digests of the values that it uses while manifests conflict")] = []
     clock_agrees: bool | None = None
     manifest_agrees: bool | None = None
-    rules_agree: Annotated[bool | None, Meta(description="whether it runs with our upgrades")] = None
+    rules_agree: Annotated[bool | None, Meta(description="whether it runs with our hard forks")] = None
     apps_agree: Annotated[bool | None, Meta(description="whether it runs our applications, with our digests")] = None
 
 

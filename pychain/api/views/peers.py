@@ -65,7 +65,9 @@ class PeerView(Struct, kw_only=True):
     member: Annotated[str, Meta(description="the peer's member name, on a closed network")] | UnsetType = UNSET
     manifests: Annotated[list[str], Meta(description="the ids of our manifests that a member has")] | UnsetType = UNSET
     transport: Annotated[str, Meta(description="the encryption: noise, libp2p, or plain if there is none")]
-    protocols: Annotated[list[str], Meta(description="the protocols that a libp2p peer advertises")] | UnsetType = UNSET
+    protocols: (
+        Annotated[list[str], Meta(description="the protocols that a peer or guest advertises over libp2p")] | UnsetType
+    ) = UNSET
 
 
 def network_of(address: NetAddress) -> AddressNetwork:
