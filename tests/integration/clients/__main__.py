@@ -17,7 +17,7 @@ HEAD = """# Clients and tools that work with a node
 <!-- Written by `python -m tests.integration.clients` from the results of the tests. A test compares the two. -->
 
 This page lists the Bitcoin Core clients that work with a node unmodified, and the calls that were tested with each.
-They work because JSON-RPC uses Bitcoin Core's method names, parameters and error codes wherever the meaning is the same.
+They work because JSON-RPC uses Bitcoin Core's method names, parameters and error codes where the meaning is the same.
 
 Point such a client at the path `/`. A few answers have Bitcoin Core's format at `/` and another format at `/rpc`, and
 [the API reference](api.md) lists them. `warnings` is a single string, as in Bitcoin Core 27.
