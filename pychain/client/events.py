@@ -24,8 +24,10 @@ _WORKING_S = 1.0
 
 
 class Event(NamedTuple):
-    """An event from the node. `kind` is `tip`, `reorg`, `tx`, `peer` or `reset`. docs/topics/http.md describes the
-    `data`."""
+    """An event from the node.
+
+    `kind` is `tip`, `reorg`, `tx`, `peer`, `subprotocol` or `reset`. docs/topics/http.md describes the `data`.
+    """
 
     kind: str
     data: Any
