@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
-
-import msgspec
 
 
 def toml_text(table: dict[str, Any], path: str = "") -> str:
@@ -41,4 +40,4 @@ def _value(value: object) -> str:
     if isinstance(value, (list, tuple)):
         return f"[{', '.join(map(_value, value))}]"
     # Strings, numbers and booleans are written as in JSON, but TOML also requires DEL to be escaped.
-    return msgspec.json.encode(value).decode().replace("\x7f", "\\u007f")
+    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
