@@ -14,7 +14,7 @@ from pychain.testing.conformance import wire
 from pychain.testing.conformance.forge import Forged
 from tests.support.memory import peak_allocated_bytes
 from tests.support.puppet import BLOCK, NO_STOP, TRANSACTION, frame, message
-from tests.support.vocabulary import ALICE, NETWORK, Blocks, NodeWithChain, txid
+from tests.support.vocabulary import ALICE, BOB, NETWORK, NEWCOMER, Blocks, NodeWithChain, txid
 
 LONG_CHAIN = Blocks("genesis - a1..a300")
 UNKNOWN_HASHES = [sha256(number.to_bytes(4, "big")).digest() for number in range(20_000)]
@@ -289,6 +289,25 @@ def test_transactions_are_not_served_to_a_peer_that_does_not_read() -> None:
     peer.read()
     peer.say("want", TRANSACTION, [txid(raw)])
     assert peer.all("txs") == [[[raw]]]
+
+
+def test_request_of_a_peer_that_does_not_read_keeps_what_it_is_known_to_have() -> None:
+    """Forgetting takes a pass over thousands of txids, and a peer may send 50,000 such requests a second."""
+    blocks = large_blocks(count=14)
+    node = NodeWithChain()
+    node.sync(blocks)
+    peer, unfunded = node.connect_peer(), NEWCOMER.pay(BOB)
+    peer.send_transfers(unfunded)
+
+    peer.reads = False
+    peer.say("want", BLOCK, [block.hash for block in blocks])
+    peer.say("want", TRANSACTION, UNKNOWN_HASHES[:1])
+    peer.read()
+
+    node.mine(BOB.pay(NEWCOMER, amount=5_000))
+    node.wait_for_announcements()
+    assert node.mempool() == [unfunded]
+    assert peer.received_inventory(TRANSACTION) == []
 
 
 @pytest.mark.wide
