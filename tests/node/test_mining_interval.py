@@ -17,7 +17,7 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.template import BlockTemplate
 from pychain.node.config import NodeConfig
 from pychain.node.events import NewTip
-from pychain.node.requests import Answer, GetTemplate, SubmitBlock
+from pychain.node.requests import Answer, GetTemplate, InvalidateBlock, SetMining, SubmitBlock
 from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.wallet.keys import dev_key
@@ -63,6 +63,22 @@ def height(host: Host) -> int:
 
 
 # --- the built-in miner
+
+
+def test_clock_is_no_reason_for_a_pause_once_the_blocks_from_the_future_are_invalid() -> None:
+    world, host = start_node(interval_s=600)
+    host.clock_offset_s = 86_400
+    host.ask(SubmitBlock(mine_externally(world, host)))
+    world.run_for(1)
+    host.clock_offset_s = 0
+    host.ask(SetMining(MINER))
+    queries = host.node.queries
+    world.run_until(lambda: queries.mining_pause is not None, limit_s=10_000)
+    assert queries.mining_pause == "while the clock is behind the chain"
+
+    host.ask(InvalidateBlock(queries.tip.hash))
+    world.run_for(3)
+    assert queries.mining_pause is None
 
 
 @pytest.mark.wide
