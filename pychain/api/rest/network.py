@@ -89,6 +89,7 @@ class Status(Struct, kw_only=True):
     warnings: Annotated[list[str], Meta(description="problems that need the operator's attention")]
     coded_warnings: CodedWarnings
     manifest_serial: Annotated[int, Meta(description="the serial of a closed network's manifest")] | UnsetType = UNSET
+    mining_paused: Annotated[str, Meta(description="why the miner is paused, as text for people")] | UnsetType = UNSET
     development: Development | UnsetType = UNSET
 
 
@@ -137,6 +138,7 @@ def status(context: Context) -> Status:
         peers=Connections(inbound=network_info.connections_in, outbound=network_info.connections_out),
         mempool=mempool.getmempoolinfo(context),
         mining=mining_info.mining,
+        mining_paused=mining_info.paused,
         hashespersec=mining_info.hashespersec,
         warnings=[each.text for each in warnings],
         coded_warnings=warnings,

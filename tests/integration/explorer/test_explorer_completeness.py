@@ -64,6 +64,21 @@ def test_overview_shows_the_mining_mode(node: ApiNode, browser: Browser) -> None
         node.call("setmining", None)
 
 
+def test_overview_shows_why_the_miner_is_paused(node: ApiNode, browser: Browser) -> None:
+    snapshot = node.call("dev_snapshot")
+    node.call("dev_shiftclock", 86_400)
+    node.generate(12)
+    node.call("dev_shiftclock", 0)
+    node.call("setmining", address(dev_key(0)))
+    try:
+        browser.open()
+        browser.wait_for_text("while the clock is behind the chain")
+    finally:
+        node.call("setmining", None)
+        node.call("dev_revert", snapshot)
+        node.call("setnetworkactive", True)
+
+
 def test_genesis_allocation_is_the_oldest_history_entry(node: ApiNode, browser: Browser) -> None:
     node.call("sendrawtransaction", node.transfer(dev_key(7), dev_key(1), 5))
     browser.open(f"/account/{address(dev_key(7))}")

@@ -49,15 +49,16 @@ async function perform(outcome, act) {
 }
 
 /** Returns the overview's tiles for the block time, the source of blocks, and the node's clock. */
-export function developmentTiles({ mining, development: { time, automine } }, latest) {
+export function developmentTiles({ mining, mining_paused: paused, development: { time, automine } }, latest) {
   // The genesis timestamp does not show when mining began.
   const blocks = latest.filter((block) => block.height > 0);
   const span = blocks.length > 1 ? (blocks[0].time - blocks.at(-1).time) / (blocks.length - 1) : null;
   const automatic = automine.mode === "interval" ? `every ${duration(automine.interval)}` : MODES[automine.mode];
+  const own = paused ? tile("Mining", "paused", paused) : tile("Mining", mining ? "on" : "off", mining ? "this node mines" : "only on request");
   const ahead = Math.round(time - Date.now() / 1000);
   return [
     tile("Between blocks", span === null ? "–" : duration(Math.max(0, span)), span === null ? "too few blocks" : `over ${blocks.length} blocks`),
-    automine.mode === "off" ? tile("Mining", mining ? "on" : "off", mining ? "this node mines" : "only on request") : tile("Mining", "on", `automatic blocks: ${automatic}`),
+    automine.mode === "off" ? own : tile("Mining", "on", `automatic blocks: ${automatic}`),
     tile("Clock offset", Math.abs(ahead) < MAX_CLOCK_NOISE_S ? "0 s" : `${ahead > 0 ? "+" : "−"}${duration(Math.abs(ahead))}`, "from this browser"),
   ];
 }

@@ -33,7 +33,7 @@ export function overview(page) {
   }, 500);
   page.on("tip peer tx", read);
   page.onResize(read);
-  page.every(POLL_S, () => (status?.mining || status?.sync.behind) && read());
+  page.every(POLL_S, () => (status?.mining || status?.mining_paused || status?.sync.behind) && read());
   // A node that is stuck has no events, so its warnings would never appear or disappear.
   page.every(WARNINGS_POLL_S, async () => {
     const latest = await page.get("status").catch(() => status);
@@ -58,11 +58,11 @@ function tipLine(status) {
 }
 
 function figures(status, latest) {
-  const { development, mempool, peers } = status;
+  const { development, mempool, peers, mining_paused: paused } = status;
   const mined = [
     tile("Hash rate", hashRate(status.networkhashps), status.mining ? `${hashRate(status.hashespersec)} here` : "estimated from the chain"),
     tile("Difficulty", quantity(status.difficulty), "1 is Bitcoin's easiest"),
-    tile("Mining", status.mining ? "on" : "off", status.mining ? hashRate(status.hashespersec) : "pychain node --mine"),
+    paused ? tile("Mining", "paused", paused) : tile("Mining", status.mining ? "on" : "off", status.mining ? hashRate(status.hashespersec) : "pychain node --mine"),
   ];
   return tiles(
     tile("Height", number(status.height), development ? "on this node" : `target: every ${duration(status.spacing)}`),
