@@ -5,36 +5,27 @@ Packages add more through the entry point group `pychain.scenarios`, and users t
 
 from __future__ import annotations
 
-from pychain.sim.play import values
-from pychain.sim.conditions import Conditions
-from pychain.sim.scenario import Parameters
-from pychain.sim.scenarios.race import Race
-from pychain.sim.scenarios.hashrate import Hashrate
-from pychain.sim.scenarios.hopping import Hopping
-from pychain.sim.scenarios.attack import Setting
-from pychain.sim.scenarios.duel import Duel
-from pychain.sim.scenarios.internet import Internet
-from pychain.sim.scenarios.partition import Partition
-from pychain.sim.scenarios.upgrade import UpgradeParameters
 from typing import Any
 
 from pychain.base.registry import Registry
-from pychain.sim.scenario import Scenario
-from pychain.sim.scenarios.attack import ATTACK
+from pychain.sim.conditions import Conditions
+from pychain.sim.play import values
+from pychain.sim.scenario import Parameters, Scenario
+from pychain.sim.scenarios.attack import ATTACK, Setting
 from pychain.sim.scenarios.churn import CHURN
 from pychain.sim.scenarios.doublespend import DOUBLESPEND
-from pychain.sim.scenarios.duel import OPTIMAL, SELFISH, STUBBORN
+from pychain.sim.scenarios.duel import OPTIMAL, SELFISH, STUBBORN, Duel
 from pychain.sim.scenarios.eclipse import ECLIPSE
 from pychain.sim.scenarios.gossip import GOSSIP
-from pychain.sim.scenarios.hashrate import HASHRATE
-from pychain.sim.scenarios.hopping import HOPPING
-from pychain.sim.scenarios.internet import INTERNET
+from pychain.sim.scenarios.hashrate import HASHRATE, Hashrate
+from pychain.sim.scenarios.hopping import HOPPING, Hopping
+from pychain.sim.scenarios.internet import INTERNET, Internet
 from pychain.sim.scenarios.latency import LATENCY
-from pychain.sim.scenarios.partition import PARTITION
-from pychain.sim.scenarios.race import RACE
+from pychain.sim.scenarios.partition import PARTITION, Partition
+from pychain.sim.scenarios.race import RACE, Race
 from pychain.sim.scenarios.swarm import SWARM
 from pychain.sim.scenarios.timewarp import TIMEWARP
-from pychain.sim.scenarios.upgrade import UPGRADE
+from pychain.sim.scenarios.upgrade import UPGRADE, UpgradeParameters
 
 SCENARIOS: Registry[Scenario[Any]] = Registry(
     "scenario",
