@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import itertools
 import os
 import subprocess
 import tarfile
@@ -26,7 +27,14 @@ from tests.node.test_subprotocols import CHAT_FILE
 from tests.support.ports import reserve_port
 
 ROOT = Path(__file__).parents[2]
-COMMITS = {"0.1": "4330133", "0.2": "f4a4d80", "0.4": "566d809b", "0.6": "8bee5235", "0.7": "3d9fd6b0"}
+COMMITS = {
+    "0.1": "4330133",
+    "0.2": "f4a4d80",
+    "0.4": "566d809b",
+    "0.6": "8bee5235",
+    "0.7": "3d9fd6b0",
+    "0.8": "8153ddf0",
+}
 """The commit of each release that these tests check out."""
 RELEASE_0_1, RELEASE_0_2 = "0.1", "0.2"
 PRELUDE = """
@@ -36,7 +44,8 @@ settings = json.loads(sys.argv[1])
 del settings["allow_slow"]  # 0.1 does not know this setting, and no release needs it on this network
 sys.argv[1] = json.dumps(settings)
 import pychain.daemon.daemon
-sys.modules["pychain.daemon.process"] = pychain.daemon.daemon  # these releases have `run` there
+if "run" in vars(pychain.daemon.daemon):  # releases before 0.8 have it there
+    sys.modules["pychain.daemon.process"] = pychain.daemon.daemon
 """
 
 Start = Callable[..., DaemonProcess]
@@ -197,6 +206,30 @@ def test_release_0_6_stays_a_full_peer_of_nodes_with_a_subprotocol(start: Start)
         assert node.rpc("chat.history") == [node.p2p]
         (peer,) = node.rpc("getpeerinfo")
         assert "custom" not in peer["messagessent"]
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(("source_release", "new_release"), [("0.8", None), (None, "0.8")])
+def test_release_0_8_and_the_current_version_sync_from_each_other(
+    start: Start, source_release: str | None, new_release: str | None
+) -> None:
+    spec, recipient = packaged_spec("dev"), dev_key(1).public_key
+    source = start("source", source_release, connect_only=True)
+    sequences = itertools.count()
+    for size in (1, 10, 50):
+        for sequence in itertools.islice(sequences, size):
+            payment = sign_transfer(dev_key(0), spec.genesis_hash, sequence, Payment(recipient, 1 + sequence))
+            source.rpc("sendrawtransaction", payment.raw.hex())
+        source.rpc("generatetoaddress", 1, encode_address(spec.hrp, recipient))
+        assert source.rpc("getrawmempool") == []
+
+    new = start("new", new_release, connect=[source.p2p], connect_only=True)
+    new.wait_until(lambda: new.rpc("getblockcount") == 3)
+
+    assert new.rpc("getstatehash") == source.rpc("getstatehash")
+    old = source if source_release else new
+    assert "/pychain:0.8." in old.rpc("getnetworkinfo")["subversion"]
+    assert [peer["misbehaviour"] for node in (source, new) for peer in node.rpc("getpeerinfo")] == [0, 0]
 
 
 AUCTION = """
