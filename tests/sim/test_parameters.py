@@ -108,7 +108,7 @@ def test_each_parameter_changes_the_run(name: str) -> None:
         baseline = Baseline(name, SHORT_RUNS[name] | busy) if parameter == "cores" else usual
         if not baseline.is_changed_by(parameter, value):
             unchanged.append(parameter)
-        if warnings_of(name, SHORT_RUNS[name] | {parameter: value}):
+        if any("no effect" in line for line in warnings_of(name, SHORT_RUNS[name] | {parameter: value})):
             warned.append(parameter)
 
     # `internet` has regions by default, and they set the delays.
@@ -157,3 +157,8 @@ def test_parameters_that_change_only_the_random_choices_cause_a_warning() -> Non
     """The consensus rules are part of the genesis block, and `trickle` scales timers that run without transfers too."""
     assert len(warnings_of("hashrate", {"retarget": "fixed", "fork_choice": "longest", "window": 5})) == 2
     assert warnings_of("internet", {"trickle": 5}) == ["trickle=5.0 has no effect with rate=0.0"]
+
+
+def test_trace_that_competes_with_the_jumps_of_hashrate_causes_a_warning() -> None:
+    (warning,) = warnings_of("hashrate", {"hash_rates": "halved"})
+    assert "overwrite each other" in warning
