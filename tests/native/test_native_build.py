@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import runpy
 import shutil
 import subprocess
 import sys
@@ -229,6 +230,20 @@ def test_rebuild_compiles_exactly_what_an_edit_affects(tmp_path: Path, build_com
     failed = build()
     assert failed.returncode == 1
     assert "does not link" in failed.stderr
+
+
+@pytest.mark.wide
+@pytest.mark.skipif(not shutil.which("cc"), reason="no C compiler here: nothing was built")
+@pytest.mark.parametrize("flag", ["-ffast-math", "-Ofast", "-funsafe-math-optimizations"])
+def test_user_flags_change_the_arithmetic_of_neither_core_nor_process(tmp_path: Path, flag: str) -> None:
+    """setuptools passes CFLAGS to the compiler and to the linker, before the core's own flags."""
+    build = runpy.run_path(str(ROOT / "csrc" / "tools" / "build_native.py"))
+    (tmp_path / "small.c").write_text("int nearest_even(int x) { return (x + 0x3p52) - 0x3p52; }\n")
+    subprocess.run(["cc", flag, "-fPIC", "-c", "small.c", *build["COMPILE_FLAGS"]], cwd=tmp_path, check=True)
+    subprocess.run(["cc", flag, "-shared", "small.o", "-o", "small.so", *build["LINK_FLAGS"]], cwd=tmp_path, check=True)
+
+    code = "import ctypes, sys; print(ctypes.CDLL('./small.so').nearest_even(3), sys.float_info.min / 2 > 0)"
+    assert run_python(code, cwd=tmp_path).stdout == "4 True\n"
 
 
 @pytest.mark.parametrize("name", [None, *SHA256_KERNELS])
