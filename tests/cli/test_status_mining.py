@@ -1,10 +1,11 @@
-"""What `status` and the commands that mine say about a miner that is paused."""
+"""What `status` and the commands that mine say about a miner that is paused or slow."""
 
 from __future__ import annotations
 
 import re
 import shlex
 
+from pychain.mining.threads import SearchThreads
 from tests.cli.run import EXIT_FAILURE, Shell
 from tests.cli.stopped_node import MINER
 from tests.daemon.threaded import threaded_node
@@ -38,3 +39,16 @@ def test_chain_ahead_of_the_clock_is_the_reason_and_the_advice_mends_it(capsys, 
 def test_missing_peer_is_the_reason_only_if_the_node_needs_one(capsys, tmp_path):
     with threaded_node(tmp_path, network="dev", mine=MINER, mine_alone=False):
         assert mining_row(Shell(capsys, "--datadir", str(tmp_path))).startswith("paused with no peer")
+
+
+def test_interval_is_shown_only_while_the_next_block_is_not_due(capsys, monkeypatch, tmp_path):
+    """On a busy machine, a search at idle priority may compute no hash for a long time."""
+    shell = Shell(capsys, "--datadir", str(tmp_path))
+    with threaded_node(tmp_path, network="dev", mine=MINER, mine_interval_s=500_000, threads=1) as node:
+        wait_until(lambda: node.rpc("getmininginfo")["mining"])
+        assert mining_row(shell).startswith("a block every 500000 s on average")
+
+    monkeypatch.setattr(SearchThreads, "start", lambda *_: None)
+    with threaded_node(tmp_path, network="dev", mine=MINER, mine_interval_s=0.01, threads=1) as node:
+        wait_until(lambda: "currentblocktx" in node.rpc("getmininginfo"))
+        assert mining_row(shell).startswith("0 H/s")
