@@ -30,14 +30,15 @@ def tuned_memory() -> Iterator[None]:
     The thresholds are left unchanged if they are already higher, or if collection is disabled.
     """
     before = gc.get_threshold()
-    if 0 < before[0] < THRESHOLDS[0]:
+    if is_raised := 0 < before[0] < THRESHOLDS[0]:
         gc.set_threshold(*THRESHOLDS)
     gc.callbacks.append(_on_collection)
     try:
         yield
     finally:
         gc.callbacks.remove(_on_collection)
-        gc.set_threshold(*before)
+        if is_raised:  # otherwise `before` may be the raised thresholds of another thread
+            gc.set_threshold(*before)
 
 
 def _on_collection(phase: str, info: dict[str, Any]) -> None:

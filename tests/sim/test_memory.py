@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import re
 from collections.abc import Iterator
+from contextlib import ExitStack
 from mmap import MAP_ANONYMOUS, MAP_PRIVATE, mmap
 from pathlib import Path
 
@@ -34,6 +35,14 @@ def test_gc_thresholds_are_raised_only_inside_the_context(
     with tuned_memory():
         assert gc.get_threshold() == within
     assert gc.get_threshold() == before
+
+
+def test_gc_thresholds_are_restored_after_overlapping_contexts() -> None:
+    """Two threads can wait on a simulation that follows real time, and the first may finish first."""
+    gc.set_threshold(700, 10, 10)
+    with ExitStack() as second, tuned_memory():
+        second.enter_context(tuned_memory())
+    assert gc.get_threshold() == (700, 10, 10)
 
 
 def test_pages_are_joined_after_collections_only_inside_the_context(monkeypatch: pytest.MonkeyPatch) -> None:
