@@ -10,6 +10,7 @@ import threading
 import urllib.error
 import urllib.request
 from collections.abc import Callable
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -86,6 +87,22 @@ def test_killed_node_refuses_connections_and_restarts_with_its_url_and_login(pyc
         node.restart()
         with program:
             assert program.call("getblockcount") == 0
+
+
+@pytest.mark.wide
+def test_request_to_a_paused_node_is_lost_when_the_node_is_killed(pychain_network: MakeNetwork) -> None:
+    net = pychain_network(1)
+    node = net[0]
+    body = json.dumps({"id": 1, "method": "generatetoaddress", "params": [1, node.wallet(0).address]})
+    login = "Basic " + base64.b64encode(node.login.encode()).decode()
+    with closing(http.client.HTTPConnection(node.url.removeprefix("http://"))) as program:
+        node.pause()
+        program.request("POST", "/rpc", body, {"Authorization": login})
+        net.sleep(0.2)
+        node.kill()
+        node.restart()
+    net.sleep(0.2)
+    assert node.tip.height == 0
 
 
 def test_block_spreads_while_the_test_waits_in_its_own_way(pychain_network: MakeNetwork) -> None:
