@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import gc
 import json
+import weakref
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
 
+from pychain.testing import network
+from tests.support.waiting import wait_until
 from tests.testing.runtimes import run_pytest
 
 ROUNDS = 3
@@ -103,3 +109,17 @@ def test_finished_tests_leave_no_memory_files_descriptors_threads_or_processes(
     tests = (ROUNDS - 2) * PROJECT.count(": lambda")
     assert late.pop("objects") - early.pop("objects") < OBJECTS_PER_TEST * tests
     assert late == early
+
+
+@pytest.mark.wide
+def test_network_that_closes_during_a_request_is_freed() -> None:
+    def use_network() -> weakref.ref[object]:
+        with network(1, world="virtual") as net:
+            net[0].misbehave(latency_ms=60_000)
+            with closing(HTTPConnection(net[0].url.removeprefix("http://"))) as program:
+                program.request("GET", "/api/v1/status")
+                net.wait(lambda: net._runtime._lock._callbacks)  # type: ignore[attr-defined]
+            return weakref.ref(net._runtime)
+
+    runtime = use_network()
+    wait_until(lambda: gc.collect() >= 0 and runtime() is None, "the network is still in memory")
