@@ -330,6 +330,6 @@ def test_damaged_block_that_a_backup_finds_becomes_a_warning_of_the_running_node
 def test_wrong_network_is_not_blamed_on_the_earlier_backup(shell: Shell) -> None:
     copy_stopped_node(Path("node"))
     shell.ok("backup", "b.tar", "--datadir", "node", "--network", "dev")
-    message = shell.fails(EXIT_FAILURE, "backup", "b.tar", "--datadir", "node")
+    message = shell.fails(EXIT_FAILURE, "backup", "b.tar", "--datadir", "node", "--network", "main")
     assert "add --network dev" in message
     assert "delete" not in message

@@ -128,14 +128,14 @@ def test_peer_that_stalls_after_its_runs_loses_the_larger_quota() -> None:
     # The peer delivers four runs. Each doubles its quota, which begins at 16 blocks.
     for _ in range(4):
         serve_requests_in_one_read(stalling)
-    node.connect_chain_peer(LONG_CHAIN.up_to("a600"))
     assert node.height == 16 + 32 + 64 + 128
 
     # The timeout halves the ordinary quota, and not the larger one that the runs have earned.
     node.wait(TIMEOUT_S + 1)
     assert node.queries.sync().in_flight == limits.SYNC_BLOCKS_A_PEER // 2
 
-    # After the next timeout, the other peer delivers the rest.
+    # After the next timeout, another peer delivers the rest.
+    node.connect_chain_peer(LONG_CHAIN.up_to("a600"))
     node.wait(TIMEOUT_S)
     assert node.tip == LONG_CHAIN["a600"].hash
 

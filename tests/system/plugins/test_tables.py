@@ -11,7 +11,7 @@ import pytest
 from pychain.base.entropy import Random
 from pychain.base.errors import ConfigError
 from pychain.sim.hashrate_profiles import HASH_TRACES
-from pychain.sim.regions import Geography
+from pychain.sim.regions import Geography, _link_variant
 from pychain.sim.registries import REGISTRIES
 from pychain.system.plugins import load_one, load_plugins, reload_plugin
 
@@ -116,6 +116,8 @@ def test_table_with_columns_of_two_kinds_needs_an_explicit_kind(tmp_path: Path) 
 def test_geography_creates_only_the_links_in_use(tmp_path: Path) -> None:
     header = "share,up_mbit,down_mbit," + ",".join(f"ms_to_{number}" for number in range(50))
     rows = ["1,1,1," + ",".join(str(one + other) for other in range(50)) for one in range(50)]
-    geography = Geography(load_table(tmp_path, "\n".join([header, *rows])), seed=1)
+    regions = load_table(tmp_path, "\n".join([header, *rows]))
+    _link_variant.cache_clear()
+    geography = Geography(regions, seed=1)
     assert geography.link("a", "b") is geography.link("b", "a")
-    assert len(geography._links) == 1
+    assert _link_variant.cache_info().currsize == 1
