@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, asynccontextmanager
+from dataclasses import replace
 from itertools import takewhile
 from pathlib import Path
 
@@ -14,9 +15,10 @@ import pytest
 from pychain.api.events.views import TipEvent
 from pychain.client import BlockingClient, Client, ClientError, Endpoint, Event, UnauthorizedError, UnreachableError
 from pychain.client import client as client_module
+from pychain.client.connection import Connection
 from pychain.client.legacy_events import complete_resets
 from pychain.client.results import Header
-from pychain.client.transport import run_without_loop
+from pychain.client.transport import Connector, run_without_loop
 from pychain.client.waiting import BlockingScheduler, Deadline, PlainCaller
 from pychain.testing import Node, network
 from pychain.wallet import dev_key
@@ -128,6 +130,24 @@ def test_events_survive_a_restart_that_changes_the_cookie(tmp_path: Path) -> Non
             assert next(events).data["hash"] == mined
             events.close()
             client.close()
+
+
+@pytest.mark.wide
+def test_subscription_gets_the_new_cookie_that_another_call_has_read_meanwhile(tmp_path: Path, monkeypatch) -> None:
+    with Daemon(tmp_path / "node", network="dev", api_open_reads=False).wait_ready() as node:
+        client = BlockingClient.connect(datadir=node.datadir)
+        client._client.endpoint = replace(client.endpoint, password="the cookie before a restart")
+        open_connection = Connection.open
+
+        async def open_during_a_call(endpoint: Endpoint, connector: Connector) -> Connection:
+            monkeypatch.setattr(Connection, "open", open_connection)
+            client.call("getblockcount")  # as another thread or task may do
+            return await open_connection(endpoint, connector)
+
+        monkeypatch.setattr(Connection, "open", open_during_a_call)
+        with client, client.events("tip") as events:
+            [mined] = client.call("generatetoaddress", 1, client.address(dev_key(0)))
+            assert next(events).data["hash"] == mined
 
 
 def test_subscriber_without_a_password_gets_the_tip_that_it_has_missed(tmp_path: Path) -> None:
