@@ -23,6 +23,7 @@ from pychain.daemon.keywords import name_keywords
 from pychain.node import Subprotocol
 from pychain.wallet import dev_key
 from tests.conftest import LOOPS
+from tests.support.ports import reserve_port
 
 ROOT = Path(__file__).parents[2]
 
@@ -50,7 +51,7 @@ def test_disturbed_nodes_stop_and_leave_nothing(flavour: str, rounds: int, run_s
     assert (done.returncode, done.stderr) == (0, ""), done.stdout[-300:] + done.stderr
 
 
-LISTENERS = ("api/http/server", "daemon/optional/stratum")
+LISTENERS = ("api/http/server", "daemon/net/listeners", "daemon/optional/stratum")
 ALL_EDGES = ("api/http/", "daemon/daemon", "daemon/e", "daemon/guest", "daemon/net/", "daemon/optional/")
 ALL_EDGES += ("daemon/runtime", "daemon/stopping", "daemon/stratum/", "daemon/web/", "system/descriptors")
 
@@ -64,12 +65,33 @@ ALL_EDGES += ("daemon/runtime", "daemon/stopping", "daemon/stratum/", "daemon/we
         pytest.param("asyncio", ALL_EDGES, marks=pytest.mark.long),
     ],
 )
-def test_interrupt_at_any_line_aborts_no_program(flavour: str, paths: tuple[str, ...], tmp_path: Path) -> None:
+def test_interrupt_at_any_line_aborts_no_program_and_leaves_no_port(
+    flavour: str, paths: tuple[str, ...], tmp_path: Path
+) -> None:
     done = run_python(tmp_path, "-m", "tests.daemon.interrupted_lines", flavour, *paths)
 
-    *killed, lines = done.stdout.splitlines()
-    assert (done.returncode, killed) == (0, []), done.stderr
+    *failed, lines = done.stdout.splitlines()
+    assert (done.returncode, failed) == (0, []), done.stderr
     assert int(lines) > 50
+
+
+@pytest.mark.parametrize("listener", ["p2p", "api", "stratum"])
+@pytest.mark.parametrize("flavour", sorted(LOOPS))
+def test_interrupt_at_the_start_of_a_read_reaches_the_program(flavour: str, listener: str) -> None:
+    def interrupt_read(frame, event, _):
+        if event == "call" and frame.f_code.co_name in ("get_buffer", "buffer_updated", "data_received"):
+            raise SystemExit  # this also removes the profiler
+
+    async def scenario() -> None:
+        ports = {name: reserve_port() for name in ("p2p", "api", "stratum")}
+        async with open_node(**{f"{name}_port": port for name, port in ports.items()}):
+            with socket.create_connection(("127.0.0.1", ports[listener])) as visitor:
+                visitor.send(b"x")
+                sys.setprofile(interrupt_read)
+                await asyncio.sleep(30)
+
+    with pytest.raises(SystemExit), asyncio.Runner(loop_factory=LOOPS[flavour]) as runner:
+        runner.run(scenario())
 
 
 def test_cancel_scope_of_anyio_stops_the_node() -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections import deque
+from functools import partial
+from itertools import repeat
 from typing import Protocol, cast
 
 from pychain.base.errors import DecodeError
@@ -54,6 +56,8 @@ class MinerConnection(asyncio.BufferedProtocol):
 
     def __init__(self, owner: Owner) -> None:
         self._owner = owner
+        # This returns the buffer without running Python code, because uvloop would swallow an interrupt in it.
+        self.get_buffer = partial(next, repeat(owner.buffer))  # type: ignore[method-assign]
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._framer = LineFramer(MAX_LINE_BYTES)
@@ -80,9 +84,6 @@ class MinerConnection(asyncio.BufferedProtocol):
             return
         self._transport = tcp
         _set_options(tcp.get_extra_info("socket"))
-
-    def get_buffer(self, sizehint: int) -> memoryview:
-        return self._owner.buffer
 
     def buffer_updated(self, nbytes: int) -> None:
         """Split the bytes just read into lines, and queue the connection to have them served.
