@@ -3,18 +3,21 @@
     python -m tests.daemon.interrupted_lines asyncio|uvloop PATH...
 
 A PATH is the beginning of the paths of the files in `pychain/` whose lines count. The program prints each line at which
-the interrupt has killed the child, and then the number of lines that it has tried.
+the interrupt has killed the child or left a port bound, and then the number of lines that it has tried.
 """
 
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
 import os
 import signal
+import socket
 import sys
 import warnings
 from collections.abc import Callable
+from contextlib import suppress
 from importlib import import_module
 from types import FrameType
 
@@ -47,6 +50,12 @@ def run_node(flavour: str, files: tuple[str, ...], on_line: Callable[[Line], Non
         sys.settrace(None)
 
 
+def is_listening(descriptor: int) -> bool:
+    with suppress(OSError), socket.fromfd(descriptor, socket.AF_INET, socket.SOCK_STREAM) as copy:
+        return bool(copy.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN))
+    return False
+
+
 def interrupt_child(flavour: str, files: tuple[str, ...], target: Line) -> int:
     """Returns the exit code of a child that is interrupted when it first reaches `target`."""
 
@@ -56,10 +65,10 @@ def interrupt_child(flavour: str, files: tuple[str, ...], target: Line) -> int:
 
     if not (child := os.fork()):
         signal.alarm(HANG_S)
-        try:
+        with suppress(BaseException):
             run_node(flavour, files, on_line)
-        finally:
-            os._exit(0)
+        gc.collect()  # an interrupt can come between the opening of a socket and the line that keeps it
+        os._exit(any(map(is_listening, range(256))))
     return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
 
 
@@ -70,9 +79,10 @@ def main(flavour: str, *paths: str) -> None:
     lines: dict[Line, None] = {}
     run_node("asyncio", (), print)  # so that no interrupt lands in an import
     run_node("asyncio", files, lines.setdefault)  # libuv cannot run in a child if it has run in the parent
+    gc.freeze()  # so that each child collects quickly
     for line in lines:
         if code := interrupt_child(flavour, files, line):
-            print(signal.Signals(-code).name, *line, flush=True)
+            print(signal.Signals(-code).name if code < 0 else "a port is still bound", *line, flush=True)
     print(len(lines))
 
 

@@ -29,10 +29,7 @@ class StratumService(Service):
     def configure(self, config: NodeConfig, identity: Identity, bound: tuple[NetAddress, ...]) -> NodeConfig:
         host, port = self.settings.options.stratum_host, self.settings.options.stratum_port
         assert port is not None
-        listeners = bind_listeners((host,), port, Flags("--stratum-host", "--stratum-port"))
-        for listener in listeners:
-            self.stack.callback(listener.close)
-        self._listener = listeners[0]
+        (self._listener,) = bind_listeners((host,), port, Flags("--stratum-host", "--stratum-port"), self.stack)
         return config
 
     async def load(self, daemon: Daemon) -> None:
