@@ -1,15 +1,17 @@
-"""Several threads of a test can call a real node, also while it restarts."""
+"""Several threads of a test can use a node, also while it restarts."""
 
 from __future__ import annotations
 
 import gc
 from concurrent.futures import ThreadPoolExecutor
-from threading import Barrier
+from contextlib import suppress
+from threading import Barrier, BrokenBarrierError
 
 import pytest
 
 from pychain.devnet.processes import NodeProcess
 from pychain.testing import network
+from pychain.testing.sim_server.world_lock import WorldLock
 
 THREADS = 3
 
@@ -45,3 +47,16 @@ def test_call_during_a_restart_does_not_spoil_later_calls(monkeypatch, recwarn):
     gc.collect()
 
     assert [str(warning.message) for warning in recwarn] == []
+
+
+def test_first_reads_of_a_simulated_url_at_the_same_time_agree(monkeypatch):
+    together, follow = Barrier(THREADS, timeout=0.2), WorldLock.follow_real_time
+
+    def follow_for_all_at_once(lock):
+        with suppress(BrokenBarrierError):  # only one thread should get here
+            together.wait()
+        follow(lock)
+
+    monkeypatch.setattr(WorldLock, "follow_real_time", follow_for_all_at_once)
+    with network(1, world="virtual") as net, ThreadPoolExecutor(THREADS) as pool:
+        assert set(pool.map(lambda _: net[0].url, range(THREADS))) == {net[0].url}
