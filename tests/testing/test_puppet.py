@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Callable
 
 import pytest
 
 from pychain.testing import Network, WaitError
 from pychain.testing.forge import forge
+from pychain.testing.peer_connections import SocketConnection
 from pychain.testing.puppet import BLOCK, puppet
 from tests.testing.runtimes import in_both_runtimes
 
@@ -43,3 +45,15 @@ def test_node_disconnects_a_puppet_that_breaks_the_protocol(pychain_network: Cal
         peer.send(b"\xff" * 100)
         peer.wait(lambda: peer.closed is not None)
         assert peer.farewell is not None, "the node must send a goodbye message before it closes the connection"
+
+
+def test_failed_handshake_closes_the_socket(monkeypatch):
+    monkeypatch.setattr("pychain.testing.peer_connections.HANDSHAKE_S", 0.2)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        with pytest.raises(OSError, match="does not answer the handshake") as _keeps_the_connection:
+            SocketConnection(f"127.0.0.1:{silent.getsockname()[1]}", lambda data: None)
+
+        with silent.accept()[0] as accepted:
+            accepted.settimeout(30)
+            while accepted.recv(4096):
+                pass
