@@ -177,3 +177,12 @@ def test_chat(node, text):
 """)
     done = run_pytest(tmp_path, "--pychain-world=virtual")
     assert done.returncode == 0, done.stdout
+
+
+def test_restart_with_a_higher_relay_fee_drops_a_cheaper_transfer_with_that_reason():
+    with network(1, world="virtual") as net:
+        txid = net[0].wallet(0).send(net[0].wallet(1), 1)
+        net[0].restart(min_relay_fee=1_000_000)
+
+        status = net[0].call("gettransferstatus", txid)
+        assert (status["status"], status["reason"]) == ("dropped", "min-relay-fee-not-met")
