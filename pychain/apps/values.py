@@ -90,6 +90,12 @@ class ValueType(ABC):
     def _mismatch(self, value: object) -> MismatchError:
         return MismatchError(f"must be {self.name}, not {quote(value)}")
 
+    def _plain_text(self, value: object) -> str:
+        """Returns the text of a subclass of str, such as a StrEnum. Raises MismatchError for any other value."""
+        if not isinstance(value, str):
+            raise self._mismatch(value)
+        return str.__str__(value)
+
 
 class StrType(ValueType):
     """Valid Unicode without NUL, which ends a part of a key."""
@@ -97,11 +103,7 @@ class StrType(ValueType):
     name = "str"
 
     def dump(self, value: Any) -> str:
-        if type(value) is not str:
-            if not isinstance(value, str):
-                raise self._mismatch(value)
-            value = str.__str__(value)  # the plain text of a subclass, such as a StrEnum
-        text: str = value
+        text = value if type(value) is str else self._plain_text(value)
         if "\0" in text:
             raise InvalidValueError("must not contain NUL")
         if not text.isascii():
@@ -129,11 +131,7 @@ class AddressType(ValueType):
         self.is_valid = addresses.is_valid
 
     def dump(self, value: Any) -> str:
-        if type(value) is not str:
-            if not isinstance(value, str):
-                raise self._mismatch(value)
-            value = str.__str__(value)
-        text: str = value
+        text = value if type(value) is str else self._plain_text(value)
         if not self.is_valid(text):
             raise InvalidValueError(f"must be an Address, not {quote(text)}: {self._addresses.explain(text)}")
         return text

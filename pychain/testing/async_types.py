@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Protocol, overload
 
 from pychain.testing.node import EVENTS_S
-from pychain.testing.runtime import CALL_TIMEOUT_S, WAIT_S
+from pychain.testing.runtime import CALL_TIMEOUT_S, WAIT_S, Tip, World
 from pychain.testing.wallet import FEE
 
 if TYPE_CHECKING:
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from pychain.testing.awaitables import ReadyBytes
     from pychain.testing.networks import Reorg, Snapshot
     from pychain.testing.peer_connections import Hear, Line
-    from pychain.testing.runtime import Tip, World
     from pychain.wallet.document import Draft
 
 
