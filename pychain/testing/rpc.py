@@ -6,11 +6,11 @@ Results have the types that the API declares, so their fields are attributes. do
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cache
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from pychain.api.names import all_methods
 from pychain.base.text import did_you_mean
 from pychain.testing.conditions import query
 from pychain.testing.runtime import CALL_TIMEOUT_S
@@ -30,13 +30,13 @@ class Rpc:
         self._call = call
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
-        method = _methods().get(name)
+        method = all_methods().get(name)
         if method is None:
-            raise AttributeError(f"no node has the method '{name}'{did_you_mean(name, _methods())}")
+            raise AttributeError(f"no node has the method '{name}'{did_you_mean(name, all_methods())}")
         return self.bind(method)
 
     def __dir__(self) -> list[str]:
-        return [*_methods(), "call"]
+        return [*all_methods(), "call"]
 
     def __repr__(self) -> str:
         return "<the JSON-RPC methods of a node: docs/reference/api.md>"
@@ -59,12 +59,3 @@ class Rpc:
     def call(self, method: str, *params: Any, timeout_s: float = CALL_TIMEOUT_S) -> Any:
         """Call any JSON-RPC method by name and return its result as decoded JSON."""
         return self._call(method, [*params], timeout_s)
-
-
-@cache
-def _methods() -> dict[str, Method]:
-    """Returns all API methods by name, including those of development networks."""
-    from pychain.api.method import method_table  # imported late: the methods are a third of all imports
-    from pychain.api.methods.control import GROUPS
-
-    return method_table(GROUPS, dev=True)

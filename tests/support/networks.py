@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 
 from pychain.base.entropy import Random
 from pychain.chain.spec import ChainSpec, packaged_spec
 from pychain.consensus.rulebook import Rulebook
+from pychain.consensus.specification.rules import BrokenRuleError
 from pychain.ledger.memory_store import MemoryStore
 from pychain.node.queries import Queries
 from pychain.node.requests import SetMining, SubmitTransfer
-from pychain.sim.checkers import audit_accounts
+from pychain.sim.checkers.oracle import Oracle, describe_rule
 from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.testing.conformance.keys import dev_signer
@@ -103,3 +105,27 @@ def audit(host: Host) -> None:
 def assert_accounts_consistent(queries: Queries, store: MemoryStore) -> None:
     """Assert that balances and immature rewards add up to the supply, and that a replay gives the same accounts."""
     assert list(audit_accounts(queries, store)) == []
+
+
+def audit_accounts(queries: Queries, store: MemoryStore) -> Iterator[str]:
+    """Revalidate a node's chain from genesis, and yield a message for the first problem found.
+
+    The chain must be valid, every account must match it, and the balances plus immature rewards must equal the supply.
+    """
+    oracle = Oracle(queries.rulebook)
+    tip = oracle.genesis
+    for height in range(1, queries.tip.height + 1):
+        entry = queries.at(height)
+        raw = None if entry is None else store.body(entry.hash)
+        if raw is None:
+            yield f"block {height} of the chain is missing"
+            return
+        try:
+            tip = oracle.judge(raw)
+            if tip.fault is not None:
+                raise tip.fault
+        except BrokenRuleError as broken:
+            yield f"block {height} of the chain is invalid: {broken.code}: {describe_rule(broken)}"
+            return
+    if problem := oracle.audit(tip, store):
+        yield ": ".join(problem)
