@@ -15,6 +15,8 @@ from tests.integration.stored.make import PASSWORD
 from tests.integration.stored.test_stored_data import RELEASES, ReleaseData, differences
 
 SINCE_0_4 = [release for release in RELEASES if '\n "closed": {' in (release / "answers.json").read_text()]
+NO_EXPIRY = "from pychain.ledger.mempool.pool import Mempool; Mempool.is_expired = lambda *_: False"
+"""A development network expires transfers by the wall clock, so a stored payment would last only three days."""
 
 
 @pytest.fixture(params=SINCE_0_4, ids=lambda release: release.name)
@@ -28,7 +30,7 @@ def answers(request, tmp_path, monkeypatch):
 
 def start_node(tmp_path, name, **settings):
     """Start a node that dials none of its stored addresses, because other programs may have those ports now."""
-    return Daemon(tmp_path / "closed" / name, connect_only=True, **settings)
+    return Daemon(tmp_path / "closed" / name, NO_EXPIRY, connect_only=True, **settings)
 
 
 def test_data_of_0_4_has_each_of_its_new_formats(tmp_path):
