@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import gc
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from itertools import count
 from threading import Barrier, BrokenBarrierError
 
 import pytest
@@ -12,6 +14,7 @@ import pytest
 from pychain.devnet.processes import NodeProcess
 from pychain.testing import network
 from pychain.testing.sim_server.world_lock import WorldLock
+from tests.support.waiting import wait_until
 
 THREADS = 3
 
@@ -60,3 +63,40 @@ def test_first_reads_of_a_simulated_url_at_the_same_time_agree(monkeypatch):
     monkeypatch.setattr(WorldLock, "follow_real_time", follow_for_all_at_once)
     with network(1, world="virtual") as net, ThreadPoolExecutor(THREADS) as pool:
         assert set(pool.map(lambda _: net[0].url, range(THREADS))) == {net[0].url}
+
+
+def _is_interrupted(action, place: int) -> bool:
+    """Run `action` with Ctrl-C at one place of the locking code. Returns False if the action has fewer places.
+
+    Python handles a signal when a function begins, and when a C function returns.
+    """
+    places = count()
+
+    def interrupt(frame, event, _):
+        is_locking = frame.f_globals["__name__"] in (WorldLock.__module__, "threading", "contextlib")
+        if is_locking and event in ("call", "c_return") and next(places) == place:
+            raise KeyboardInterrupt
+
+    try:
+        sys.setprofile(interrupt)
+        action()
+    except KeyboardInterrupt:
+        return True
+    finally:
+        sys.setprofile(None)
+    return False
+
+
+def test_interrupt_at_any_place_frees_the_simulation_and_keeps_its_clock_running():
+    with network(1, world="virtual") as net:
+        assert net[0].url
+        lock = net._runtime._lock._lock
+        for place in count():
+            if not _is_interrupted(lambda: net.sleep(0.001), place):
+                break
+            if lock._is_owned():
+                lock._release_save()  # or closing the network would hang
+                pytest.fail(f"the interrupt at place {place} left the lock taken")
+            wait_until(lambda before_s=net.now_s: net.now_s > before_s)
+
+    assert place > 10
