@@ -69,6 +69,7 @@ def test_each_template_has_a_unique_coinbase(node: ApiNode) -> None:
 
 
 def test_submitblock_returns_the_code_of_the_broken_rule(node: ApiNode) -> None:
+    node.call("generatetoaddress", 1, MINER)  # Block 1 may have any earlier time.
     template = node.call("getblocktemplate", {"address": MINER})
     assert node.call("submitblock", solve({**template, "bits": "207ffffe"}).hex()) == "bad-diffbits"
     assert node.call("submitblock", solve({**template, "curtime": template["maxtime"] + 60}).hex()) == "time-too-new"
@@ -111,6 +112,7 @@ def test_submitblock_refuses_malformed_hex(node: ApiNode) -> None:
 
 
 def test_mining_is_refused_while_the_clock_is_behind(node: ApiNode) -> None:
+    node.call("generatetoaddress", 1, MINER)  # Block 1 may have any earlier time.
     time = node.call("getblockchaininfo")["time"]
     try:
         node.call("setmocktime", time - SPEC.max_future_s - 1000)

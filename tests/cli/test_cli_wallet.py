@@ -17,6 +17,7 @@ from pychain.wallet.keystore.unlocked import lock
 from pychain.wallet.mnemonic import parse_mnemonic, seed_of
 from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 from tests.cli.terminal import Terminal
+from tests.support.calendar import share_clock_with_agents
 from tests.wallet.vectors import BIP39
 
 SPEC = packaged_spec("dev")
@@ -193,6 +194,7 @@ def test_unlocked_wallet_signs_without_a_password(
 ) -> None:
     shell.ok("wallet", "create", *FAST_KDF)
     assert shell.ok("wallet", "lock").out == "Wallet 'default' was not unlocked.\n"
+    share_clock_with_agents(monkeypatch)
     try:
         until = shell.ok("wallet", "unlock", "--timeout", "100", "--json").json["unlocked_until"]
         assert shell.ok("wallet", "list", "--json").json[0]["unlocked_until"] == until

@@ -20,6 +20,7 @@ from pychain.wallet.keystore.agent import MAX_TIMEOUT_S, Agent, Answer, Lock, Re
 from pychain.wallet.keystore.errors import KeystoreError
 from pychain.wallet.keystore.unlocked import AgentKey, lock, unlock, unlocked_until
 from pychain.wallet.payment import Payment, sign_transfer
+from tests.support.calendar import share_clock_with_agents
 from tests.support.waiting import wait_until
 
 GENESIS = bytes(range(32))
@@ -29,8 +30,9 @@ MESSAGE = signing_message(GENESIS, sign_transfer(KEY, GENESIS, 3, PAYMENT).raw[:
 
 
 @pytest.fixture
-def directory(tmp_path: Path) -> Iterator[Path]:
+def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """Yields a directory whose path is too long for a socket address, and stops its agents afterwards."""
+    share_clock_with_agents(monkeypatch)
     long_path = tmp_path / ("x" * 100) / ("y" * 100)
     long_path.mkdir(parents=True)
     yield long_path
