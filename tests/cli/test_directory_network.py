@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from pathlib import Path
 
 import pytest
+from click.shell_completion import ShellComplete
 
 from pychain.chain.spec import packaged_spec
+from pychain.cli.main import cli
 from pychain.system.networks import data_directory
 from tests.cli.payer import PASSWORD
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_UNREACHABLE, Shell
 from tests.cli.stopped_node import HEIGHT, MINER, copy_stopped_node
 from tests.daemon.process import DaemonProcess
 
@@ -89,3 +92,26 @@ def test_node_continues_the_chain_of_its_directory(shell, tmp_path):
     with DaemonProcess(tmp_path / "node", command).wait_ready() as node:
         assert node.height == HEIGHT
         assert shell.ok("wallet", "address").out == stopped
+
+
+@pytest.mark.parametrize(("config", "notice"), [("", "--network dev"), ('network = "test"', "the chain of 'dev'")])
+def test_notice_spoils_neither_json_nor_completion(shell, capsys, config, notice):
+    Path("node/pychain.toml").write_text(config)
+
+    failed = shell("wallet", "send", "nobody", "1", "--json")
+    succeeded = shell("wallet", "address", "--json")
+    completions = ShellComplete(cli, {}, "pychain", "").get_completions(["wallet", "send", "--datadir", "node"], "")
+
+    assert notice in json.loads(failed.err)["error"]["message"]
+    assert (succeeded.code, succeeded.err.count(notice)) == (0, 1)
+    assert completions
+    assert capsys.readouterr().err == ""
+
+
+@pytest.mark.parametrize("words", [["mine"], ["faucet", MINER]])
+def test_development_command_advises_a_dev_node_for_a_directory_without_a_chain(capsys, monkeypatch, tmp_path, words):
+    monkeypatch.chdir(tmp_path)
+
+    error = Shell(capsys).fails(EXIT_UNREACHABLE, *words, "--datadir", "new")
+
+    assert "`pychain node --network dev --datadir new`" in error
