@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from pychain import lazy_exports
 
 if TYPE_CHECKING:
-    from pychain.client.apps import AppClient as AppClient, AsyncAppClient as AsyncAppClient, Receipt as Receipt
+    from pychain.client.apps import AppClient as AppClient, AsyncAppClient as AsyncAppClient
     from pychain.client.blocking import BlockingClient as BlockingClient
     from pychain.client.blocks import BlockEvent as BlockEvent, BlockInfo as BlockInfo, TransferInfo as TransferInfo
     from pychain.client.client import Call as Call, Client as Client, Event as Event
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
         NetworkInfo as NetworkInfo,
         Peer as Peer,
         PendingPayment as PendingPayment,
+        Receipt as Receipt,
     )
 else:
     __getattr__, __dir__ = lazy_exports(__name__)
