@@ -17,8 +17,7 @@ from pychain.api.context import Context
 from pychain.api.http.locality import is_local
 from pychain.api.http.message import JSON, NO_SNIFF, Outcome, Request, Response, RouteDef, text_response
 from pychain.api.jsonrpc import JsonRpc
-from pychain.api.method import method_table
-from pychain.api.methods.control import GROUPS
+from pychain.api.names import all_methods
 
 CALLS = ("generatetoaddress", "dev_automine", "dev_callapp", "dev_droptransaction", "dev_fund", "dev_shiftclock")
 HEADER = b"x-pychain-page"
@@ -31,7 +30,7 @@ class Buttons:
     """Serves the few development methods that the explorer may call without a password."""
 
     def __init__(self, context: Context) -> None:
-        methods = method_table(GROUPS, dev=True)
+        methods = all_methods()
         self._rpc = JsonRpc({name: methods[name] for name in CALLS}, context, context.calls, context.clock)
         self._entropy = context.backend.entropy
         self._key = ""
