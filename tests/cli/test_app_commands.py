@@ -134,6 +134,15 @@ def test_text_survives_an_export_and_an_import(shell: Shell, client: BlockingCli
     assert dict(land.rows("notes")) == notes
 
 
+def test_import_reports_a_title_and_a_possible_total(shell: Shell, client: BlockingClient) -> None:
+    Path("visits.csv").write_text("Visits\nname,parts\nTotal,1.0\n")
+    result = shell.ok("app", "import", "land", "visit", "visits.csv", "--dev-key=8", "--json")
+    mine(client)
+    assert result.json["sent"] == 1
+    assert "header in line 2" in result.err
+    assert "line 3 may be a total" in result.err
+
+
 def test_import_sends_nothing_if_a_row_has_a_mistake(shell: Shell, client: BlockingClient) -> None:
     code, result = import_visits(shell, "name,parts\n" + "a,1\n" * 999 + "b,1.5", "--dev-key=0")
     assert (code, result["error"]["message"].partition(" ")[0]) == (2, "visits.csv:1001:")

@@ -111,3 +111,9 @@ def test_each_person_gets_a_private_file_and_no_other_file_is_replaced(shell: Sh
     Path("out/carl.txt").write_text("marks")
     assert "carl.txt" in shell.fails(EXIT_FAILURE, *INVITE, "carl", "--output-dir", "out")
     assert Path("out/carl.txt").read_text() == "marks"
+
+
+def test_last_row_that_may_be_a_total_gets_a_note() -> None:
+    notes: list[str] = []
+    assert len(read_class_list(b"name,paid\nanna,2\ntotal,2\n", None, notes.append)) == 2
+    assert ["line 3 may be a total" in line for line in notes] == [True]
