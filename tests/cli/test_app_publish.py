@@ -337,7 +337,7 @@ def test_published_apps_flag_needs_a_closed_network_without_pruning(
     assert ("prune_mb" if closed else "closed") in shell.fails(EXIT_USAGE, "node", "--published-apps", *flags)
 
 
-@pytest.mark.long
+@pytest.mark.wide
 def test_change_from_an_outdated_admin_backup_keeps_newer_app_versions(office: Office) -> None:
     office.join("anna")
     office.publish(FIRST)
@@ -382,7 +382,7 @@ def test_full_manifest_has_room_for_revocations(office: Office) -> None:
     assert office.shell()("network", "revoke", *names, "--json").json["revoked"] == names
 
 
-@pytest.mark.long
+@pytest.mark.wide
 def test_node_warns_about_applications_beyond_its_limit(office: Office) -> None:
     """A node runs at most 32 applications. This one has a local application and 32 published ones."""
     Path("own.py").write_text(FIRST)

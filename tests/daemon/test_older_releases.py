@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import io
 import itertools
 import os
-import subprocess
-import tarfile
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -15,7 +12,7 @@ from typing import Any
 import pytest
 
 from pychain.chain.address import encode_address
-from pychain.chain.spec import packaged_spec
+from pychain.chain.spec import packaged_spec, packaged_text
 from pychain.client import Client
 from pychain.devnet.network import _add_link
 from pychain.wallet.keys import dev_key
@@ -25,17 +22,8 @@ from tests.conftest import Run
 from tests.daemon.process import Daemon, DaemonProcess, daemon_command
 from tests.node.test_subprotocols import CHAT_FILE
 from tests.support.ports import reserve_port
+from tests.support.releases import extract_release
 
-ROOT = Path(__file__).parents[2]
-COMMITS = {
-    "0.1": "4330133",
-    "0.2": "f4a4d80",
-    "0.4": "566d809b",
-    "0.6": "8bee5235",
-    "0.7": "3d9fd6b0",
-    "0.8": "8153ddf0",
-}
-"""The commit of each release that these tests check out."""
 RELEASE_0_1, RELEASE_0_2 = "0.1", "0.2"
 PRELUDE = """
 import os
@@ -51,23 +39,8 @@ if "run" in vars(pychain.daemon.daemon):  # releases before 0.8 have it there
 Start = Callable[..., DaemonProcess]
 
 
-@pytest.fixture(scope="module")
-def source_trees(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
-    """The source of each release."""
-    found = {}
-    for version, commit in COMMITS.items():
-        archive = subprocess.run(["git", "archive", commit, "pychain"], cwd=ROOT, capture_output=True, check=False)
-        if archive.returncode:
-            pytest.skip("the repository's history is not here")
-        found[version] = tmp_path_factory.mktemp("release")
-        with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-            files.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.3 and older have none
-            files.extractall(found[version])
-    return found
-
-
 @pytest.fixture
-def start(source_trees: dict[str, Path], tmp_path: Path) -> Any:
+def start(tmp_path_factory: pytest.TempPathFactory, tmp_path: Path) -> Any:
     """Returns a function that starts a node of a release, or a current node, on a directory with the given name."""
     with ExitStack() as stack:
 
@@ -76,15 +49,14 @@ def start(source_trees: dict[str, Path], tmp_path: Path) -> Any:
             if release is None:
                 return stack.enter_context(Daemon(datadir, network=network, **flags)).wait_ready()
             # Only an environment that differs from this process's prevents a warm start with today's code.
-            environment = {key: value for key, value in os.environ.items() if not key.startswith("PYCHAIN_")}
-            environment["PYTHONPATH"] = str(source_trees[release])
+            environment = os.environ | {"PYTHONPATH": str(extract_release(release, tmp_path_factory))}
             command = daemon_command(datadir, PRELUDE, network=network, **flags)
             return stack.enter_context(DaemonProcess(datadir, command, env=environment)).wait_ready()
 
         yield run
 
 
-@pytest.mark.long
+@pytest.mark.wide
 @pytest.mark.parametrize("old_dials", [True, False])
 def test_release_0_1_learns_that_its_peer_is_newer(start: Start, old_dials: bool) -> None:
     if old_dials:
@@ -101,7 +73,7 @@ def test_release_0_1_learns_that_its_peer_is_newer(start: Start, old_dials: bool
     current.wait_until(lambda: warning in current.log)
 
 
-@pytest.mark.long
+@pytest.mark.wide
 @pytest.mark.parametrize("old_dials", [True, False])
 def test_release_0_2_exchanges_blocks_with_the_current_version(start: Start, old_dials: bool) -> None:
     first = start("first", RELEASE_0_2 if not old_dials else None)
@@ -115,7 +87,7 @@ def test_release_0_2_exchanges_blocks_with_the_current_version(start: Start, old
         assert peer["misbehaviour"] == 0
 
 
-@pytest.mark.long
+@pytest.mark.wide
 def test_nodes_of_release_0_1_reconnect_after_an_upgrade(start: Start) -> None:
     ports = [reserve_port(), reserve_port()]
     before = [start(name, RELEASE_0_1, p2p_port=port) for name, port in zip("ab", ports, strict=True)]
@@ -127,10 +99,10 @@ def test_nodes_of_release_0_1_reconnect_after_an_upgrade(start: Start) -> None:
     after[0].wait_until(lambda: after[0].rpc("getconnectioncount") == 1)
 
 
-@pytest.mark.long
+@pytest.mark.wide
 def test_release_0_2_is_warned_before_an_upgrade_activates(start: Start, tmp_path: Path) -> None:
     spec = tmp_path / "dev.toml"
-    packaged = (ROOT / "pychain" / "chain" / "networks" / "dev.toml").read_text("utf-8")
+    packaged = packaged_text("dev")
     spec.write_text(f"{packaged}\n[upgrades]\nmax_block_bytes = {{ height = 500, value = 8000000 }}\n")
     current = start("today", network=str(spec))
     old = start("old", RELEASE_0_2, connect=[current.p2p])
@@ -209,8 +181,10 @@ def test_release_0_6_stays_a_full_peer_of_nodes_with_a_subprotocol(start: Start)
 
 
 @pytest.mark.wide
-@pytest.mark.parametrize(("source_release", "new_release"), [("0.8", None), (None, "0.8")])
-def test_release_0_8_and_the_current_version_sync_from_each_other(
+@pytest.mark.parametrize(
+    ("source_release", "new_release"), [("0.8", None), (None, "0.8"), ("0.9", None), (None, "0.9")]
+)
+def test_recent_releases_and_the_current_version_sync_from_each_other(
     start: Start, source_release: str | None, new_release: str | None
 ) -> None:
     spec, recipient = packaged_spec("dev"), dev_key(1).public_key
