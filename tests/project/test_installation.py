@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 import tomllib
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -76,9 +77,30 @@ def test_every_dependency_is_pinned_to_its_lower_bound() -> None:
         assert pins[requirement.name].replace("==", ">=") in map(str, requirement.specifier)
 
 
+@pytest.mark.wide
+def test_wheel_holds_no_file_of_an_earlier_build(tmp_path: Path) -> None:
+    shutil.copytree(ROOT / "csrc", tmp_path / "csrc")
+    (tmp_path / "pychain" / "system").mkdir(parents=True)
+    sources = ["pychain/__init__.py", "pychain/system/core_sources.py"]  # the build itself reads these
+    for name in ("pyproject.toml", "setup.py", "README.md", "LICENSE", *sources):
+        shutil.copy(ROOT / name, tmp_path / name)
+    without_compiler = {"cwd": tmp_path, "env": os.environ | {"CC": "false"}}
+    (tmp_path / "pychain" / "removed.py").touch()
+    subprocess.check_call([sys.executable, "setup.py", "-q", "build_py"], **without_compiler)
+    (tmp_path / "pychain" / "removed.py").unlink()
+    assert [*tmp_path.glob("build/lib*/pychain/removed.py")]
+
+    build = "from setuptools.build_meta import build_wheel; build_wheel('.')"
+    subprocess.check_call([sys.executable, "-c", build], **without_compiler)
+
+    with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
+        assert [name for name in wheel.namelist() if name.startswith("pychain/")] == sources
+
+
 def run_ci(clone: Path, lowest: str, wide: str, **environment: str) -> subprocess.CompletedProcess[str]:
     """Run two stages of `.ci/run` in a directory where these shell scripts replace the stages' programs."""
     shutil.copytree(ROOT / ".ci", clone / ".ci")
+    shutil.copy(ROOT / "README.md", clone)
     (clone / ".venv" / "bin").mkdir(parents=True)
     for name, script in {".ci/lowest": lowest, ".venv/bin/python": wide}.items():
         (clone / name).write_text(f"#!/bin/sh\n{script}\n")
