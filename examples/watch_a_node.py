@@ -13,13 +13,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
-from urllib.request import urlopen
+from urllib.request import ProxyHandler, build_opener
 
 from pychain import open_node
 from pychain.client import Client
 from pychain.wallet import dev_key
 
 TIMEOUT_S = 30.0
+urlopen = build_opener(ProxyHandler({})).open  # ignores http_proxy, because a proxy cannot reach our loopback
 
 
 async def mine_one(client: Client) -> None:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import base64
 import json
-import os
 import signal
 import subprocess
 import sys
@@ -118,13 +117,12 @@ class DaemonProcess(DaemonApi):
         """Start `command`, which must run a node on `datadir`.
 
         log: the file to which standard error is appended. By default it is next to the data directory.
-        options: arguments of `subprocess.Popen`. By default the process gets no `PYCHAIN_` variables.
+        options: arguments of `subprocess.Popen`.
         """
         super().__init__(datadir)
         self._log = log or datadir.with_suffix(".log")
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("PYCHAIN_")}
         with self._log.open("ab") as errors:
-            defaults = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": errors, "env": environment}
+            defaults = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": errors}
             self.process: subprocess.Popen[bytes] = subprocess.Popen(command, **defaults | options)
 
     def __enter__(self) -> Self:

@@ -10,7 +10,6 @@ must stay and keep its type.
 from __future__ import annotations
 
 import json
-import os
 import re
 import shlex
 from collections.abc import Callable, Collection, Iterator
@@ -22,6 +21,7 @@ from typing import Any
 import pytest
 
 from pychain.cli.main import run
+from tests.support.environment import isolated_environment
 
 Fields = dict[str, str]
 """The types at each path, such as `{".proofs[].height": "integer"}`. Several types are joined by `|`."""
@@ -100,11 +100,7 @@ def _join_types(*types: str) -> str:
 def run_tour(tour: Callable[[Recorder], None], directory: Path) -> Lines:
     """Run a tour with an empty directory as its home and working directory."""
     recorder = Recorder()
-    with pytest.MonkeyPatch.context() as patch:
-        for name in [name for name in os.environ if name.startswith("PYCHAIN_")]:
-            patch.delenv(name)
-        patch.setenv("HOME", str(directory))
-        patch.setenv("XDG_DATA_HOME", str(directory / "data"))
+    with isolated_environment(directory), pytest.MonkeyPatch.context() as patch:
         patch.setenv("PYCHAIN_PASSWORD", "correct horse")
         patch.chdir(directory)
         tour(recorder)

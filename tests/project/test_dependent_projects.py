@@ -27,9 +27,7 @@ PATIENCE_S = 800
 def typed(commands: str, directory: Path) -> str:
     """Runs the commands with an empty home directory and a clean environment, and returns their output."""
     path = [folder for folder in os.environ["PATH"].split(":") if not Path(folder, "pychain").exists()]
-    kept = {
-        name: value for name, value in os.environ.items() if not name.startswith(("PYCHAIN_", "PYTEST_", "VIRTUAL"))
-    }
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "VIRTUAL"))}
     words = ["bash", "-euxc", commands]
     environment = {**kept, "HOME": str(directory), "PATH": ":".join(path)}
     done = subprocess.run(

@@ -38,14 +38,13 @@ Ran = tuple[subprocess.CompletedProcess[str], Path]
 @pytest.fixture(scope="module")
 def ran(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[Path], Ran]]:
     """Runs the selected examples concurrently. The fixture returns an example's result and working directory."""
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("PYCHAIN_")}
     folders = {program: tmp_path_factory.mktemp("example") for program in selected_values(request, "program")}
 
     def run(program: Path) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             [sys.executable, str(program)],
             cwd=folders[program],
-            env={**environment, "TMPDIR": str(folders[program])},
+            env={**os.environ, "TMPDIR": str(folders[program])},
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

@@ -24,7 +24,7 @@ class Machine:
 
     def __init__(self, host: NatHost, home: Path, stack: ExitStack) -> None:
         self._inside, self._home, self._stack = host.inside, home, stack
-        inherited = {name: value for name, value in os.environ.items() if not name.startswith(("PYCHAIN_", "XDG_"))}
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith("XDG_")}
         self._environment = inherited | {"HOME": str(home), "PYCHAIN_PASSWORD": "correct horse battery staple"}
         home.mkdir()
         # Without a router, commands must find the machine's address from its interfaces.

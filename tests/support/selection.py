@@ -1,6 +1,7 @@
-"""Says how to run the tests that the default selection has left out of the files and folders that a developer named."""
+"""Selects a sample of the tests' cases, and says how to run the tests that the default selection has left out."""
 
-from collections import Counter
+from collections import Counter, defaultdict
+from random import Random
 
 import pytest
 
@@ -34,3 +35,23 @@ class LeftOutTests:
             sets = ", ".join(f"{count} with `-m {name}`" for name, count in sorted(self._counts.items()))
             terminalreporter.write_line(f"Further tests were left out. Run {sets}, or all with `-m ''`.")
             terminalreporter.write_line("Some of them need `pip install -e '.[test]'`.")
+
+
+class SampledCases:
+    """A pytest plugin that keeps at most `limit` of the selected cases of each function, chosen by `--seed`."""
+
+    def __init__(self, limit):
+        self._limit = limit
+
+    @pytest.hookimpl(trylast=True)  # after `-m` and `-k`
+    def pytest_collection_modifyitems(self, config, items):
+        functions = defaultdict(list)
+        for item in items:
+            functions[item.nodeid.partition("[")[0]].append(item)
+        dropped = set()
+        for name, cases in functions.items():
+            # Each function has its own generator, so a run of one folder draws the same cases as a run of all.
+            Random(f"{config.getoption('--seed')} {name}").shuffle(cases)
+            dropped.update(cases[self._limit :])
+        config.hook.pytest_deselected(items=[item for item in items if item in dropped])
+        items[:] = [item for item in items if item not in dropped]

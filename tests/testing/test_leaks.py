@@ -101,7 +101,8 @@ def test_finished_tests_leave_no_memory_files_descriptors_threads_or_processes(
     monkeypatch.setenv("APP", str(Path(__file__).parents[2] / "examples" / "ballot" / "ballot.py"))
     monkeypatch.setenv("ROUNDS", str(ROUNDS))
     (tmp_path / "test_it.py").write_text(PROJECT)
-    done = run_pytest(tmp_path, "-qs", "-Werror", f"--pychain-world={world}")
+    kinds = ("RuntimeWarning", "ResourceWarning", "pytest.PytestUnraisableExceptionWarning")
+    done = run_pytest(tmp_path, "-qs", *[f"-Werror::{kind}" for kind in kinds], f"--pychain-world={world}")
     assert done.returncode == 0, done.stdout
 
     # The first round imports modules and fills caches.

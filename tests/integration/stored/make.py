@@ -27,6 +27,7 @@ from typing import Any
 import mnemonic
 
 from tests.daemon.process import TIMEOUT_S, DaemonApi, DaemonProcess
+from tests.support.environment import isolated_environment
 from tests.support.ports import reserve_port
 
 PASSWORD = "correct horse"
@@ -106,7 +107,7 @@ class Release:
     def __init__(self, program: Path, home: Path) -> None:
         self.home = home
         self._program = program
-        kept = {name: value for name, value in os.environ.items() if not name.startswith(("PYCHAIN_", "XDG_"))}
+        kept = {name: value for name, value in os.environ.items() if not name.startswith("XDG_")}
         self._environment = {**kept, "HOME": str(home), "PYCHAIN_PASSWORD": PASSWORD}
 
     def try_run(self, *arguments: str) -> str | None:
@@ -643,4 +644,5 @@ def _is_kept(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
 
 
 if __name__ == "__main__":
-    make(Path(sys.argv[1]).absolute(), Path(sys.argv[2]))
+    with tempfile.TemporaryDirectory() as empty_home, isolated_environment(Path(empty_home)):
+        make(Path(sys.argv[1]).absolute(), Path(sys.argv[2]))
