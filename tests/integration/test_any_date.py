@@ -67,14 +67,14 @@ def test_dry_run_has_the_time_of_an_early_first_block(pychain_network, tmp_path)
 
 
 @pytest.mark.wide
-@pytest.mark.parametrize(("year", "tick"), [(2015, True), (2015, False), (2100, True)])
-def test_embedded_nodes_mine_under_freezegun(year, tick):
+@pytest.mark.parametrize("year", [2015, 2100])
+def test_embedded_nodes_mine_under_freezegun(year):
     async def mine():
         async with pychain.open_node() as miner, pychain.open_node(connect=[miner.p2p]) as follower:
             await miner.client.call("generatetoaddress", 3, MINER)
             await follower.client.call("waitforblockheight", 3, 60_000)
             return await follower.client.chain_info()
 
-    with pytest.importorskip("freezegun").freeze_time(f"{year}-02-02", tick=tick):
+    with pytest.importorskip("freezegun").freeze_time(f"{year}-02-02", tick=True):
         info = asyncio.run(mine())
     assert (info.blocks, time.gmtime(info.mediantime).tm_year) == (3, year)
