@@ -1,6 +1,7 @@
 """What a node has refused for a reason that ends, it fetches again, without waiting for a further block.
 
 A seed draws a small network and a series of accidents. Then each accident is undone, and nobody mines or pays any more.
+The exception is a backlog that fills the blocks. The seed also draws one, which nodes must not download repeatedly.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ from pychain.sim.host import Host
 from pychain.sim.network import LinkModel
 from pychain.sim.processor import Processor
 from pychain.sim.world import World
-from pychain.wallet.keys import dev_key
+from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 
 MAX_FUTURE_S = 60
@@ -49,18 +50,22 @@ STEPS = 30
 MAX_SHIFT_S = 5 * MAX_FUTURE_S
 QUIET_S = 4 * MAX_SHIFT_S
 """Long enough for the clocks to reach the date of every block, and for lost connections to be dialled again."""
+CROWD = [PrivateKey(bytes([number]) * 32) for number in range(1, 121)]
+SMALL_BLOCKS = Rulebook(
+    replace(RULEBOOK.spec, max_block_bytes=6_000, allocations=tuple((key.public_key, 10**8) for key in CROWD))
+)
 
 
 class Accidents:
     """A line of nodes with small mempools, and the things that happen to them."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, rulebook: Rulebook = RULEBOOK) -> None:
         self.random = random = Random(seed)
-        self.world = World(RULEBOOK, seed, LinkModel(latency_ns=random.choice((300_000, 30_000_000))))
+        self.world = World(rulebook, seed, LinkModel(latency_ns=random.choice((300_000, 30_000_000))))
         self.hosts: list[Host] = []
         for number in range(random.randint(2, 4)):
             limits = MempoolLimits(max_bytes=random.choice((800, 1_600)), max_pending_per_account=4)
-            config = NodeConfig(RULEBOOK, mine_interval_s=0, mempool=limits)
+            config = NodeConfig(rulebook, mine_interval_s=0, mempool=limits)
             before = [host.name for host in self.hosts[-1:]]
             self.hosts.append(self.world.add(f"n{number}", before, config=config))
         self.heights: dict[bytes, int] = {}
@@ -99,9 +104,9 @@ class Accidents:
         if self.remedies:
             self.remedies.pop(self.random.randrange(len(self.remedies)))()
 
-    def mine(self, host: Host) -> None:
+    def mine(self, host: Host, blocks: int = 0) -> None:
         """Mine a few blocks, or so many that the other nodes count as syncing."""
-        for _ in range(self.random.choice((1, 1, 1, 2, 9))):
+        for _ in range(blocks or self.random.choice((1, 1, 1, 2, 9))):
             template = self.call(host, GetTemplate())
             if not isinstance(template, BlockTemplate):  # the chain is ahead of this node's clock
                 return
@@ -182,6 +187,39 @@ def assert_nodes_recover(seed: int) -> None:
     assert accidents.missing_transfers() == [], f"seed {seed}"
 
 
+def assert_backlog_is_downloaded_once(seed: int) -> None:
+    accidents = Accidents(seed, SMALL_BLOCKS)
+    random, world, small = accidents.random, accidents.world, accidents.hosts[-1]
+    miner = world.add("miner", [small.name], config=NodeConfig(SMALL_BLOCKS, mine_interval_s=0))
+    miner.start()
+    per_account = random.choice((1, 2, 4))
+    for payer in CROWD[::per_account]:
+        for sequence in range(per_account):
+            payment = Payment(SHOP, 1, random.randrange(1_000, 50_000), bytes(200))
+            miner.ask(SubmitTransfer(sign_transfer(payer, SMALL_BLOCKS.spec.genesis_hash, sequence, payment).raw))
+    world.run_for(60)
+    backlog, before = miner.node.queries.mempool.bytes, received_bytes(small)
+
+    for _ in range(3):
+        world.run_for(random.choice((15, 60)))
+        accidents.mine(miner, 1)
+    world.run_for(15)
+
+    mined = backlog - miner.node.queries.mempool.bytes
+    assert 0 < mined < backlog / 2
+    assert received_bytes(small) - before < 2 * mined, f"seed {seed}"
+
+    # A small mempool cannot fill a block, and after such a block the nodes fetch all that fits.
+    accidents.mine(small, 1)
+    world.run_for(120)
+
+    assert accidents.missing_transfers() == [], f"seed {seed}"
+
+
+def received_bytes(host: Host) -> int:
+    return host.api.call("getnettotals")["totalbytesrecv"]
+
+
 @pytest.mark.parametrize(
     "seeds", [3, pytest.param(30, marks=pytest.mark.wide), pytest.param(300, marks=pytest.mark.long)]
 )
@@ -189,10 +227,39 @@ def assert_nodes_recover(seed: int) -> None:
 def test_nodes_recover_from_random_accidents(run_seed: int, seeds: int) -> None:
     random = Random(f"{run_seed}/{seeds}")
     for _ in range(seeds):
-        assert_nodes_recover(random.getrandbits(32))
+        seed = random.getrandbits(32)
+        assert_nodes_recover(seed)
+        assert_backlog_is_downloaded_once(seed)
 
 
 @pytest.mark.wide
 @pytest.mark.parametrize("seed", [124, 127, 707985041, 1633761965])
 def test_nodes_recover_with_the_pinned_seeds(seed: int) -> None:
     assert_nodes_recover(seed)
+
+
+@pytest.mark.parametrize(("invalidated", "mined_later"), [(25, 0), (1, 30)])
+def test_invalidateblock_shuns_no_honest_peer(invalidated: int, mined_later: int) -> None:
+    accidents = Accidents(1)
+    world, miner = accidents.world, accidents.hosts[0]
+    # Its peers are not manual ones, which are never punished, and they never dial it.
+    node = world.add("operator", discover=True, seeds=[miner.name], config=NodeConfig(RULEBOOK))
+    node.start()
+    accidents.mine(miner, 25)
+    world.run_for(120)
+    peers = {peer.peer_id for peer in node.node.queries.peers()}
+
+    for _ in range(invalidated):
+        block = node.node.queries.tip.hash
+        assert accidents.call(node, InvalidateBlock(block)) is None
+        world.run_for(0.2)
+
+    assert peers <= {peer.peer_id for peer in node.node.queries.peers()}
+
+    for _ in range(mined_later):
+        accidents.mine(miner, 1)
+        world.run_for(1)
+    accidents.call(node, ReconsiderBlock(block))
+    world.run_for(300)
+
+    assert node.node.queries.tip.height == 25 + mined_later
