@@ -1,0 +1,110 @@
+"""The calls of a program on `node.url` in one run of a test, and the plan for making each of them slow.
+
+A program's race needs a change, such as a block, between two of its calls. A poller is usually asleep when the test
+mines, so random delays seldom cause that. Each call is therefore paired with each change that the test makes.
+A run holds back only one message, because nobody can extend the program's own timeouts.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter, defaultdict
+from itertools import product
+from random import Random
+from typing import NamedTuple
+
+HOLD_S = 0.25
+SIDES = ("answer", "request")
+MOST_REPEATS = 6
+"""How many calls of the same name after a change are tried, because a poller repeats its calls without end."""
+SHOWN_EVENTS = 4
+
+
+class Hold(NamedTuple):
+    """The message that a run holds back.
+
+    side: one of `SIDES`. Each event of a stream is an answer.
+    call: the method or route, and the node. It has no arguments, because hashes differ between runs.
+    change: counts the test's changes from 1. The start of the program is 0.
+    is_awaited: the test waits for the message, and then makes the change. Otherwise the message follows the change.
+    skipped: how many such messages pass first.
+    """
+
+    side: str
+    call: str
+    change: int
+    is_awaited: bool = False
+    skipped: int = 0
+
+
+class Program:
+    """Records the program's messages and the test's changes, which come from different threads, and applies a hold."""
+
+    def __init__(self, hold: Hold | None) -> None:
+        self.hold = hold
+        self.changes = 0
+        self.messages: Counter[Hold] = Counter()
+        self.intervals_s: dict[str, float] = defaultdict(float)
+        """The longest time without each call, which is taken to be its polling interval."""
+        self.held_until_s = 0.0
+        self.meanwhile: dict[str, None] = {}
+        """What has happened during the hold, in order."""
+        self._began_s = time.monotonic()
+        self._last_s: dict[str, float] = {}
+        self._matches = 0
+
+    def delay_s(self, side: str, call: str) -> float:
+        """Record a message, and return how long to hold it back."""
+        now_s, hold = time.monotonic(), self.hold
+        self.messages[Hold(side, call, self.changes)] += 1
+        self.intervals_s[call] = max(self.intervals_s[call], now_s - self._last_s.get(call, self._began_s))
+        self._last_s[call] = now_s
+        if side == "request":
+            self.record_event(f"the program called {call}")
+        if hold and (hold.side, hold.call) == (side, call) and self.changes >= hold.change:
+            self._matches += 1
+            if self._matches == hold.skipped + 1:
+                self.held_until_s = now_s + HOLD_S
+                return HOLD_S
+        return 0
+
+    def record_event(self, text: str) -> None:
+        if time.monotonic() < self.held_until_s:
+            self.meanwhile[text] = None
+
+    def describe_hold(self) -> str:
+        assert self.hold is not None
+        call = f"the program's call of {self.hold.call}"
+        if not self.held_until_s:
+            return f"{call} was to be delayed, but did not come"
+        events = [*self.meanwhile]
+        if len(events) > SHOWN_EVENTS:
+            events[SHOWN_EVENTS:] = ["more happened"]
+        verb = "was answered" if self.hold.side == "answer" else "reached the node"
+        return f"{call} {verb} {HOLD_S * 1000:.0f} ms late, and meanwhile {', then '.join(events) or 'nothing changed'}"
+
+    @property
+    def most_pairs(self) -> int:
+        """The most pairs that these calls and changes can give. The actual number depends on when each call came."""
+        return len(SIDES) * len(self.intervals_s) * (2 * self.changes + 1)
+
+    def plan(self, seed: int) -> list[Hold]:
+        """Returns the holds to try, with the most promising first.
+
+        The first `most_pairs` include each pair of a call and a change. The others hold a repetition of a call.
+        """
+        last = {each.call: each.change for each in self.messages}
+        counts = dict(self.messages)
+        for side, call, change in product(SIDES, last, range(1, self.changes + 1)):
+            counts[Hold(side, call, change, is_awaited=True)] = self.messages[Hold(side, call, change)]
+
+        def rank(hold: Hold) -> float:
+            # A late answer delays the next request too, so a late request seldom shows more.
+            is_request = hold.side == "request"
+            is_over = hold.change > last[hold.call]
+            return is_request + is_over + (hold.skipped - hold.is_awaited) / 2 + Random(f"{seed}/{hold}").random()
+
+        repeats = [hold._replace(skipped=n) for hold in counts for n in range(1, min(counts[hold], MOST_REPEATS))]
+        repeats.sort(key=rank)
+        room = self.most_pairs - len(counts)
+        return sorted([*counts, *repeats[:room]], key=rank) + repeats[room:]
