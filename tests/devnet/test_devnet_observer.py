@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
+import subprocess
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import pairwise
 from typing import Any
 
 import msgspec
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from rich.console import Console
@@ -15,7 +19,7 @@ from rich.console import Console
 from pychain.client import RefusedError, UnreachableError
 from pychain.devnet.branches import Branch, MinedBlock
 from pychain.devnet.observer import NetworkSnapshot, Observer
-from pychain.devnet.view import DevnetView, Moment, describe_agreement
+from pychain.devnet.view import PAYMENT_HEADING, DevnetView, Moment, describe_agreement
 from pychain.system.terminal.layout import fit_sections
 from tests.devnet.node_states import node_state
 
@@ -267,3 +271,19 @@ def test_piped_view_prints_one_line_per_snapshot_and_event() -> None:
         "1:15 | 2 branches: node0 against node1, 1 silent | apart: node0 | node1 node2 | difficulty 0.002 | 13.00 MH/s"
     )
     assert lines[1].endswith("node2 silent")
+
+
+@pytest.mark.parametrize("count", [3, 16, 64])
+@pytest.mark.parametrize("folder", ["net", "Anna's 长长的 folder/" * 5], ids=["short", "long"])
+def test_view_shows_a_payment_that_can_be_pasted_at_80_by_24(count: int, folder: str) -> None:
+    command = f"printf %s, wallet send payee 5 --wallet devnet --datadir {shlex.quote(folder)}"
+    snapshot = replace(SNAPSHOT, nodes=tuple(node_state(index, 12, "a") for index in range(count)))
+    moment = replace(MOMENT, snapshot=snapshot, caption="two\nlines", payment=[command, command])
+    view = DevnetView("pychain devnet", {}, ["http://127.0.0.1:40000"] * count)
+
+    lines = fit_sections(Console(width=80), view.sections(moment, 80, 24), 24)
+
+    pasted = "\n".join(lines[lines.index(PAYMENT_HEADING) + 1 :])
+    expected = f"wallet,send,payee,5,--wallet,devnet,--datadir,{folder},"
+    assert subprocess.check_output(["sh"], input=pasted, encoding="utf-8") == 2 * expected
+    assert any(line.startswith("node0") for line in lines)
