@@ -35,17 +35,19 @@ class Call(NamedTuple):
 
 
 class Answers:
-    """The answers to a batch of calls with different methods. A refusal is raised only if its answer is needed."""
+    """The answers to a batch of calls. A refusal is raised only if its answer is needed."""
 
     def __init__(self, calls: Sequence[Call], results: Sequence[Any | RefusedError]) -> None:
-        self._results = {call.method: result for call, result in zip(calls, results, strict=True)}
+        self._results: dict[str, list[Any]] = {}
+        for call, result in zip(calls, results, strict=True):
+            self._results.setdefault(call.method, []).append(result)
 
     def __contains__(self, method: str) -> bool:
         return method in self._results
 
-    def get(self, method: str, kind: Any = Any) -> Any:
-        """Returns the result of a call as the type `kind`, or raises its refusal."""
-        result = self._results[method]
+    def get(self, method: str, kind: Any = Any, index: int = 0) -> Any:
+        """Returns the result of a call as the type `kind`, or raises its refusal. `index` counts the method's calls."""
+        result = self._results[method][index]
         if isinstance(result, RefusedError):
             raise result
         try:
