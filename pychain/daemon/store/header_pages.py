@@ -14,8 +14,10 @@ from typing import NamedTuple
 
 _MAGIC = 0xBEEFC0DE
 _PAGE_SIZES = [1 << bits for bits in range(9, 17)]
-_LAYOUT = struct.Struct("@NHHI" + "IIPN" + 2 * "IHH5N" + "NN")
-"""LMDB's page header, then the magic, version, address and map size, two trees, the last page and the transaction id.
+_PAGE_HEADER_BYTES = (struct.calcsize("@NHHI"), struct.calcsize("@NNHHI"))
+"""The size of the page header in LMDB 0.9, and in LMDB 1.0, which adds a transaction id."""
+_LAYOUT = struct.Struct("@IIPN" + 2 * "IHH5N" + "NN")
+"""After the page header: the magic, version, address and map size, two trees, the last page and the transaction id.
 
 The first field of the first tree is the page size.
 """
@@ -69,8 +71,10 @@ def _read_headers(file: Path) -> tuple[_Header | None, _Header | None]:
 
 
 def _read_header(descriptor: int, offset: int) -> _Header | None:
-    data = os.pread(descriptor, _LAYOUT.size, offset)
-    if len(data) < _LAYOUT.size:
-        return None
-    _, _, _, _, magic, _, _, _, page_size, *_, transaction_id = _LAYOUT.unpack(data)
-    return _Header(page_size, transaction_id) if magic == _MAGIC else None
+    for skipped in _PAGE_HEADER_BYTES:
+        data = os.pread(descriptor, _LAYOUT.size, offset + skipped)
+        if len(data) == _LAYOUT.size:
+            magic, _, _, _, page_size, *_, transaction_id = _LAYOUT.unpack(data)
+            if magic == _MAGIC:
+                return _Header(page_size, transaction_id)
+    return None

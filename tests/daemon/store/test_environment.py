@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import mmap
 import signal
+import struct
 import subprocess
 import sys
 import threading
@@ -18,6 +19,7 @@ import pytest
 
 from pychain.daemon.store.checked_table import CheckedTable
 from pychain.daemon.store.environment import SMALL_MAP_BYTES, Environment
+from pychain.daemon.store.header_pages import has_wrong_page_size, has_wrong_transaction_id
 from pychain.daemon.store.legacy_tables import OldTable
 from pychain.ledger.store import DamagedStoreError, StoreError
 
@@ -245,6 +247,18 @@ def test_flipped_bit_in_a_header_is_damage_or_harmless(tmp_path: Path, field: ra
             table = environment.open_table("db")
             environment.advance()
             assert environment.pinned.get(table, b"k") == b"%d" % commits, (page, offset, bit)
+
+
+@pytest.mark.parametrize("page_header_bytes", [16, 24], ids=["LMDB 0.9", "LMDB 1.0"])
+def test_header_checks_know_both_layouts(tmp_path: Path, page_header_bytes: int) -> None:
+    def check(page_size: int, *ids: int) -> tuple[bool, bool]:
+        file, layout = tmp_path / "data.mdb", struct.Struct(f"={page_header_bytes}x I 20x I 100x Q")
+        file.write_bytes(b"".join(layout.pack(0xBEEFC0DE, page_size, each).ljust(4096, b"\0") for each in ids))
+        return has_wrong_page_size(file), has_wrong_transaction_id(file)
+
+    assert check(4096, 4, 5) == (False, False)
+    assert check(4097, 4, 5) == (True, False)
+    assert check(4096, 12, 5) == (False, True)
 
 
 def test_read_after_close_raises_store_error(tmp_path: Path) -> None:
