@@ -101,3 +101,19 @@ def test_sync_that_lacks_a_descriptor_is_made_up_for_by_the_next_one(tmp_path, m
 def test_write_failure_names_the_directory(tmp_path):
     with pytest.raises(StoreError, match=r"cannot write the log of local transfers in .*gone"):
         FileLog(tmp_path / "gone").append(0, b"a")
+
+
+def test_stalled_sync_is_logged_and_threads_do_not_pile_up(tmp_path, monkeypatch):
+    stalled, logged, resumed = threading.Event(), threading.Event(), threading.Event()
+    monkeypatch.setattr(transfer_log, "SYNC_DELAY_S", 0)
+    monkeypatch.setattr(transfer_log, "SLOW_DISK_S", 0)
+    monkeypatch.setattr(transfer_log, "sync_file", lambda _: (stalled.set(), resumed.wait(30)))
+    monkeypatch.setattr(transfer_log._log, "warning", lambda *_: logged.set())
+    with closing(FileLog(tmp_path)) as log:
+        for event in (stalled, logged):
+            log.append(0, b"a")
+            assert event.wait(30)
+        threads = set(threading.enumerate())
+        log.append(0, b"a")
+        assert set(threading.enumerate()) <= threads
+        resumed.set()
