@@ -136,11 +136,15 @@ def test_text_survives_an_export_and_an_import(shell: Shell, client: BlockingCli
 
 def test_import_reports_a_title_and_a_possible_total(shell: Shell, client: BlockingClient) -> None:
     Path("visits.csv").write_text("Visits\nname,parts\nTotal,1.0\n")
-    result = shell.ok("app", "import", "land", "visit", "visits.csv", "--dev-key=8", "--json")
+    result = shell("app", "import", "land", "visit", "visits.csv", "--dev-key=8", "--json")
     mine(client)
     assert result.json["sent"] == 1
     assert "header in line 2" in result.err
     assert "line 3 may be a total" in result.err
+
+    code, failure = import_visits(shell, "Visits\nname,parts\nTotal,x\n", "--dev-key=8")
+    assert code == 2
+    assert "line 3 may be a total" in failure["error"]["message"]
 
 
 def test_import_sends_nothing_if_a_row_has_a_mistake(shell: Shell, client: BlockingClient) -> None:
