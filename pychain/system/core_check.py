@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from pychain import native
-from pychain.base.errors import MISSING_CORE_REMEDY, PychainError
+from pychain.base.errors import PychainError
 from pychain.system.core_sources import list_sources
 
 _NAMED_FILES = 3
@@ -64,8 +64,15 @@ def require_sound_core() -> None:
 
 def fallback_advice() -> str:
     """Returns how to get the C core, for a message that has given `native.fallback_reason`."""
-    fault = find_core_fault()
-    return MISSING_CORE_REMEDY if fault is None else fault.advice
+    if fault := find_core_fault():
+        return fault.advice
+    # Without -v, pip reports success although the core did not compile, and hides the cause.
+    again = "repeat the pip command that installed pychain, with -v --force-reinstall --no-cache-dir"
+    step = again if (clone := _find_clone()) is None else f"run `{_install_command(clone, '-v')}`"
+    return (
+        f"{step}, which shows the compiler's errors. If needed, first install a C compiler and Python's headers "
+        "(Debian and Ubuntu: gcc libc6-dev python3-dev)"
+    )
 
 
 def sources_digest() -> str | None:
@@ -95,8 +102,13 @@ def _rebuild_command(clone: Path) -> str:
 
     if any(int(each.version.partition(".")[0]) >= _SETUPTOOLS for each in distributions(name="setuptools")):
         return shlex.join([sys.executable, str(clone / "setup.py"), "-q", "build_ext", "-i"])
+    return _install_command(clone)
+
+
+def _install_command(clone: Path, *options: str) -> str:
+    """Returns the command that builds the core in the clone, and makes this environment use the clone."""
     if find_spec("pip") is None:  # an environment that uv has made
         words = ["uv", "pip", "install", "--python", sys.executable, "--reinstall-package", "pychain-node"]
     else:
         words = [sys.executable, "-m", "pip", "install"]
-    return shlex.join([*words, "-e", str(clone)])
+    return shlex.join([*words, *options, "-e", str(clone)])

@@ -63,6 +63,17 @@ def test_rebuild_without_a_recent_setuptools_installs_again(
     assert command.endswith(f" -e {sources.parent}")
 
 
+def test_advice_for_a_missing_core_fits_the_installation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setattr(core_check, "_built_from", lambda: None)
+    monkeypatch.setattr(core_check, "find_spec", lambda name: True)
+    monkeypatch.setattr(core_check, "_find_clone", lambda: tmp_path)
+    _, command, _ = core_check.fallback_advice().split("`")
+    assert shlex.split(command) == [sys.executable, "-m", "pip", "install", "-v", "-e", str(tmp_path)]
+
+    monkeypatch.setattr(core_check, "_find_clone", lambda: None)
+    assert "repeat the pip command" in core_check.fallback_advice()
+
+
 @pytest.fixture
 def clone(tmp_path: Path) -> Path:
     """A clone with a built core."""
