@@ -123,7 +123,7 @@ def test_advised_count_tries_all_pairs_however_often_the_program_polls() -> None
     holds: set[Hold | None] = set()
     verdict = search_with(30, lambda timing: holds.add(timing.program.hold), polls=9)
     assert len([hold for hold in holds if hold and not hold.skipped]) == 20
-    assert verdict.notes[0].startswith("all pairs")
+    assert re.match(r"all pairs .* in 20 of them", verdict.notes[0]), "the model never holds a message"
 
 
 def test_pass_says_if_nothing_ran_concurrently() -> None:

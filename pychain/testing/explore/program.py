@@ -7,13 +7,15 @@ A run holds back only one message, because nobody can extend the program's own t
 
 from __future__ import annotations
 
-import time
 from collections import Counter, defaultdict
 from itertools import product
 from random import Random
 from typing import NamedTuple
 
+from pychain.testing.loop import steady_s
+
 HOLD_S = 0.25
+"""Enough for the test to pay and mine on a busy machine, and half of the time that a program must have to spare."""
 SIDES = ("answer", "request")
 MOST_REPEATS = 6
 """How many calls of the same name after a change are tried, because a poller repeats its calls without end."""
@@ -49,13 +51,13 @@ class Program:
         self.held_until_s = 0.0
         self.meanwhile: dict[str, None] = {}
         """What has happened during the hold, in order."""
-        self._began_s = time.monotonic()
+        self._began_s = steady_s()
         self._last_s: dict[str, float] = {}
         self._matches = 0
 
     def delay_s(self, side: str, call: str) -> float:
         """Record a message, and return how long to hold it back."""
-        now_s, hold = time.monotonic(), self.hold
+        now_s, hold = steady_s(), self.hold
         self.messages[Hold(side, call, self.changes)] += 1
         self.intervals_s[call] = max(self.intervals_s[call], now_s - self._last_s.get(call, self._began_s))
         self._last_s[call] = now_s
@@ -69,7 +71,7 @@ class Program:
         return 0
 
     def record_event(self, text: str) -> None:
-        if time.monotonic() < self.held_until_s:
+        if steady_s() < self.held_until_s:
             self.meanwhile[text] = None
 
     def describe_hold(self) -> str:
@@ -93,8 +95,8 @@ class Program:
 
         The first `most_pairs` include each pair of a call and a change. The others hold a repetition of a call.
         """
-        last = {each.call: each.change for each in self.messages}
         counts = dict(self.messages)
+        last = {each.call: each.change for each in counts}
         for side, call, change in product(SIDES, last, range(1, self.changes + 1)):
             counts[Hold(side, call, change, is_awaited=True)] = self.messages[Hold(side, call, change)]
 
