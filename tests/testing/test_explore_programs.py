@@ -118,12 +118,27 @@ def search_with(count: int, fails: Callable[[Timing], object] = lambda timing: F
 
 
 def test_advised_count_tries_all_pairs_however_often_the_program_polls() -> None:
-    assert re.findall(r"\d+", search_with(3).notes[0]) == ["18", "20", "30"]
+    assert re.findall(r"\d+", search_with(3).notes[0]) == ["17", "20", "20"]
 
     holds: set[Hold | None] = set()
-    verdict = search_with(30, lambda timing: holds.add(timing.program.hold), polls=9)
+    verdict = search_with(20, lambda timing: holds.add(timing.program.hold), polls=9)
     assert len([hold for hold in holds if hold and not hold.skipped]) == 20
     assert re.match(r"all pairs .* in 20 of them", verdict.notes[0]), "the model never holds a message"
+
+
+def test_holds_take_no_timing_from_the_nodes() -> None:
+    holds: list[Hold | None] = []
+    search_with(6, lambda timing: holds.append(timing.program.hold))
+    assert [hold is None for hold in holds[1:]] == [False] * 6 + [True] * 6
+
+
+def test_race_of_nodes_at_the_end_of_a_long_test_is_found_within_the_margin() -> None:
+    def fails(timing: Timing) -> object:
+        if timing.delays:
+            timing.spent_ns, timing.program.changes = 10**9, 10_000
+        return timing.delays and timing.limited_from in (None, 10_000)
+
+    assert search_with(60, fails).outcome == REPEATABLE
 
 
 def test_pass_says_if_nothing_ran_concurrently() -> None:
