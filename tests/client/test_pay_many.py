@@ -38,7 +38,7 @@ def start_program(node: Node, *faults: Callable[[Callable[[], Any]], Any]) -> Bl
 
 
 def pay_amounts(node: Node, amounts: list[int], key: str | None = "wages") -> list[str]:
-    return start_program(node).pay_many(KEY, ((SHOP, amount) for amount in amounts), idempotency_key=key)
+    return start_program(node).pay_many(KEY, [(SHOP, amount) for amount in amounts], idempotency_key=key)
 
 
 def pending(node: Node, field: str = "txid") -> list[Any]:
@@ -112,6 +112,14 @@ def test_empty_list_checks_its_key_and_leaves_it_unused(node: Node) -> None:
         pay_amounts(node, [], key="")
     assert pay_amounts(node, []) == []
     assert pay_amounts(node, [1]) == pending(node) != []
+
+
+def test_repeated_call_with_a_used_iterator_does_not_report_success(node: Node) -> None:
+    payments = ((SHOP, amount) for amount in (1, node.wallet(0).balance()))
+    with pytest.raises(RefusedError, match="bad-tx-balance"):
+        start_program(node).pay_many(KEY, payments, idempotency_key="wages")
+    with pytest.raises(InvalidPaymentError, match="pass a list"):
+        start_program(node).pay_many(KEY, payments, idempotency_key="wages")
 
 
 def test_refusal_ends_the_list_and_the_refused_payment_can_be_corrected(node: Node) -> None:
