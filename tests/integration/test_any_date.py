@@ -36,7 +36,8 @@ def _in_2015(monkeypatch):
 
 
 @pytest.mark.usefixtures("_in_2015")
-def test_commands_do_not_take_genesis_for_the_present(capsys, tmp_path):
+def test_commands_do_not_take_genesis_for_the_present(capsys, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
     shell = Shell(capsys, "--datadir", str(tmp_path))
     with threaded_node(tmp_path, network="dev") as node:
         assert "clock" not in shell.ok("status").out
