@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from packaging.version import Version
 
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import packaged_spec, parse_spec
@@ -25,7 +26,9 @@ from tests.daemon.process import Daemon
 from tests.integration.stored.make import PASSWORD
 from tests.support.examples import cases
 
-RELEASES = sorted(path.parent for path in Path(__file__).parent.glob("*/answers.json"))
+RELEASES = sorted(
+    (path.parent for path in Path(__file__).parent.glob("*/answers.json")), key=lambda folder: Version(folder.name)
+)
 SINCE_0_3 = [release for release in RELEASES if (release / "answers.json").read_text().count('"multisig": {')]
 
 
