@@ -112,6 +112,11 @@ class Observer:
         self._news: list[str] = []
         self._forked = False
 
+    @property
+    def reorganisations(self) -> int:
+        """The number of reorganisations seen so far, including those of nodes that have stopped since."""
+        return sum(watched.reorganisations for watched in self._watched)
+
     async def poll(self) -> NetworkSnapshot:
         """Query every node, fetch new blocks, and return a snapshot of the network."""
         nodes = tuple(await asyncio.gather(*(self._poll_node(index) for index in range(len(self._watched)))))
@@ -215,8 +220,10 @@ class Observer:
         height = max((node.height for node in alive), default=0)
         if standing == "fork" and not self._forked:
             self._news.append(f"fork: the nodes are on different branches at height {height:,}")
-        elif standing == "agree" and self._forked:
+        elif standing == "agree" and self._forked and len(alive) == len(self._watched):
             self._news.append(f"healed: all on one branch again at height {height:,}")
+        elif standing == "agree" and self._forked and alive:
+            self._news.append(f"the nodes that still answer are on one branch at height {height:,}")
         self._forked = standing == "fork" or (self._forked and standing == "behind")
 
 

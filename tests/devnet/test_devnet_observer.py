@@ -180,6 +180,19 @@ def test_observer_reports_the_other_nodes_when_one_is_unreachable() -> None:
     assert describe_agreement(poll(observer)) == "no node answers"
 
 
+def test_node_that_stops_heals_no_fork_and_keeps_its_reorganisations() -> None:
+    nodes = [FakeNode("GA"), FakeNode("GA")]
+    observer = observer_of(nodes)
+    poll(observer)
+    nodes[1].switch_to("Gab")
+    assert poll(observer).standing == "fork"
+
+    nodes[1].is_unreachable = True
+
+    assert poll(observer).news == ("the nodes that still answer are on one branch at height 1",)
+    assert observer.reorganisations == 1
+
+
 def test_observer_skips_a_node_without_a_client() -> None:
     nodes = [FakeNode("G"), FakeNode("G")]
     snapshot = poll(observer_of([None, nodes[1]]))
