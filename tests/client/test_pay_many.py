@@ -126,6 +126,7 @@ def test_refusal_ends_the_list_and_the_refused_payment_can_be_corrected(node: No
     with pytest.raises(RefusedError, match="bad-tx-balance") as caught:
         pay_amounts(node, [1, 2, node.wallet(0).balance(), 4])
     assert (caught.value.txids, caught.value.uncertain_txids, pending(node, "amount")) == (pending(node), [], [1, 2])
+    assert "before `payments[2]` were sent" in caught.value.__notes__[0]
 
     assert pay_amounts(node, [1, 2, 3, 4], caught.value.idempotency_key) == pending(node)
     assert pending(node, "amount") == [1, 2, 3, 4]
