@@ -57,7 +57,8 @@ def test_revocation_reaches_connected_members_despite_crashes_and_partitions(see
             partitioned = random.sample(range(1, 20), random.randrange(8))
             for index in down:
                 net[index].kill()
-            net.partition(*[group for group in (partitioned, sorted(set(range(20)) - set(partitioned))) if group])
+            if partitioned:
+                net.partition(partitioned, sorted(set(range(20)) - set(partitioned)))
             for _ in range(3):
                 random.choice(net.awake).mine(1)
                 net.sleep(random.uniform(0, 20))
