@@ -202,7 +202,7 @@ def test_recent_releases_and_the_current_version_sync_from_each_other(
 
     assert new.rpc("getstatehash") == source.rpc("getstatehash")
     old = source if source_release else new
-    assert "/pychain:0.8." in old.rpc("getnetworkinfo")["subversion"]
+    assert f"/pychain:{source_release or new_release}." in old.rpc("getnetworkinfo")["subversion"]
     assert [peer["misbehaviour"] for node in (source, new) for peer in node.rpc("getpeerinfo")] == [0, 0]
 
 
