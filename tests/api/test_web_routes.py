@@ -185,7 +185,8 @@ def test_revoked_key_cannot_read_send_or_log_in_and_its_stream_ends(office: Clos
     current = [{"name": "anna", "address": address(ANNA)}, {"name": "ben", "address": address(BEN)}]
     assert ben.get("/api/v1/names").json == office.call("listnames") == current
     revoked = {"name": "carl", "address": address(CARL), "revoked": True}
-    assert ben.get("/api/v1/names?revoked=true").json == [*current, revoked]
+    listed = ben.get("/api/v1/names?revoked=true").json
+    assert [each for each in listed if each["name"] != "dora"] == [*current, revoked]  # another test revokes dora
 
 
 @pytest.mark.wide
