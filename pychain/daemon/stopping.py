@@ -101,6 +101,8 @@ class CleanupStack(AsyncExitStack):
                     continue
             except (Exception, asyncio.CancelledError) as failure:
                 raised = raised if isinstance(raised, INTERRUPTS) else failure
+            if cleanup not in self._cleanups:  # `close_now` has taken over, and this coroutine is being collected
+                return False
             self._cleanups.remove(cleanup)
             attempts = 0
         if raised is not None and raised is not error:

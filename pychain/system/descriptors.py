@@ -57,7 +57,8 @@ def release(resource: HasDescriptor | None, stop_polling: Callable[[], None] = l
         if isinstance(resource, io.FileIO):
             fcntl.flock(resource, fcntl.LOCK_UN)
         else:
-            with socket.socket(fileno=os.dup(resource.fileno())) as copy:  # uvloop's sockets have no `shutdown`
+            with socket.socket() as copy:  # uvloop's sockets have no `shutdown`
+                os.dup2(resource.fileno(), copy.fileno(), inheritable=False)  # an interrupt could leak a plain `dup`
                 stop_polling()
                 copy.shutdown(socket.SHUT_RDWR)
 

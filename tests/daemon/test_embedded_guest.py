@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
 import os
 import signal
@@ -11,6 +12,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +22,9 @@ import pytest
 from pychain import NodeError, RunningNode, open_node
 from pychain.daemon.datadir import is_in_use
 from pychain.daemon.keywords import name_keywords
+from pychain.daemon.stopping import CleanupStack
 from pychain.node import Subprotocol
+from pychain.system import descriptors
 from pychain.wallet import dev_key
 from tests.conftest import LOOPS
 from tests.support.ports import reserve_port
@@ -92,6 +96,45 @@ def test_interrupt_at_the_start_of_a_read_reaches_the_program(flavour: str, list
 
     with pytest.raises(SystemExit), asyncio.Runner(loop_factory=LOOPS[flavour]) as runner:
         runner.run(scenario())
+
+
+def test_interrupted_release_of_a_socket_leaves_no_copy_open() -> None:
+    def interrupt(frame: Any, event: str, _: object) -> None:
+        if event == "c_return" and frame.f_code is descriptors.release.__code__ and not next(countdown):
+            raise KeyboardInterrupt
+
+    for calls in range(20):
+        countdown = itertools.count(calls, -1)
+        ours, theirs = socket.socketpair()
+        with ours, suppress(KeyboardInterrupt):
+            sys.setprofile(interrupt)
+            descriptors.release(ours)
+        sys.setprofile(None)
+        with theirs:
+            assert theirs.recv(1, socket.MSG_DONTWAIT) == b""
+
+
+def test_cleanup_that_its_loop_has_abandoned_ends_quietly() -> None:
+    ended = []
+
+    async def cleanup() -> None:
+        try:
+            await asyncio.sleep(0)
+        finally:
+            ended.append(True)
+            raise RuntimeError("Event loop is closed")
+
+    async def begin() -> None:
+        leaving.send(None)
+
+    stack = CleanupStack()
+    stack.push_async_callback(cleanup)
+    leaving = stack.aclose()
+    asyncio.run(begin())
+
+    assert stack.close_now() == []
+    leaving.close()  # as the garbage collector does
+    assert ended
 
 
 def test_cancel_scope_of_anyio_stops_the_node() -> None:
