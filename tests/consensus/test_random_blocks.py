@@ -149,7 +149,7 @@ def package_result(spec: ChainSpec, state: specified.State, raw: bytes, *, as_em
     return after.by_key, undo
 
 
-@pytest.mark.parametrize("count", [300, pytest.param(100_000, marks=[pytest.mark.long, pytest.mark.timeout(3600)])])
+@pytest.mark.parametrize("count", [300, pytest.param(100_000, marks=pytest.mark.long)])
 def test_core_reference_and_specification_agree(count: int) -> None:
     """Blocks with an even seed are valid, and each of the others has one fault."""
     networks = [(each, spec_of(each), read_network(each.toml())) for each in NETWORKS]

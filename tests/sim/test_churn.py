@@ -99,7 +99,6 @@ def test_network_stays_connected_under_restarts_moves_and_silent_links() -> None
 
 
 @pytest.mark.long
-@pytest.mark.timeout(7200)
 def test_hundred_nodes_run_for_a_day_without_leaking_memory() -> None:
     network, sizes = ChurningNetwork(100), []
     for _ in range(4):

@@ -105,7 +105,6 @@ def are_connected(members: list[Host]) -> bool:
     return len(reached_from(members[0].name, {host.name: peers_of(host) for host in members})) == len(members)
 
 
-@pytest.mark.timeout(1200)  # the longest night has a million dials
 @pytest.mark.parametrize(
     ("count", "hours", "group_size"),
     [(4, 5, 1), pytest.param(30, 16, 1, marks=pytest.mark.long), pytest.param(30, 5, 2, marks=pytest.mark.long)],

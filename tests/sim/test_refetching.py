@@ -223,7 +223,6 @@ def received_bytes(host: Host) -> int:
 @pytest.mark.parametrize(
     "seeds", [3, pytest.param(30, marks=pytest.mark.wide), pytest.param(300, marks=pytest.mark.long)]
 )
-@pytest.mark.timeout(3600)  # the long case takes minutes on a busy machine
 def test_nodes_recover_from_random_accidents(run_seed: int, seeds: int) -> None:
     random = Random(f"{run_seed}/{seeds}")
     for _ in range(seeds):

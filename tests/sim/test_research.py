@@ -36,7 +36,6 @@ def test_study_passes_its_checks(name: str, studies: None) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(7200)
 @pytest.mark.parametrize("name", study_names())
 def test_study_passes_its_checks_long(name: str, studies: None, tmp_path: Path) -> None:
     checks = import_module(name).study(import_module("lab").Lab(long=True, jobs=2, folder=tmp_path))

@@ -37,10 +37,10 @@ def environment() -> dict[str, str]:
     return {**kept, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 
 
-def run_pytest(directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+def run_pytest(directory: Path, *arguments: str, timeout_s: float = TIMEOUT_S) -> subprocess.CompletedProcess[str]:
     """Run pytest with the plugin on a directory, which also receives the temporary files."""
     options = ["-p", "no:cacheprovider", "-p", "pychain.testing.plugin", f"--basetemp={directory / 'temporary'}"]
     command = [sys.executable, "-m", "pytest", *options, *arguments]
     return subprocess.run(
-        command, cwd=directory, env=environment(), capture_output=True, text=True, check=False, timeout=TIMEOUT_S
+        command, cwd=directory, env=environment(), capture_output=True, text=True, check=False, timeout=timeout_s
     )

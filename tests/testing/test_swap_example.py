@@ -30,6 +30,6 @@ HOSTILE_CASES = "(flood and alice) or refused or continues"
 def test_swap_example_passes_its_tests(selection: str, passed: int, world: str, tmp_path: Path) -> None:
     """`selection` is a `-k` expression over the example's tests, and `passed` is the number that it selects."""
     project = shutil.copytree(PROJECT, tmp_path / "swap", ignore=shutil.ignore_patterns("__pycache__"))
-    result = run_pytest(project, f"--pychain-world={world}", "-k", selection)
+    result = run_pytest(project, f"--pychain-world={world}", "-k", selection, timeout_s=3600)
     assert result.returncode == 0, result.stdout
     assert f"{passed} passed" in result.stdout

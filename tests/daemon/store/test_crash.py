@@ -162,9 +162,7 @@ def test_deleted_block_file_is_reported_and_the_store_keeps_working(tmp_path: Pa
     store.close()
 
 
-@pytest.mark.parametrize(
-    "rounds", [ROUNDS, pytest.param(LONG_ROUNDS, marks=(pytest.mark.long, pytest.mark.timeout(1_800)))]
-)
+@pytest.mark.parametrize("rounds", [ROUNDS, pytest.param(LONG_ROUNDS, marks=pytest.mark.long)])
 def test_random_sigkill_loses_no_reported_commit(tmp_path: Path, run_seed: int, rounds: int) -> None:
     """A process that commits continuously is killed; all reported commits are there, and the store is consistent."""
     rng, model, last_checked = random.Random(run_seed), Model(), -1

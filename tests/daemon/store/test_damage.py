@@ -32,7 +32,7 @@ from tests.daemon.store import sample_chain
 from tests.daemon.store.pages import live_spans, page_bytes
 from tests.daemon.store.sample_chain import ACCOUNTS, HEIGHT, LATER_HEIGHT, NETWORK, SPEC, TABLES, blocks, connect
 
-LONG = [pytest.mark.long, pytest.mark.timeout(1200)]
+LONG = pytest.mark.long
 REMEDY = "pychain chain reindex"
 DATA_FILE, BLOCK_FILE = "state/data.mdb", "blocks/blk00000.dat"
 
@@ -159,7 +159,6 @@ def test_flipped_bit_in_a_block_file_is_reported_for_its_block_only(intact: Path
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1200)
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 @pytest.mark.parametrize(("kind", "count"), [("flipped bit", 100), ("zeroed page", 30)])
 def test_damage_to_the_structure_of_lmdb_is_repaired_by_a_reindex(

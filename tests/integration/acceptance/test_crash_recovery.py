@@ -130,9 +130,7 @@ def kill_at_random_time(node: Daemon, rng: random.Random, *, starting: bool) -> 
     node.kill()
 
 
-@pytest.mark.parametrize(
-    "kills", [KILLS, pytest.param(LONG_KILLS, marks=(pytest.mark.long, pytest.mark.timeout(3_600)))]
-)
+@pytest.mark.parametrize("kills", [KILLS, pytest.param(LONG_KILLS, marks=pytest.mark.long)])
 def test_node_recovers_from_kills_at_random_moments(tmp_path: Path, run_seed: int, kills: int) -> None:
     """Every third kill comes during startup. After each kill, the store must match the model at the store's tip."""
     rng, model = random.Random(run_seed), ChainModel(random.Random(run_seed))

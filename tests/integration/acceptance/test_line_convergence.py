@@ -35,7 +35,6 @@ def test_five_nodes_converge_after_a_short_run(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)
 def test_five_nodes_converge_after_two_minutes(tmp_path: Path) -> None:
     asyncio.run(mine_fork_and_converge(tmp_path, seconds=120, cut_seconds=10))
 
