@@ -547,7 +547,6 @@ def test_restore_that_is_killed_after_any_write_can_be_repeated(shell: Shell) ->
 
 @pytest.mark.long
 @pytest.mark.needs("strace")
-@pytest.mark.timeout(1800)
 def test_real_kills_at_any_system_call_of_a_backup_and_a_restore(shell: Shell) -> None:
     disk = prepare_kills(shell)
     for killed in states_after_real_kills(disk, backup_arguments):
