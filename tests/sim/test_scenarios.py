@@ -186,7 +186,13 @@ def test_small_selfish_miner_earns_less_than_its_share() -> None:
 @pytest.mark.parametrize("alpha", [0.2, 0.35, 0.45])
 @pytest.mark.parametrize("name", ["selfish", "stubborn", "optimal"])
 def test_withholding_revenue_matches_the_theory_long(name: str, alpha: float, gamma: float) -> None:
-    run_and_check_revenue(name, 1, blocks=3000, gamma=gamma, alpha=alpha)
+    if (name, gamma) == ("stubborn", 0):
+        # This miner only ties, and loses every tie. The manual warns that `expected_revenue` is too high here.
+        figures = run(name, blocks=3000, gamma=gamma, alpha=alpha).figures
+        assert isinstance(figures, DuelFigures)
+        assert figures.revenue == 0
+    else:
+        run_and_check_revenue(name, 1, blocks=3000, gamma=gamma, alpha=alpha)
 
 
 @pytest.mark.long
