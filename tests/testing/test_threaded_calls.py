@@ -68,11 +68,14 @@ def test_first_reads_of_a_simulated_url_at_the_same_time_agree(monkeypatch):
 def _is_interrupted(action, place: int) -> bool:
     """Run `action` with Ctrl-C at one place of the locking code. Returns False if the action has fewer places.
 
-    Python handles a signal when a function begins, and when a C function returns.
+    Python handles a signal when a function begins, and when a C function returns. The `__enter__` that a `with`
+    statement calls is left out, because only Python 3.14 handles a signal there, which can leave any lock taken.
     """
     places = count()
 
-    def interrupt(frame, event, _):
+    def interrupt(frame, event, function):
+        if event == "c_return" and function.__name__ == "__enter__" and "__enter__" not in frame.f_code.co_names:
+            return
         is_locking = frame.f_globals["__name__"] in (WorldLock.__module__, "threading", "contextlib")
         if is_locking and event in ("call", "c_return") and next(places) == place:
             raise KeyboardInterrupt
