@@ -12,6 +12,8 @@ attacker's branch does not stay ahead.
 
 from __future__ import annotations
 
+from statistics import median
+
 from lab import Case, Check, Lab, check_same_sign, estimate
 
 MAX_RETARGET_FACTOR = 4.0
@@ -21,7 +23,8 @@ def study(lab: Lab) -> list[Check]:
     """Checks how far the difficulty falls at the last retarget, under Bitcoin's rule and under BIP 54."""
     seeds = 4 if lab.long else 1
     bitcoin_runs, bip54_runs = lab.play([Case("timewarp", seeds, {"retarget": rule}) for rule in ("bitcoin", "bip54")])
-    fall = min([run.fall for run in bitcoin_runs])
+    # An unlucky attacker's branch still has less work when a run ends, and then the chain shows no fall.
+    fall = median([run.fall for run in bitcoin_runs])
     difficulty_left = min([run.difficulty for run in bip54_runs])
     checks = [
         Check(
