@@ -74,7 +74,8 @@ def _is_interrupted(action, place: int) -> bool:
     places = count()
 
     def interrupt(frame, event, function):
-        if event == "c_return" and function.__name__ == "__enter__" and "__enter__" not in frame.f_code.co_names:
+        calls_enter_by_name = "__enter__" in frame.f_code.co_names  # a `with` statement does not
+        if event == "c_return" and function.__name__ == "__enter__" and not calls_enter_by_name:
             return
         is_locking = frame.f_globals["__name__"] in (WorldLock.__module__, "threading", "contextlib")
         if is_locking and event in ("call", "c_return") and next(places) == place:
