@@ -61,7 +61,7 @@ def hash_kernels() -> list[str]:
 
 
 def signature_kernels() -> list[str]:
-    """Returns the names of the available Ed25519 kernels, fastest first.
+    """Returns the names of the available Ed25519 kernels, the default first.
 
     The list is empty if the compiler has no 128-bit integers. The first call runs the kernels' self-tests, which take
     some milliseconds, and must come before any signature is checked.
@@ -71,7 +71,7 @@ def signature_kernels() -> list[str]:
 
 
 def kernels() -> list[str]:
-    """Returns the kernels that this machine can run and that passed their self-test, fastest first within each kind."""
+    """Returns the kernels that this machine can run and that passed their self-test. Each kind's default is first."""
     return hash_kernels() + signature_kernels()
 
 

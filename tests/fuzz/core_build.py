@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.native.kernels import ALWAYS_EIGHT_LANES, EMULATION_FLAGS
+
 ROOT = Path(__file__).resolve().parents[2]
 CSRC = ROOT / "csrc"
 BUILD = ROOT / "build" / "fuzz"
@@ -18,6 +20,7 @@ ARITHMETIC_FLAGS = ("-fsanitize=address", "-DPYCHAIN_CHECKED")
 """The flags for long code without branches. Coverage is useless there, and checking each addition would cost minutes of
 compilation and most of the speed. tests/native runs that code under all sanitizers.
 """
+ED25519_KERNEL_SOURCES = {"ifma.c", "avx512.c", "avx2.c", "portable.c"}
 
 
 def build_fuzzer(name: str) -> Path:
@@ -31,8 +34,10 @@ def build_fuzzer(name: str) -> Path:
     for source in sorted(CSRC.rglob("*.c")):
         target = BUILD / f"{source.relative_to(CSRC).as_posix().replace('/', '-')}.o"
         if not target.exists() or target.stat().st_mtime < max(newest, source.stat().st_mtime):
-            is_arithmetic = source.name.startswith("sha256_") or source.name in {"ifma.c", "avx2.c", "portable.c"}
+            is_arithmetic = source.name.startswith("sha256_") or source.name in ED25519_KERNEL_SOURCES
             checks = ARITHMETIC_FLAGS if is_arithmetic else SANITIZER_FLAGS
+            if source.name == "avx512.c":
+                checks += (ALWAYS_EIGHT_LANES, *EMULATION_FLAGS.get("ed25519:avx512", ()))
             print(f"compiling {source.relative_to(ROOT)}", flush=True)
             subprocess.run([compiler, *FLAGS, *checks, "-c", str(source), "-o", str(target)], check=True)
         objects.append(str(target))

@@ -15,12 +15,13 @@ import pytest
 
 from pychain import native
 
-from .kernels import ED25519_KERNELS, KERNELS
+from .kernels import ED25519_KERNELS, EMULATION_FLAGS, KERNELS
 
 HERE = Path(__file__).resolve().parent
 CSRC = HERE.parents[1] / "csrc"
 SOURCES = {*CSRC.rglob("*.c")}
 AVX512_SOURCES = {CSRC / "sha256" / "sha256_avx512.c", CSRC / "ed25519" / "ifma.c"}
+EIGHT_LANES_SOURCE = CSRC / "ed25519" / "avx512.c"
 CORE_CHECK, ED25519_CHECK = HERE / "core_check.c", HERE / "ed25519_check.c"
 MINERS_CHECK = HERE / "miners_check.c"
 TIMEOUT_S = 280
@@ -43,8 +44,13 @@ def run(*command: str | Path, cwd: Path | None = None) -> str:
 
 
 def build(folder: Path, compiler: str, flags: Iterable[str], sources: Iterable[Path], *checks: Path) -> list[Path]:
-    """Builds each of `checks` into a program that is linked with all the sources. Returns the programs' paths."""
-    run(compiler, *WARNINGS, *flags, "-c", *sorted(sources), *checks, cwd=folder)
+    """Builds each of `checks` into a program that is linked with all the sources. Returns the programs' paths.
+
+    A source may also be an object file in `folder`.
+    """
+    run(
+        compiler, *WARNINGS, *flags, "-c", *sorted(path for path in sources if path.suffix == ".c"), *checks, cwd=folder
+    )
     objects = [folder / f"{source.stem}.o" for source in sources]
     for check in checks:
         run(compiler, "-pthread", *flags, folder / f"{check.stem}.o", *objects, "-o", folder / check.stem)
@@ -59,11 +65,18 @@ def expected_output(kernels: Iterable[str]) -> list[str]:
 @pytest.mark.wide
 @needs_compiler
 def test_kernels_pass_address_and_undefined_behaviour_sanitizers(tmp_path: Path) -> None:
-    sources = SOURCES
+    sources, kernels = SOURCES, KERNELS
     if not any("avx512" in feature for feature in native.cpu().features):
         sources = sources - AVX512_SOURCES | {HERE / "absent.c"}
+    if "ed25519:avx512" in EMULATION_FLAGS:
+        flags = EMULATION_FLAGS["ed25519:avx512"]
+        run(COMPILERS[0], *WARNINGS, *SANITIZERS, *flags, "-c", EIGHT_LANES_SOURCE, cwd=tmp_path)
+        sources, kernels = sources - {EIGHT_LANES_SOURCE} | {tmp_path / "avx512.o"}, [*kernels, "ed25519:avx512"]
     programs = build(tmp_path, COMPILERS[0], SANITIZERS, sources, CORE_CHECK, ED25519_CHECK, MINERS_CHECK)
-    assert sorted("".join(map(run, programs)).splitlines()) == expected_output(KERNELS)
+    lines = "".join(map(run, programs)).splitlines()
+    assert sorted(lines) == expected_output(kernels)
+    # The check lists the kernels in the order of preference, and ed25519:avx512 must be used only by name.
+    assert "ed25519:avx512 agrees" not in lines[:-1]
 
 
 @needs_compiler
