@@ -182,7 +182,7 @@ def test_release_0_6_stays_a_full_peer_of_nodes_with_a_subprotocol(start: Start)
 
 @pytest.mark.wide
 @pytest.mark.parametrize(
-    ("source_release", "new_release"), [("0.8", None), (None, "0.8"), ("0.9", None), (None, "0.9")]
+    ("source_release", "new_release"), [pair for old in ("0.8", "0.9", "0.10") for pair in ((old, None), (None, old))]
 )
 def test_recent_releases_and_the_current_version_sync_from_each_other(
     start: Start, source_release: str | None, new_release: str | None
