@@ -227,7 +227,7 @@ def test_interrupted_repetition_of_an_import_names_the_line_to_continue_with(
     """An import without --again would send nothing, because the first import has sent every row."""
     send = Payer.send
 
-    async def send_two(payer, sender, orders, deadline):
+    async def send_two(payer, sender, orders, deadline, **_):
         error = UnreachableError("the node has gone")
         error.txids = await send(payer, sender, orders[:2], deadline)
         raise error
@@ -237,6 +237,23 @@ def test_interrupted_repetition_of_an_import_names_the_line_to_continue_with(
     error = shell("app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--again").err
     assert len(client.call("getrawmempool")) == 5
     assert ("from line 4 on" in error, "without --again" in error) == (True, False)
+
+
+def test_interrupted_import_counts_the_calls_that_it_has_sent(
+    shell: Shell, client: BlockingClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deliver = Delivery.deliver
+
+    async def interrupt_the_second_batch(delivery, *arguments):
+        if delivery.txids:
+            raise KeyboardInterrupt
+        return await deliver(delivery, *arguments)
+
+    monkeypatch.setattr(Delivery, "deliver", interrupt_the_second_batch)
+    monkeypatch.setattr("pychain.client.payments.BATCH", 2)
+    Path("visits.csv").write_text("name\na\nb\nc")
+    assert "At least 2 of 3" in shell("app", "import", "land", "visit", "visits.csv", "--dev-key=0").err
+    assert len(client.call("getrawmempool")) == 2
 
 
 @pytest.mark.wide
@@ -266,9 +283,9 @@ def test_resumed_import_does_not_take_the_sequences_of_skipped_rows_that_are_dro
 ) -> None:
     send, text = Payer.send, "name\na\nb\nc\nd"
 
-    async def drop_b_and_send(*arguments):
+    async def drop_b_and_send(*arguments, **options):
         client.call("droptransaction", client.account_pending(dev_key(0))[1].txid)
-        return await send(*arguments)
+        return await send(*arguments, **options)
 
     import_visits(shell, "name\na\nb", "--dev-key=0")
     with monkeypatch.context() as patched:
@@ -286,9 +303,9 @@ def test_import_waits_for_the_rows_after_a_dropped_one(
 ) -> None:
     send = Payer.send
 
-    async def replace_a_and_mine(*arguments):
+    async def replace_a_and_mine(*arguments, **options):
         monkeypatch.setattr(Payer, "send", send)
-        txids = await send(*arguments)
+        txids = await send(*arguments, **options)
         client.pay(dev_key(0), dev_key(1), 1, fee=10_000, sequence=0)
         mine(client)
         return txids
