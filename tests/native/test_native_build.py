@@ -74,6 +74,7 @@ def test_unknown_kernel_in_the_environment_gives_a_clear_error() -> None:
     assert done.returncode == 1
     last = done.stderr.strip().splitlines()[-1]
     assert "KernelError: PYCHAIN_KERNEL: kernel 'sha256:abacus' is not available on this machine, which has" in last
+    assert last.endswith("unset the variable")
 
 
 @pytest.mark.parametrize(
