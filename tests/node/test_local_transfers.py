@@ -265,6 +265,32 @@ def test_deferred_transfer_is_replaced_only_by_a_higher_fee():
     assert node.drop_reason(deferred) == "replaced"
 
 
+def test_fee_bump_survives_a_crash_although_a_peer_brings_back_the_cheaper_transfer():
+    node = NodeWithChain()
+    first, cheap = ALICE.pay(SHOP, sequence=0), ALICE.pay(SHOP, sequence=1, fee=1_000)
+    bumped = ALICE.pay(SHOP, sequence=1, fee=2_000)
+    node.connect_peer().send_transfers(first, cheap)
+    node.submit(bumped)
+
+    # The crash loses the peer's transfers, so the bumped one waits behind a gap.
+    node.restart(after="crash")
+    assert (node.mempool(), node.pending(ALICE)) == ([], [bumped])
+
+    node.connect_peer().send_transfers(first, cheap)
+    assert node.mempool() == node.pending(ALICE) == [first, bumped]
+
+
+def test_unfunded_transfer_gives_way_to_a_cheaper_one_from_a_peer():
+    node, deferred = NodeWithChain(), NEWCOMER.pay(SHOP, amount=100_000, sequence=0, fee=2_000)
+    node.defer(deferred, funded_by=ALICE.pay(NEWCOMER, amount=500_000))
+    node.mine(BOB.pay(NEWCOMER, amount=10_000))
+
+    affordable = NEWCOMER.pay(SHOP, amount=1, sequence=0, fee=1_000)
+    node.connect_peer().send_transfers(affordable)
+    assert node.pending(NEWCOMER) == [affordable]
+    assert node.drop_reason(deferred) == "replaced"
+
+
 @pytest.mark.parametrize("remedy", ["send again", "drop"])
 def test_refusal_behind_a_lost_predecessor_names_the_remedies(remedy):
     node = NodeWithChain()
