@@ -291,6 +291,26 @@ def test_unfunded_transfer_gives_way_to_a_cheaper_one_from_a_peer():
     assert node.drop_reason(deferred) == "replaced"
 
 
+def test_unfunded_fee_bump_does_not_block_the_revived_transfer_after_a_crash():
+    node = NodeWithChain()
+    node.mine(BOB.pay(NEWCOMER, amount=10_000))
+    cheap = NEWCOMER.pay(SHOP, amount=1, sequence=0, fee=1_000)
+    large = NEWCOMER.pay(SHOP, amount=100_000, sequence=0, fee=2_000)
+    node.submit(cheap)
+    node.submit_and_mine(ALICE.pay(NEWCOMER, amount=500_000))
+    node.submit_and_mine(large)
+    node.reorganise(depth=2)
+    assert node.pending(NEWCOMER) == [large]
+
+    # No deferred transfer is offered during a commit, so the crash leaves both transfers in the log.
+    node.hold(Commit)
+    node.mine()
+    node.connect_peer().send_transfers(cheap)
+    node.restart(after="crash")
+    assert node.pending(NEWCOMER) == [cheap]
+    assert cheap in node.mempool()
+
+
 @pytest.mark.parametrize("remedy", ["send again", "drop"])
 def test_refusal_behind_a_lost_predecessor_names_the_remedies(remedy):
     node = NodeWithChain()
