@@ -9,7 +9,6 @@ from pychain.testing.conformance.story import Case, play
 from tests.support.differential import DifferentialDriver
 
 
-@pytest.mark.wide
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
 def test_node_and_reference_agree_on_the_case(case: Case) -> None:
     # The driver runs each step of the case on both, and fails the test if their results differ.
