@@ -21,7 +21,7 @@ const OWN_KEY = "own";
 /** The node warns when a transfer has waited for this many block times. There is no event for that. */
 const OVERDUE_BLOCKS = 10;
 const OVERDUE_POLL_S = 5;
-const NOBODY_MINES = "transfers-waiting";
+const TRANSFERS_WAITING = "transfers-waiting";
 /** The bytes of a memo that remain for the arguments of a call with the longest names. */
 const ARGUMENT_BYTES = 440;
 const STATUS_WORDS = { pending: "Sent, and waiting to be saved. Please wait a moment.", done: "It has arrived and is saved. You do not need to send it again." };
@@ -29,9 +29,9 @@ const EDITED_WORDS = { pending: "What you sent before is waiting to be saved. Yo
 
 const problem = (...parts) => h("p", { class: "problem" }, parts);
 
-/** Returns the warning that nobody mines, or null if the node's status has none. */
+/** Returns the warning that transfers are not mined, or null if the node's status has none. */
 export function miningWarning(status) {
-  const line = status.coded_warnings.find((each) => each.code === NOBODY_MINES)?.text;
+  const line = status.coded_warnings.find((each) => each.code === TRANSFERS_WAITING)?.text;
   return line ? `Nothing is being saved at the moment. Tell the organiser: ${line}` : null;
 }
 
