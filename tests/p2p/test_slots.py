@@ -326,10 +326,31 @@ def node_with_addresses(count: int = 40, **settings: Any) -> SlotNode:
     return node
 
 
+def fill_slots(node: SlotNode) -> list[Peer]:
+    """Answer the first dials, and then those that follow them."""
+    first = [node.connect(address, 1) for _, address in node.poll_until(start=0, end=1)]
+    return first + [node.connect(address, 2) for _, address in node.poll_until(start=1, end=2)]
+
+
+@pytest.mark.parametrize("silence", ["no connection", "no hello"])
+def test_dials_to_silent_addresses_make_no_anchor_of_a_live_peer(silence: str) -> None:
+    node, live = node_with_addresses(count=8, max_blocks_only=2), public_address(500)
+    dead, *others = [address for _, address in node.poll_until(start=0, end=1)]
+    if silence == "no hello":
+        for address in others:
+            node.open(address, 1)
+
+    node.addresses.add(live, at(1))
+    dials = node.poll_until(start=1, end=5)
+    node.slots.dial_failed(dead, at(5))
+    dials += node.poll_until(start=5, end=6)
+
+    assert [address for _, address in dials] == [live]
+    assert node.connect(live, 6).role is Role.OUTBOUND
+
+
 def test_blocks_only_slots_are_filled_after_the_outbound_slots() -> None:
-    node = node_with_addresses(max_blocks_only=2)
-    dials = node.poll_until(start=0, end=10)
-    peers = [node.connect(address, 1) for _, address in dials]
+    peers = fill_slots(node_with_addresses(max_blocks_only=2))
     assert [peer.role for peer in peers] == [Role.OUTBOUND] * 8 + [Role.BLOCKS_ONLY] * 2
     assert len({peer.address.netgroup for peer in peers}) == 10
 
@@ -337,7 +358,7 @@ def test_blocks_only_slots_are_filled_after_the_outbound_slots() -> None:
 def test_anchors_are_dialled_first_after_a_restart() -> None:
     """An attacker who fills the address table before the restart then cannot choose all our peers."""
     before = node_with_addresses(max_blocks_only=2)
-    peers = [before.connect(address, 1) for _, address in before.poll_until(start=0, end=10)]
+    peers = fill_slots(before)
     anchors = {peer.address for peer in peers if peer.role is Role.BLOCKS_ONLY}
     restarted = SlotNode(max_blocks_only=2, seed=2)
     restarted.slots.anchors.load(before.slots.anchors.dump())
@@ -353,6 +374,7 @@ def test_anchor_that_does_not_answer_is_replaced() -> None:
     node.slots.anchors.to_dial = [public_address(500)]
     dials = node.poll_until(start=0, end=1)
     assert dials[0][1] == public_address(500)
+    node.connect(dials[1][1], 1)
     node.slots.dial_failed(public_address(500), at(1))
     assert [address != public_address(500) for _, address in node.poll_until(start=1, end=3)] == [True]
 

@@ -4,7 +4,7 @@ There are five kinds of outbound connection:
 
 - Manual peers are configured by the operator. They are redialled forever, with backoff, and use no slot.
 - Eight full connections go to addresses from the address table, each in a different network group.
-- Two more connections relay only blocks.
+- Two more connections are anchors, which are dialled again after a restart, and exchange no addresses.
 - Once no more slots can be filled, an occasional feeler tests an address or a seed, and reads its hello.
 - If that hello claims a heavier chain, the network may be split, so the feeler stays as the *bridge*. The claim may be
   false, so the bridge uses no slot, and replaces only the previous bridge.
@@ -162,7 +162,7 @@ class SlotManager(Manager):
     @property
     def has_free_slot(self) -> bool:
         """Whether an automatic outbound slot is neither filled nor being dialled."""
-        return self._free_slot() is not None
+        return bool(self._free_roles())
 
     def set_active(self, active: bool) -> None:
         """Switch networking on or off. Switching it off disconnects all peers, and refuses new connections."""
@@ -244,6 +244,7 @@ class SlotManager(Manager):
             self.anchors.add(peer.peer_id, peer.address)
         elif peer.role is Role.FEELER and not self._try_make_bridge(peer, now):
             self._wire.hang_up(peer.peer_id, GoodbyeCode.REQUESTED, "this was a test whether the address answers")
+        self._schedule_dial()
 
     def _try_make_bridge(self, feeler: Peer, now: Now) -> bool:
         """Keep a feeler as the bridge if it claims a heavier chain, or is a seed with a lighter one.
@@ -361,15 +362,29 @@ class SlotManager(Manager):
         if self._searched_ns is None or self._found_none_at is not None or len(self._addresses) == 1:
             self._schedule_dial()
 
-    def _free_slot(self) -> Role | None:
-        """Returns the role of the next outbound slot to fill, or None if all are full.
-
-        Block-relay-only slots come first while saved anchors remain to be dialled. Otherwise full connections come
-        first.
-        """
+    def _free_roles(self) -> list[Role]:
+        """Returns the roles that have a slot which is neither filled nor being dialled."""
         roles = [*self._dialling.values(), *[peer.role for peer in self._outbound.values() if _holds_slot(peer)]]
-        free = [role for role, most in self._slots_by_role.items() if roles.count(role) < most]
-        return Role.BLOCKS_ONLY if self.anchors.to_dial and Role.BLOCKS_ONLY in free else next(iter(free), None)
+        return [role for role, most in self._slots_by_role.items() if roles.count(role) < most]
+
+    def _free_slot(self) -> Role | None:
+        """Returns the role of the next outbound slot to fill, or None if none can be filled now.
+
+        Saved anchors come first, then full connections, and then new anchors.
+        """
+        free = self._free_roles()
+        if Role.BLOCKS_ONLY in free and (self.anchors.to_dial or self._has_all_full_peers()):
+            return Role.BLOCKS_ONLY
+        return Role.OUTBOUND if Role.OUTBOUND in free else None
+
+    def _has_all_full_peers(self) -> bool:
+        """Whether each slot for a full connection has a peer that has answered.
+
+        A new anchor is dialled only then, or dials to silent addresses could make an anchor of the only live peer.
+        Giving out the roles in the order of the answers would let an attacker become an anchor by answering late.
+        """
+        roles = [peer.role for peer in self._outbound.values() if peer.hello is not None and _holds_slot(peer)]
+        return roles.count(Role.OUTBOUND) >= self._slots_by_role[Role.OUTBOUND]
 
     def _next_dial_ns(self) -> int | None:
         """Returns when the next automatic dial is due, or None if there is nothing to dial.
