@@ -196,10 +196,7 @@ MAX_OUTBOUND: Final = 8
 """The number of automatic outbound connections (as in Core). They are hard to eclipse and cheap to keep."""
 
 MAX_BLOCKS_ONLY: Final = 2
-"""The number of additional block-relay-only connections (as in Core).
-
-An attacker who maps the network through transactions and addresses cannot see them.
-"""
+"""The number of anchors, in addition to the other outbound connections (as in Core)."""
 
 FEELER_INTERVAL_NS: Final = seconds(120)
 """The mean time between two feeler connections, which test an address and read its hello (as in Core)."""

@@ -13,6 +13,7 @@ import pytest
 
 from pychain.base.time import NS
 from pychain.p2p import limits
+from pychain.p2p.connections.states import Role
 from pychain.p2p.transfers import local_announcer
 from tests.support.puppet import TRANSACTION, Puppet
 from tests.support.vocabulary import ALICE, HOUR_S, SHOP, Blocks, NodeWithChain, txid
@@ -283,3 +284,21 @@ def test_push_of_our_transfer_by_another_peer_ends_its_head_start(monkeypatch: p
     # Another peer has the payment, so it has spread, and there is nothing left to hide.
     other_peer.send_transfers(payment)
     assert [pushed_to(peer) for peer in fast_peers] == [[payment], [payment]]
+
+
+@pytest.mark.parametrize(("others", "fast_anchors"), [(0, 2), (1, 1), (2, 0)])
+def test_anchors_become_fast_links_only_for_lack_of_other_outbound_peers(others: int, fast_anchors: int) -> None:
+    node = NodeWithChain()
+    # After a restart, the anchors connect first.
+    anchors = [node.connect(LinkPeer, inbound=False, ready=False) for _ in range(2)]
+    for peer in node.queries.peers():
+        peer.role = Role.BLOCKS_ONLY
+    for anchor in anchors:
+        anchor.greet()
+
+    node.wait(1)
+    outbound = [node.connect(LinkPeer, inbound=False) for _ in range(others)]
+    node.wait(3)
+
+    assert [peer.fast_link_requests for peer in outbound] == [1] * others
+    assert sum(anchor.fast_link_requests for anchor in anchors) == fast_anchors

@@ -103,7 +103,7 @@ def peer_view(peer: Peer, queries: Queries, now: Now) -> PeerView:
         lastrecv=wall_s(peer.last_received_ns),
         last_block=wall_s(peer.last_block_ns),
         last_transaction=wall_s(peer.last_transaction_ns),
-        relaytxes=peer.role.relays,
+        relaytxes=peer.role.relays and peer.wants_transfers,
         multiaddr=str(peer.multiaddr),
         peerid=peer.identity or UNSET,
         member=queries.member_of(peer.peer_id) or UNSET,

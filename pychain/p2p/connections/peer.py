@@ -158,6 +158,7 @@ class Peer:
         "sent",
         "state",
         "unknown_messages",
+        "wants_transfers",
     )
 
     def __init__(
@@ -197,6 +198,8 @@ class Peer:
         """Whether this is a libp2p peer that may stay connected although it has not opened the peer protocol."""
         self.is_feeler = False
         """Whether either side dialled this connection as a feeler. It stays true if the feeler becomes a bridge."""
+        self.wants_transfers = True
+        """False if the peer's fee filter refuses all transfers, as a node before 0.12 does on a link to its anchor."""
         self.listen_address = None if inbound else self.address
         """The address at which the peer accepts connections, or None if unknown.
 

@@ -44,15 +44,20 @@ class Role(Enum):
     INBOUND = "inbound"
     OUTBOUND = "outbound"
     BLOCKS_ONLY = "block-relay-only"
-    """Carries no transactions or addresses, which makes the connection hard for others to detect."""
+    """An anchor, which carries no addresses.
+
+    The name is Bitcoin Core's. Our anchors do carry transactions, because two nodes keep only one connection, and in a
+    small network that may be the only path to a miner.
+    """
     FEELER = "feeler"
     """A test connection, which is closed as soon as the address proves reachable."""
     GUEST = "guest"
     """Dialled for something other than the peer protocol: for other libp2p protocols, or only to deliver a goodbye."""
 
     def __init__(self, value: str) -> None:
-        self.relays = value in ("inbound", "outbound")
-        """Whether transactions and addresses are exchanged."""
+        self.relays = value in ("inbound", "outbound", "block-relay-only")
+        """Whether transactions are exchanged."""
+        self.shares_addresses = value in ("inbound", "outbound")
 
 
 class PeerEvent(Enum):

@@ -1,4 +1,4 @@
-"""Anchors: the block-relay-only peers, which are saved and dialled first after a restart (as in Bitcoin Core).
+"""Anchors: outbound peers that are saved, and dialled first after a restart (as in Bitcoin Core).
 
 Otherwise an attacker who fills our address table before a restart could choose all our peers after it.
 """

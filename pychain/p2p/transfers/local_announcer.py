@@ -111,9 +111,10 @@ class LocalAnnouncer(Manager):
         self._announcer.announce(list(held), now)
 
     def _first_peer(self, now: Now) -> int | None:
-        """Returns the outbound peer that gets our transfers first, or None if there is no outbound peer.
+        """Returns the outbound peer that gets our transfers first, or None if there is no candidate.
 
-        A different one is chosen at random if the current one has left or its period is over.
+        A different one is chosen at random if the current one has left or its period is over. It is never an anchor,
+        which could recognise our transfers across restarts.
         """
         peer = None if self._first is None else self._peers.get(self._first)
         if peer is None or not peer.is_open or now.mono_ns >= self._first_until_ns:
