@@ -69,6 +69,7 @@ def store_running(datadir: Path, name: str, source: VersionList) -> None:
     _write_about(new, about)
     _remove(directory)
     new.rename(directory)
+    sync_directory(directory.parent)
 
 
 def read_running(datadir: Path, name: str) -> VersionList | None:

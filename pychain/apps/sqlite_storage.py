@@ -30,7 +30,7 @@ from pychain.apps.jobs import Discarded
 from pychain.apps.storage import BlockChanges, Head, Receipt
 from pychain.apps.versions import Version
 from pychain.chain.hashes import HASH_BYTES
-from pychain.system.files import sync_directory
+from pychain.system.files import make_directory, sync_directory
 from pychain.system.guards import require_own
 
 FORMAT_VERSION: Final = 2
@@ -365,7 +365,7 @@ def _prepare_directory(path: Path) -> None:
     """Create the directory of a database. Remove a file in its place, and directories in place of SQLite's files."""
     if path.parent.is_file():
         path.parent.unlink(missing_ok=True)
-    path.parent.mkdir(mode=0o700, exist_ok=True)
+    make_directory(path.parent)
     for file in _database_files(path):
         if file.is_dir():
             shutil.rmtree(file)

@@ -138,6 +138,8 @@ async def _build(
     """Build the new state in the directory `work`. Raises PychainError if that fails, or if it would lose blocks."""
     datadir, genesis = settings.datadir, settings.spec.genesis_hash
     files = BlockFiles(datadir / BLOCKS_DIRECTORY)
+    if numbers := files.numbers():
+        files.sync(numbers[-1])  # a killed node may not have synced its last blocks, to which the new index will refer
     blocks = OrderedBlocks(files, settings.spec)
     locations: dict[bytes, BodyLocation] = {}
     async with AsyncExitStack() as stack:

@@ -140,7 +140,7 @@ class BlockFiles:
 
     def sync(self, number: int) -> None:
         """Make a block file and its directory entry durable."""
-        with self.path(number).open("r+b") as file:
+        with self.path(number).open("rb") as file:
             sync_file(file.fileno())
         sync_directory(self._directory)
 

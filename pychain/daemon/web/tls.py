@@ -18,7 +18,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from pychain.base.errors import ConfigError, format_os_error
 from pychain.base.log import get_logger
 from pychain.base.warnings import NodeWarning, WarningCode, warn_privately
-from pychain.system.files import atomic_replace
+from pychain.system.files import atomic_replace, sync_directory
 from pychain.system.irreplaceable import numbered_path
 from pychain.system.layout import REPLACED_SUFFIX, TLS_CERTIFICATE_FILE, TLS_KEY_FILE
 
@@ -160,6 +160,7 @@ def own_certificate(datadir: Path, addresses: Iterable[str], now: datetime | Non
         _log.warning("%s %s, so the node makes a new certificate. Browsers will warn again", files[0], problem)
     if files[1].exists():  # it may be the user's own, and each renewal overwrites the copy without a number
         files[1].rename(numbered_path(_replaced(files)[1]))
+        sync_directory(files[1].parent)
     key = ec.generate_private_key(ec.SECP256R1())
     encoding, key_format = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
     signed = _self_sign(key, addresses, now - BACKDATING).public_bytes(encoding)
