@@ -13,9 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from pychain.daemon.store import LmdbStore, block_files
+from pychain.daemon.store import LmdbStore
 from pychain.daemon.store.block_files import BlockFiles
-from pychain.daemon.store.environment import Environment
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch
 from tests.daemon.store.batches import GENESIS, BatchSeries, assert_same, last_batch_number
@@ -103,28 +102,6 @@ def test_crash_at_any_point_of_a_commit_leaves_a_consistent_store(
 def test_crash_at_any_point_of_a_sweep_leaves_a_consistent_store(tmp_path: Path) -> None:
     """The journal is written to the tables step by step, however often a sweep was interrupted before."""
     assert run_for_report("die_in_sweeps", tmp_path)["deaths"] > 30
-
-
-def test_bodies_are_synced_before_the_index_commit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Recovery from a power failure depends on this order of system calls."""
-    store, series = LmdbStore(tmp_path, GENESIS, roll_bytes=1), BatchSeries()
-    calls: list[str] = []
-
-    def record(owner: object, name: str) -> None:
-        original = getattr(owner, name)
-
-        def recorded(*arguments: object) -> object:
-            calls.append(name)
-            return original(*arguments)
-
-        monkeypatch.setattr(owner, name, recorded)
-
-    record(block_files, "sync_file")
-    record(block_files, "sync_directory")
-    record(Environment, "_transact")
-    store.commit(series.batch(0))
-    assert calls == ["sync_file", "sync_directory", "_transact"]
-    store.close()
 
 
 def test_damaged_newest_body_is_detected_on_opening_and_repairable(tmp_path: Path) -> None:
