@@ -133,12 +133,23 @@ def test_deferred_transfer_counts_only_from_its_return_to_the_mempool() -> None:
     assert (node.mempool(), warnings_of(node)) == ([payment], [])
 
 
-def test_sync_begins_the_count_again() -> None:
-    node, blocks = NodeWithChain(), Blocks("genesis - a1..a50")
+def test_few_blocks_that_arrive_after_a_partition_give_no_warning() -> None:
+    node, blocks = NodeWithChain(), Blocks("genesis - a1..a4")
     node.submit(ALICE.pay(SHOP))
     node.submit_blocks(blocks.up_to("a1"))
 
     node.wait(500)
+    node.sync(blocks.up_to("a4"))
+    assert warnings_of(node) == []
+
+
+def test_sync_begins_the_count_again() -> None:
+    node, blocks = NodeWithChain(), Blocks("genesis - a1..a50")
+    node.submit(ALICE.pay(SHOP))
+    for block in blocks.up_to("a10"):
+        node.submit_blocks([block])
+        node.wait(10)
+
     node.sync(blocks.up_to("a50"))
     assert warnings_of(node) == []
 

@@ -80,17 +80,20 @@ class OverlookedTransfers:
 
     def _on_block(self, room: int, now_ns: int) -> None:
         """Extend the waits of the transfers that fit into `room` bytes, and forget those that have left the mempool."""
+        limit_ns = seconds(self._limit_s)
+        # A long pause may have been a partition, whose blocks arrive before our transfers have reached their miners.
+        interval_ns = min(now_ns - self._tip_ns, limit_ns // 2)
+        self._tip_ns = now_ns
         earlier, self._waits = self._waits, {}
         minable = (pending.transfer for txid, pending in self._unmined.items() if txid in self._ledger.mempool)
         for transfer in islice(minable, MAX_TRACKED):
             wait = earlier.get(transfer.txid)
             if self._has_room(room, transfer):
-                total_ns = 0 if wait is None else wait.total_ns + now_ns - self._tip_ns
+                total_ns = 0 if wait is None else wait.total_ns + interval_ns
                 self._waits[transfer.txid] = _Wait(now_ns, total_ns)
             # After a long run of full blocks, the fee explains the wait, so the count begins again.
-            elif wait is not None and now_ns - wait.last_ns < seconds(self._limit_s):
+            elif wait is not None and now_ns - wait.last_ns < limit_ns:
                 self._waits[transfer.txid] = wait
-        self._tip_ns = now_ns
 
     def _has_room(self, room: int, transfer: Transfer) -> bool:
         """Whether `room` bytes suffice for a transfer, and for its account's first one, which must be mined before."""
