@@ -20,13 +20,15 @@ from pychain.p2p.blocks.sources import Source
 from pychain.p2p.blocks.sync import SyncManager
 from pychain.p2p.blocks.targets import Targets
 from pychain.p2p.connections.buckets import Buckets
+from pychain.p2p.connections.states import Role
 from pychain.p2p.messages import Ping
 from pychain.p2p.transfers.announcer import TransferAnnouncer
 from pychain.p2p.transfers.inv_window import InvWindow
+from pychain.p2p.transfers.local_announcer import LocalAnnouncer
 from pychain.sim.play import play
 from pychain.sim.scenarios.swarm import SWARM
 from pychain.sim.swarm.latecomer import Latecomer
-from pychain.sim.swarm.plan import Plan
+from pychain.sim.swarm.plan import Discovery, Plan
 from tests.sim.genes import LARGE_BLOCKS, PLAIN, episodes, gene
 from tests.sim.planted import do_nothing
 from tests.support.examples import cases
@@ -56,6 +58,8 @@ SPOILER = gene("forgeries", lambda plan: plan.has_spoiler and not plan.forged)
 LINE = gene("links", lambda plan: plan.links == [[], [0], [1], [2]] and plan.delay_ms <= 30, first_seed=496)
 LONG_FORK = gene("upgrade", lambda plan: plan.fork and plan.fork.past and plan.fork.upgrade.max_block_bytes)
 SLOW_SYNC = gene("latecomer", lambda plan: plan.latecomer == Latecomer(blocks=2, timeouts=5, peers=1))
+FEW_SLOTS = gene("discovery", lambda plan: plan.discovery == Discovery(outbound=1, anchors=1, departed=2))
+STEADY_PAYMENTS = gene("traffic", lambda plan: plan.payments_s)
 
 ORDERS = f"{TWO_NODES}/{NO_FAULTS}/{ENCRYPTED}"
 """A small network that is not for development, on which only the node of the programs has faults."""
@@ -259,6 +263,20 @@ FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
         request_again,
         f"{SLOW_SYNC}/rules:{LARGE_BLOCKS}/{TWO_NODES}/{NO_FAULTS}",
         "block-sent-twice",
+    ),
+    "anchors carry no transfers": (
+        Role.BLOCKS_ONLY,
+        "relays",
+        False,
+        f"{FEW_SLOTS}/{STEADY_PAYMENTS}",
+        "transfer-relay",
+    ),
+    "own transfers are not announced": (
+        LocalAnnouncer,
+        "announce",
+        do_nothing,
+        f"{ENCRYPTED}/{STEADY_PAYMENTS}/{NO_FAULTS}",
+        "payment-overlooked",
     ),
     "pings count as a flood": (Buckets, "allow", refuse_pings, TWO_NODES, "honest-peer-penalised"),
 }

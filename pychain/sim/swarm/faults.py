@@ -19,6 +19,7 @@ class Faults:
         self._hosts = hosts
         self._random = random
         self._weighted_names = [name for name, weight in zip(FAULTS, weights, strict=True) for _ in range(weight)]
+        self._planned_links = dict(world.network.links)
         self.injected = 0
 
     def inject_next(self) -> str:
@@ -33,6 +34,8 @@ class Faults:
     def end(self) -> None:
         """Undo all link and disk faults, and resume or restart every host."""
         self._world.network.reset_links()
+        for (source, target), link in self._planned_links.items():
+            self._world.network.set_one_way_link(source, target, link)
         self._world.heal()
         for host in self._hosts:
             host.disk.calm()

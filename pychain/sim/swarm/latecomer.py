@@ -29,11 +29,13 @@ class Latecomer(Struct, frozen=True):
     blocks: the number of large blocks that are added to the chain before it joins.
     timeouts: how many block timeouts one of these blocks takes on its links.
     peers: the most nodes that it dials.
+    speedup: how many times as fast as the others the link to one of those nodes is.
     """
 
     blocks: int
     timeouts: float
     peers: int
+    speedup: int = 1
 
 
 def sync_latecomer(
@@ -49,9 +51,11 @@ def sync_latecomer(
         stage.until(partial(one_tip, hosts), TRAVEL_S)
     block_ns = int(plan.timeouts * block_timeout_ns(world.rulebook.spec.spacing_s))
     slow = replace(world.network.link, bytes_per_s=UNASKED_FRAME * NS // block_ns)
-    latecomer = add("latecomer", stage.random.shuffled(hosts)[: plan.peers])
+    peers = stage.random.shuffled(hosts)[: plan.peers]
+    latecomer = add("latecomer", peers)
     for host in hosts:
         world.network.set_link(host.name, latecomer.name, slow)
+    world.network.set_link(peers[-1].name, latecomer.name, replace(slow, bytes_per_s=plan.speedup * slow.bytes_per_s))
     # The earlier blocks may be large too, and each peer may send its own copy of the last ones.
     chain = stage.inspector.chains.tip(hosts[0]).walk_to_genesis()
     size = sum([len(hosts[0].store.body(block.hash) or b"") for block in chain if block.height])
