@@ -7,7 +7,16 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from hashlib import sha256
 
-from pychain.chain.transaction import SIGNATURE_BYTES, Transfer, new_transfer, transfer_body
+from msgspec import structs
+
+from pychain.chain.transaction import (
+    SHARED_TYPE,
+    SIGNATURE_BYTES,
+    SharedTransfer,
+    Transfer,
+    new_transfer,
+    transfer_body,
+)
 from pychain.consensus.state import ABSENT, Account
 from pychain.ledger.mempool.pending import Pending
 from pychain.ledger.template import chunks_of
@@ -42,6 +51,15 @@ def transfer(
     """
     body = transfer_body(sender, sequence, to, amount, fee, b"m" * memo_bytes)
     return new_transfer(body, variant.to_bytes(SIGNATURE_BYTES, "little"))
+
+
+class _FakeMultisig(SharedTransfer, frozen=True):
+    recipient = Transfer.recipient
+
+
+def as_multisig(plain: Transfer) -> SharedTransfer:
+    """Returns the transfer with the type of a multisig transfer. The mempool does not read its condition."""
+    return _FakeMultisig(**structs.asdict(plain) | {"raw": bytes([SHARED_TYPE]) + plain.raw[1:]})
 
 
 def rate(transfer: Transfer) -> int:
