@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import json
 import socket
 from collections.abc import Iterator
 from contextlib import closing
@@ -16,6 +17,7 @@ from pychain.base.errors import ConfigError
 from pychain.daemon.settings import Options, resolve
 from tests.api.node import ApiNode
 from tests.api.visitor import BrowserClient
+from tests.cli.payer import MINER
 
 FRONT_END = "http://localhost:5173"
 PROXY = "127.0.0.7"
@@ -90,6 +92,19 @@ def test_explorer_key_is_refused_to_other_origins(node: ApiNode, site: str | Non
         send_request(node, "POST", "/dev/rpc", body=call, content_type="application/json", x_pychain_page="").status
         == 403
     )
+
+
+def test_explorer_call_needs_exactly_the_key_that_was_fetched(node: ApiNode) -> None:
+    key = json.loads(BrowserClient(node.base).get("/dev/key", sec_fetch_site="same-origin").body)["key"]
+    call = json.dumps({"id": 1, "method": "generatetoaddress", "params": [0, MINER]})
+
+    def status_with(**headers: str) -> int:
+        return send_request(node, "POST", "/dev/rpc", None, call, content_type="application/json", **headers).status
+
+    assert status_with(x_pychain_page=key) == 200
+    assert status_with() == 403
+    for wrong in ("", key[:-1], key[:-1] + "x", key + "0"):
+        assert status_with(x_pychain_page=wrong) == 403
 
 
 @pytest.mark.parametrize(

@@ -403,3 +403,14 @@ def test_mutated_file_parses_or_raises_config_error(data: bytes) -> None:
 def test_arbitrary_text_raises_config_error(text: str) -> None:
     with pytest.raises(ConfigError):
         parse_spec(text)
+
+
+@pytest.mark.parametrize("value", [5, "text", True, [5], [[]]], ids=repr)
+def test_other_value_in_the_place_of_a_table_is_refused_by_its_name(value: object) -> None:
+    nested = ("genesis.allocations", "upgrades.max_block_bytes", "upgrades.retarget")
+    for path in ("retarget", "fork_choice", "genesis", "upgrades", "node", *nested):
+        file = tomllib.loads(packaged_text("dev"))
+        outer, _, name = path.rpartition(".")
+        table = file.setdefault(outer, {}) if outer else file
+        table[name] = value
+        assert name in parse_error(file)

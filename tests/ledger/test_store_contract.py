@@ -669,6 +669,24 @@ def test_pruning_spares_a_body_that_was_stored_again(
     assert store.body(blocks[1].hash) == blocks[1].raw
 
 
+@pytest.mark.parametrize("removal", ["pruned", "forgotten"])
+def test_removed_body_no_longer_counts_as_damaged(
+    harness: StoreHarness, store: WritableStore, blocks: list[Block], removal: str
+) -> None:
+    records = tuple(IndexRecord.of(block.header, height, Status.BODY) for height, block in enumerate(blocks))
+    store.commit(Batch(index=records))
+    store.advance()
+    harness.corrupt_body(blocks[1].hash)
+    with pytest.raises(DamagedBlockError):
+        store.body(blocks[1].hash)
+
+    if removal == "pruned":
+        store.prune(below=30, keep_bytes=0)
+    else:
+        store.commit(Batch(forgotten=records[1:]))
+    assert store.body(blocks[1].hash) is None
+
+
 def test_pruned_body_can_be_stored_again(store: WritableStore, blocks: list[Block]) -> None:
     store.prune(below=30, keep_bytes=0)
     assert store.body(blocks[0].hash) is None

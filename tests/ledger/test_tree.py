@@ -15,6 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain.chain.header import new_header
+from pychain.chain.target import work_from_bits
 from pychain.consensus.branch import median_time_past
 from pychain.ledger import tree as tree_module
 from pychain.ledger.entry import EntryBranch, median_time
@@ -35,6 +36,11 @@ class CountedHeaders(PackedHeaders):
     """An index that counts the steps of its walks."""
 
     steps = 0
+    targets_read = 0
+
+    def bits(self, row: int) -> int:
+        self.targets_read += 1
+        return super().bits(row)
 
     def _step(self, row: int, own: int, height: int) -> int:
         CountedHeaders.steps += 1
@@ -76,6 +82,22 @@ def trunk(long_tree: BlockTree) -> list[Entry]:
 
 
 # --- walks
+
+
+@pytest.mark.parametrize("batch", [1, 50])
+def test_work_of_an_old_header_takes_few_steps(batch: int) -> None:
+    chain = [BlockTree(rulebook("most-work")).genesis.header]
+    for _ in range(300):
+        chain.append(child_header(chain[-1], bits=LIGHT_BITS, nonce=0))
+    index = CountedHeaders(chain[0])
+    for start in range(1, len(chain), batch):
+        index.extend(chain[start : start + batch], start - 1)
+
+    # Going down, no lookup can use the cached result of an earlier one.
+    for row in reversed(range(len(chain))):
+        index.targets_read = 0
+        assert index.work(row) == index.work(0) + row * work_from_bits(LIGHT_BITS)
+        assert index.targets_read < 32
 
 
 def test_ancestor_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, trunk: list[Entry]) -> None:

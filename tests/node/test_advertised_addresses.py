@@ -10,6 +10,7 @@ from pychain.libp2p.dht_messages import DhtMessage, Kind
 from pychain.libp2p.identify import About
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p.protobuf import add_length_prefix, pop_prefixed
+from pychain.libp2p.records import open_record
 from pychain.libp2p.yamux import Received
 from pychain.node.config import Libp2pConfig
 from pychain.node.inputs import Moved, PortMapped
@@ -116,3 +117,14 @@ def test_dht_answer_has_the_address_that_the_peer_observed() -> None:
     assert encoded is not None
     (ours,) = DhtMessage.decode(encoded).closer
     assert (ours.peer, ours.addresses) == (identity(1).peer_id, (ROUTER_ADDRESS,))
+
+
+def test_record_of_an_address_that_returns_is_newer_than_all_before() -> None:
+    """Peers keep the record with the highest sequence, so an old record would leave them with the wrong address."""
+    advertised, sequences = AdvertisedAddresses(identity(1)), []
+    for address in (PRIVATE_ADDRESS, ROUTER_ADDRESS, PRIVATE_ADDRESS):
+        advertised.replace((address,), (), wall_s=100)
+        record = open_record(advertised.signed_record(advertised.all))
+        assert record.addresses == (address,)
+        sequences.append(record.sequence)
+    assert sequences[0] < sequences[1] < sequences[2]

@@ -949,3 +949,15 @@ def test_statuses_are_the_same_after_a_restart(seed):
         # A crash may lose a transfer that is not local, and so leave a gap in the sequences.
         if shutdown == "stop":
             assert history.obstacles() == obstacles
+
+
+def test_payment_that_was_dropped_earlier_does_not_keep_an_unfundable_transfer() -> None:
+    node = NodeWithChain()
+    earlier, spending = BOB.pay(NEWCOMER), NEWCOMER.pay(SHOP)
+    node.submit(earlier)
+    node.drop(earlier)  # the newcomer has no transfer yet that could wait for it
+    node.defer(spending, funded_by=ALICE.pay(NEWCOMER, amount=5_000))
+
+    # Alice spends her sequence on something else, so the funding can never be mined.
+    node.mine(ALICE.pay(SHOP))
+    assert node.drop_reason(spending) == "bad-tx-balance"

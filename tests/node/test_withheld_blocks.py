@@ -117,6 +117,23 @@ def test_reconnecting_withholders_do_not_block_a_lighter_branch() -> None:
     assert node.tip == blocks["light63"].hash
 
 
+def test_blocks_of_a_stalled_branch_are_not_requested_from_the_peer_of_the_lighter_one() -> None:
+    blocks = Blocks("""
+        genesis - heavy1..heavy93
+        genesis - light1..light63
+    """)
+    node = NodeWithChain()
+    first = node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"})
+    light = node.connect_chain_peer(blocks.up_to("light63"))
+    node.wait(1)
+    node.connect_chain_peer(blocks.up_to("heavy93"), ignores={"want"})
+    first.leave()
+
+    # The branch stalls before a request to the second withholder times out, so only the target changes.
+    node.wait(TIMEOUT_S)
+    assert light.wanted(BLOCK) == [block.hash for block in blocks.up_to("light63")]
+
+
 def test_several_withheld_branches_do_not_block_a_lighter_branch() -> None:
     blocks = Blocks("""
         genesis - a1..a3

@@ -196,6 +196,20 @@ def test_damage_to_the_structure_of_lmdb_is_repaired_by_a_reindex(
         print(kind, dict(outcomes))
 
 
+@pytest.mark.parametrize("table", ["recipients", "undo"])
+def test_missing_row_to_which_a_block_refers_is_damage(node: Path, table: str) -> None:
+    """No checksum fails if a whole row is gone, as after damage to a page's count of rows."""
+    with lmdb.open(str(node / "state"), max_dbs=32) as environment, environment.begin(write=True) as transaction:
+        transaction.drop(environment.open_db(table.encode(), txn=transaction), delete=False)
+
+    wrong, errors = use_store(node)
+    assert wrong == []
+    assert errors
+    assert all(
+        isinstance(error, DamagedStoreError) and table in str(error) and REMEDY in str(error) for error in errors
+    )
+
+
 def test_missing_table_is_damage_and_is_not_created_again(node: Path) -> None:
     with lmdb.open(str(node / "state"), max_dbs=20) as raw, raw.begin(write=True) as transaction:
         transaction.drop(raw.open_db(b"accounts", txn=transaction))
