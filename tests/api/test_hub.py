@@ -11,6 +11,7 @@ from pychain.api.hub import EventHub
 from pychain.daemon.backend import LoopSignal
 from pychain.node.events import Event, Notice, PeerDown
 from tests.conftest import Run
+from tests.support.calls import count_calls
 
 
 def text_of_warning(notice: Notice) -> str | None:
@@ -54,5 +55,20 @@ def test_close_ends_present_and_later_waits(run: Run[None]) -> None:
         for wait in (waiting, hub.wait_for(Notice, text_of_warning, None)):
             with pytest.raises(NodeEndedError):
                 await wait
+
+    run(scenario())
+
+
+def test_waits_add_nothing_to_the_cost_of_other_events(run: Run[None]) -> None:
+    async def scenario() -> None:
+        hub, event = EventHub(LoopSignal), PeerDown(1, "/ip4/192.0.2.1/tcp/1", "gone")
+        alone = count_calls(lambda: hub.publish(event))
+        waits = [asyncio.ensure_future(hub.wait_for(Notice, text_of_warning, None)) for _ in range(100)]
+        await asyncio.sleep(0)
+
+        assert count_calls(lambda: hub.publish(event)) == alone
+
+        hub.publish(Notice("warning", "awaited"))
+        assert await asyncio.gather(*waits) == ["awaited"] * 100
 
     run(scenario())
