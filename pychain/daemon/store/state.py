@@ -180,13 +180,14 @@ class State:
         """Yields an account's transaction numbers below `before`, newest first: from the memtable, and then from the
         table.
         """
-        for block_accounts in self.memtable.blocks():
-            if block_accounts.number <= before >> 32:
+        for layer in self.memtable.layers:
+            for block_accounts in layer.blocks_with(key, before >> 32):
                 first = pack_tx_number(block_accounts.number, 0)
                 tx_numbers = (first + position for position in block_accounts.positions(key))
                 yield from (tx_number for tx_number in tx_numbers if tx_number < before)
-            # A sweep may already have written this block to the table. Lowering the bound avoids duplicates.
-            before = min(before, pack_tx_number(block_accounts.number, 0))
+            # A merge or a sweep may already have copied this layer's blocks. Lowering the bound avoids duplicates.
+            if layer.blocks:
+                before = min(before, pack_tx_number(layer.blocks[0].number, 0))
         while page := self.indexes.history.newest(key, before, _HISTORY_PAGE):
             yield from page
             if len(page) < _HISTORY_PAGE:
