@@ -23,6 +23,8 @@ PAGE = 1_000
 _BATCH = 250
 _TRIES = 3
 """A reorganisation can remove the entry at which a page begins. The history is then read again from its start."""
+_BLOCK_WAIT_MS = 5_000
+"""A node in sync also knows each header before it has written the block, so the search waits this long for it."""
 
 
 @dataclass(slots=True)
@@ -61,6 +63,12 @@ def search_accounts(context: Context, keys: Sequence[bytes]) -> SearchResult:
     return found
 
 
+async def _wait_for_height(node: Client, height: int) -> bool:
+    """Wait briefly until the node's chain has reached a height. Returns False if it has not."""
+    tip = await node.call("waitforblockheight", height, _BLOCK_WAIT_MS)
+    return bool(tip["height"] >= height)
+
+
 async def _search(node: Client, context: Context, keys: Sequence[bytes], found: SearchResult) -> None:
     """Search for the used accounts among `keys` and for their published shared accounts, and store them in `found`.
 
@@ -72,7 +80,7 @@ async def _search(node: Client, context: Context, keys: Sequence[bytes], found: 
     if info.genesis != hash_hex(spec.genesis_hash):
         found.gaps.append(f"the node is on another chain than '{spec.name}'")
         return
-    if info.initialblockdownload or info.headers > info.blocks:
+    if info.initialblockdownload or (info.headers > info.blocks and not await _wait_for_height(node, info.headers)):
         found.gaps.append(f"the node is still syncing, at block {info.blocks} of {info.headers}")
     if info.pruneheight:
         found.gaps.append(f"the node has pruned the blocks below {info.pruneheight}")

@@ -1,0 +1,30 @@
+"""The search of `wallet restore` warns of missing blocks, but not of a block that is just being written."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from pychain.chain.hashes import hash_hex
+from pychain.chain.spec import packaged_spec
+from pychain.cli.wallet.account_discovery import search_accounts
+
+
+@pytest.mark.parametrize(
+    ("is_syncing", "later_height", "is_complete"),
+    [(False, 11, True), (False, 10, False), (True, 11, False)],
+    ids=["being written", "withheld", "sync"],
+)
+def test_header_without_a_block_is_a_gap_only_if_it_lasts(is_syncing: bool, later_height: int, is_complete: bool):
+    spec, node = packaged_spec("dev"), AsyncMock()
+    node.chain_info.return_value = SimpleNamespace(
+        genesis=hash_hex(spec.genesis_hash), blocks=10, headers=11, initialblockdownload=is_syncing, pruneheight=None
+    )
+    node.call.return_value = {"height": later_height}
+    context = Mock(spec_set=["spec", "endpoint", "query_node"], query_node=lambda search: asyncio.run(search(node)))
+    context.spec = spec
+
+    assert search_accounts(context, []).is_complete == is_complete
