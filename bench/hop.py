@@ -7,7 +7,7 @@ Each time runs from the moment before that push:
 
     push    until the downstream peer's socket has the compact block
     API     until the caller's socket has the answer to a waiting `waitforblock`
-    miner   until pychain's mining thread hashes on the block, in rounds of their own
+    miner   until pychain's mining thread hashes on the block, as at a real difficulty, in rounds of their own
 
 CPU time covers all threads, until the node is idle again. Arrivals are Linux's time stamps, so the scheduling of this
 program does not count. The sides take turns block by block, and ratios refer to the first side.

@@ -28,6 +28,7 @@ NONCE = 7
 _BITCOIND_LIBRARIES = ("libzmq5", "libbsd0", "libnorm1t64", "libpgm-5.3-0t64", "libsodium26", "libsqlite3-0")
 _RECORD_SEARCHES = """
 import os, runpy, time
+from pychain.ledger import mining
 from pychain.mining import threads
 
 search, parents = threads.search_slice, set()
@@ -40,9 +41,13 @@ def search_in_vain(header, versions, target, *rest):
     return search(header, versions, 0, *rest)
 
 threads.search_slice = search_in_vain
+mining.STOPGAP_WORK_PER_TRANSFER = 0
 runpy.run_module("pychain", run_name="__main__")
 """
-"""Runs a node whose miner finds nothing, and logs when it first hashes on each parent."""
+"""Runs a node whose miner finds nothing, and logs when it first hashes on each parent.
+
+As at a real difficulty, the miner does not wait for the selection of transfers.
+"""
 
 
 class Side(ABC):

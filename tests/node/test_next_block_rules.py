@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from pychain import native
+from pychain.ledger import mining
 from pychain.ledger.mempool import MempoolLimits, signature_checks, tip_follower
 from pychain.ledger.template import BlockTemplate
 from pychain.node.effects import Commit, StartMining, VerifyTransfers
@@ -192,6 +193,7 @@ def test_relayed_transfer_reaches_the_template_and_the_disk():
 
 def test_miner_moves_to_a_new_tip_before_the_mempool_is_updated(monkeypatch):
     monkeypatch.setattr(tip_follower, "REBUILT_WITH_TIP", 1)  # as if the block had many more transfers
+    monkeypatch.setattr(mining, "STOPGAP_WORK_PER_TRANSFER", 0)  # as at a real difficulty
     node, mined = MiningNode(), [ALICE.pay(SHOP), CAROL.pay(SHOP)]
     replaced, left = BOB.pay(SHOP), ALICE.pay(SHOP, sequence=1)
     node.connect_peer().send_transfers(*mined, replaced, left)
