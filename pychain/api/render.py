@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import TypeVar, cast
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from typing import Generic, TypeVar, cast
 
 import msgspec
 
 from pychain.api.backend import Backend
+from pychain.api.runtime import Signal
+from pychain.base.rolling import drop_oldest
+from pychain.node.unconfirmed.snapshot import Snapshot
 
 S = TypeVar("S")
 T = TypeVar("T")
 
 ITEMS_AT_ONCE = 1_000
 """The number of items in one call of the encoder. It holds the GIL, so a long call would stall the node's thread."""
+MAX_SHARED_RESULTS = 16
+"""The results that are kept for one snapshot. Callers choose some of the keys, such as the number of a page."""
 
 
 async def encode_in_thread(backend: Backend, make: Callable[[], T]) -> T:
@@ -39,3 +44,34 @@ async def encode_items_in_thread(backend: Backend, items: Sequence[S], make: Cal
         return msgspec.Raw(b"".join((opening, b",".join([part[1:-1] for part in parts]), closing)))
 
     return cast(T, await backend.run_in_thread(encoded))
+
+
+class _SharedResult(Generic[T]):
+    """One run of a computation. `value` is still None after it has `ended` if it failed or was cancelled."""
+
+    def __init__(self, ended: Signal) -> None:
+        self.ended = ended
+        self.value: T | None = None
+
+
+async def compute_once(backend: Backend, snapshot: Snapshot, key: Hashable, make: Callable[[], Awaitable[T]]) -> T:
+    """Returns the result of `make`, which must depend only on `snapshot` and `key`. Do not modify it.
+
+    All readers of a snapshot share one run, because a worker thread takes the GIL from the node's thread.
+    """
+    results: dict[Hashable, _SharedResult[T]] = snapshot.derived
+    while (shared := results.get(key)) is not None:
+        if shared.value is None:
+            await shared.ended.wait()
+        if shared.value is not None:
+            return shared.value
+    shared = results[key] = _SharedResult(backend.signal())
+    drop_oldest(results, keep=MAX_SHARED_RESULTS)
+    try:
+        shared.value = await make()
+    except BaseException:
+        results.pop(key, None)  # so that a waiting reader takes over
+        raise
+    finally:
+        shared.ended.set()
+    return shared.value

@@ -9,6 +9,7 @@ import pytest
 
 from pychain.testing import Network, Node, network
 from tests.client.test_lists_under_faults import mine_empty, set_commit_s
+from tests.support.calls import count_calls
 
 
 @pytest.fixture
@@ -143,3 +144,35 @@ def test_undone_payment_stays_pending_while_a_sync_mines_it_again(net: Network) 
 
     assert net[0].call("getblockchaininfo")["initialblockdownload"]
     assert read_all(net[0], txids) == before
+
+
+def count_calls_of_repeated_lists(payments: int) -> list[int]:
+    """Returns the cost of the second read of each list, on a node that is writing a sync with its payments."""
+    with network(2, world="virtual") as net:
+        node, payer, shop = net[0], net[0].wallet(0), net[0].wallet("shop")
+        txids = [payer.send(shop, 500) for _ in range(payments)]
+        stall(node)
+        net[1].mine(10, to=net[1].wallet("miner"))
+        net.sleep(60)
+        api = net.simulation.hosts["node0"].api
+        reads = [
+            lambda: node.call("getaccount", payer.address),
+            lambda: node.call("getaccountpending", payer.address),
+            lambda: node.call("getaccounthistory", shop.address, 100, None, True),
+            lambda: node.call("getmempoolinfo"),
+            lambda: node.call("getrawmempool"),
+            lambda: node.call("getrawmempool", True),
+            lambda: node.call("getmempooldescendants", txids[0]),
+            lambda: api.get("/transfers?limit=2"),
+            lambda: api.get("/mempool"),
+            lambda: api.get(f"/search?q={txids[0][:12]}"),
+        ]
+        for read in reads:
+            read()
+        return [count_calls(read) for read in reads]
+
+
+def test_list_is_built_once_for_all_its_readers() -> None:
+    few, many = count_calls_of_repeated_lists(4), count_calls_of_repeated_lists(64)
+
+    assert many == pytest.approx(few, abs=50)

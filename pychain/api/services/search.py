@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from pychain.api.backend import Backend
 from pychain.api.consistency import wait_until_consistent
+from pychain.api.render import compute_once
 from pychain.base.errors import DecodeError
 from pychain.chain.address import encode_address, key_prefix
 from pychain.chain.block import decode_block
@@ -79,12 +80,14 @@ class AbbreviationSearch:
     async def transactions(self, part: Abbreviation) -> list[bytes]:
         """Returns up to `MAX_MATCHES` matching txids from the mempool and recent blocks."""
         await wait_until_consistent(self._backend)  # The caller may have awaited something since its own check.
-        pending = list(self._backend.queries.unconfirmed_entries())
+        pending = self._backend.queries.unconfirmed_entries()
         await self._update_recent_txids()
         mined = list(self._recent.values())
+        join = partial(self._backend.run_in_thread, lambda: b"".join([each.transfer.txid for each in pending]))
+        pending_txids = await compute_once(self._backend, pending, "packed txids", join)
 
         def search() -> list[bytes]:
-            joined = b"".join([*(each.transfer.txid for each in pending), *mined])
+            joined = b"".join([pending_txids, *mined])
             numbers = search_hashes(joined, *part.whole_bytes, MAX_CANDIDATES)
             txids = [joined[HASH_BYTES * number : HASH_BYTES * (number + 1)] for number in numbers]
             return [txid for txid in dict.fromkeys(txids) if part.matches(hash_hex(txid))][:MAX_MATCHES]

@@ -27,6 +27,8 @@ class DisconnectedTransfers:
         """Position of the next transfer in the first of them."""
         self._mined: dict[bytes, None] = {}
         """Txids mined since the first of these blocks was disconnected."""
+        self.with_transfers: dict[bytes, Block] = {}
+        """The disconnected blocks that have transfers and have not been processed completely, by hash."""
 
     def __bool__(self) -> bool:
         return bool(self._unprocessed_blocks or self._disconnected)
@@ -38,6 +40,7 @@ class DisconnectedTransfers:
             return
         self._unprocessed_blocks.extend([(block, True) for block in reversed(disconnected)])
         self._unprocessed_blocks.extend([(block, False) for block in connected])
+        self.with_transfers.update({block.hash: block for block in reversed(disconnected) if block.count > 1})
 
     def pop_transfers(self, budget: int, accounts: BulkAccountReader) -> tuple[list[Transfer], list[Transfer]]:
         """Process about `budget` transfers of disconnected blocks. `accounts` is the state after the working tip.
@@ -62,13 +65,13 @@ class DisconnectedTransfers:
             self._mined.clear()
         return returned, lost
 
-    def blocks(self) -> list[Block]:
+    def _blocks(self) -> list[Block]:
         """Returns the disconnected blocks that have not been processed completely."""
         return [*self._disconnected.values(), *[block for block, has_left in self._unprocessed_blocks if has_left]]
 
     def raws(self) -> Iterator[bytes]:
         """Yields the raw transfers of disconnected blocks that have not been processed yet."""
-        for number, block in enumerate(self.blocks()):
+        for number, block in enumerate(self._blocks()):
             # Only the first block can be partly processed. The others start at position 1, after the coinbase.
             for position in range(self._position if number == 0 and self._disconnected else 1, block.count):
                 yield block.raw[block.offsets[position] : block.offsets[position + 1]]
@@ -109,5 +112,6 @@ class DisconnectedTransfers:
         self._position += len(moves)
         if self._position >= block.count:
             del self._disconnected[block.hash]
+            self.with_transfers.pop(block.hash, None)
             self._position = 1
         return 1 + len(moves)

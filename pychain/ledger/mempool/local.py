@@ -71,6 +71,10 @@ class LocalTransfers:
         """By txid, the oldest first."""
         self.unlogged: list[Pending | DroppedTransfer | None] = []
         """Changes that are not on the disk yet: a transfer was kept, it was dropped, or (None) all were forgotten."""
+        self.deferred_revision = 0
+        """Counts the changes of deferred transfers that involve neither the mempool nor a block."""
+        self._deferred_to: dict[bytes, dict[bytes, Transfer]] | None = None
+        """The deferred transfers by recipient and txid. It exists from its first use until no transfer is deferred."""
 
     def track(self, transfer: Transfer, wall_s: int, running_s: int | None = None) -> None:
         """Start tracking a transfer as a local transfer. The caller must defer it unless it is in the mempool.
@@ -95,6 +99,20 @@ class LocalTransfers:
             insort(deferred, transfer, key=_sequence_of)
         cost = transfer.amount + transfer.fee
         self.deferred_cost[transfer.sender] = self.deferred_cost.get(transfer.sender, 0) + cost
+        if self._deferred_to is not None:
+            self._deferred_to.setdefault(transfer.recipient, {})[transfer.txid] = transfer
+
+    def restore(self, transfer: Transfer, wall_s: int) -> None:
+        """Track and defer a transfer that comes neither from the mempool nor from a block."""
+        self.track(transfer, wall_s)
+        self.defer(transfer)
+        self.deferred_revision += 1
+
+    def set_obstacle(self, sender: bytes, why: Policy) -> None:
+        """Record why the mempool has refused the first deferred transfer of an account."""
+        if sender not in self.obstacles:
+            self.deferred_revision += 1
+        self.obstacles[sender] = why
 
     def undefer(self, transfer: Transfer) -> None:
         """Remove a transfer from the deferred ones, if it is among them. It is still tracked as unmined."""
@@ -105,6 +123,23 @@ class LocalTransfers:
             if not deferred:
                 del self.deferred[transfer.sender], self.deferred_cost[transfer.sender]
                 self.obstacles.pop(transfer.sender, None)
+            if not self.deferred:
+                self._deferred_to = None
+            elif self._deferred_to is not None:
+                del self._deferred_to[transfer.recipient][transfer.txid]
+                if not self._deferred_to[transfer.recipient]:
+                    del self._deferred_to[transfer.recipient]
+
+    def deferred_to(self, recipient: bytes) -> list[Transfer]:
+        """Returns the deferred transfers that pay an account."""
+        if not self.deferred:
+            return []
+        if self._deferred_to is None:
+            self._deferred_to = {}
+            for deferred in self.deferred.values():
+                for transfer in deferred:
+                    self._deferred_to.setdefault(transfer.recipient, {})[transfer.txid] = transfer
+        return list(self._deferred_to.get(recipient, {}).values())
 
     def is_deferred(self, transfer: Transfer) -> bool:
         return transfer in self.deferred_at(transfer.sender, transfer.sequence)
@@ -124,6 +159,8 @@ class LocalTransfers:
 
     def drop(self, transfer: Transfer, reason: str, wall_s: int) -> None:
         """Record a transfer as dropped, with the reason."""
+        if self.is_deferred(transfer):
+            self.deferred_revision += 1
         self.untrack(transfer.txid)
         dropped = self.dropped[transfer.txid] = DroppedTransfer(transfer, reason, wall_s)
         self.unlogged.append(dropped)
@@ -134,6 +171,8 @@ class LocalTransfers:
         self.unmined.clear()
         self.deferred.clear()
         self.deferred_cost.clear()
+        self._deferred_to = None
+        self.deferred_revision += 1
         self.obstacles.clear()
         self.dropped.clear()
         self.unmined_bytes = 0

@@ -53,6 +53,8 @@ class OrphanPool:
         """The orphans, by the id of the peer that sent them and then by txid."""
         self.by_txid: dict[bytes, Orphan] = {}
         """All orphans. Do not modify it."""
+        self.revision = 0
+        """A counter that increases whenever an orphan enters or leaves."""
 
     def __len__(self) -> int:
         return len(self.by_txid)
@@ -84,6 +86,7 @@ class OrphanPool:
         self._by_sender.setdefault(transfer.sender, {}).setdefault(transfer.sequence, []).append(orphan)
         crowded = self._by_peer.setdefault(peer, {})
         crowded[transfer.txid] = self.by_txid[transfer.txid] = orphan
+        self.revision += 1
         # A connected peer over its own limit loses its oldest transfer. The others have only the overall limit.
         if peer in (None, DEPARTED) or len(crowded) <= self._max_per_peer:
             if len(self.by_txid) <= self._max_orphans:
@@ -123,6 +126,7 @@ class OrphanPool:
         self._by_sender.clear()
         self._by_peer.clear()
         self.by_txid.clear()
+        self.revision += 1
 
     def discard(self, txid: bytes) -> bool:
         """Remove the orphan with this txid. Returns False if there is none."""
@@ -135,6 +139,7 @@ class OrphanPool:
         """Remove an orphan from all indexes. Raises KeyError if it is not in the pool."""
         transfer, peer = orphan.transfer, orphan.peer
         del self.by_txid[transfer.txid]
+        self.revision += 1
         del self._by_peer[peer][transfer.txid]
         if not self._by_peer[peer]:
             del self._by_peer[peer]
