@@ -681,5 +681,11 @@ SYNC_BLOCKS_START: Final = 16
 Three round trips of timely deliveries raise it to the maximum, and many silent peers still hold up few blocks.
 """
 
+SYNC_HOLDUP_NS: Final = seconds(0.5)
+"""How long a faster peer waits for a slow peer's blocks before it is asked for them. A lost packet takes less."""
+
+SYNC_REST_NS: Final = seconds(10)
+"""For this long, the slow peer then gets no blocks that the faster peer has. So trying it again costs about 5 %."""
+
 SYNC_STALLS_MAX: Final = 4
 """Consecutive block timeouts, with nothing delivered, at which a peer is disconnected."""

@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 from pychain.base.rate import TokenBucket
 from pychain.base.rolling import drop_oldest
-from pychain.base.time import seconds
 from pychain.p2p import limits
 from pychain.p2p.blocks.header_states import HeaderState
+from pychain.p2p.blocks.pace import Pace, Reading
 from pychain.p2p.connections.peer import Peer, is_progress
 from pychain.p2p.messages import MessageType
 
@@ -23,8 +23,6 @@ MAX_FULL_ONLY = 64
 """How many blocks are remembered as needing a full download."""
 SAMPLE_SHARE = 8
 """A sample that measures an idle peer is this fraction of what the slow peer delivers during a timeout."""
-_MEASUREMENT_NS = seconds(30)
-"""How long a measurement of a link counts. With one timeout more, a link that recovers is noticed within a minute."""
 
 
 class Mark(NamedTuple):
@@ -48,22 +46,24 @@ class Source:
     """
 
     __slots__ = (
-        "_last_mark",
-        "_measured_ns",
         "_received",
         "_stalled_ns",
         "announced",
         "asked_again_ns",
         "best",
+        "challenges",
         "claimed_weight",
         "delivered",
+        "duplicated_ns",
         "failures",
         "full_only",
+        "gave_way_to",
         "has_delivered",
         "headers",
         "headers_allowance",
         "headers_bytes",
         "headers_due_ns",
+        "headers_request",
         "in_flight",
         "is_outdated",
         "is_outpaced",
@@ -75,7 +75,8 @@ class Source:
         "peer",
         "presync_requests",
         "quota",
-        "sampled_for",
+        "rests_until_ns",
+        "sample_blocks",
         "stalls",
         "stop",
         "unfinished",
@@ -106,6 +107,10 @@ class Source:
         self.headers_allowance = TokenBucket(limits.GET_HEADERS_PACE, 0)
         self.headers_due_ns: int | None = None
         """When the pending `get_headers` times out."""
+        self.headers_request = Reading(0, 0)
+        """When the last `get_headers` was sent."""
+        self.challenges: Source | None = None
+        """The slow peer whose headers the pending request asks for as well, to find out if this peer is faster."""
         self.headers_bytes = 0
         """The value of `answer_bytes` when that timeout began."""
         self.in_flight: dict[bytes, Mark] = {}
@@ -126,19 +131,20 @@ class Source:
         """The number of blocks that have arrived while they were in flight."""
         self.oldest_renewed: bytes | None = None
         """The oldest block in flight when the peer's timeouts last started again."""
-        self.sampled_for: Source | None = None
-        """The slow peer from whose backlog this peer is sending a sample, to find out if it is faster."""
+        self.sample_blocks = 1
+        """The size of the next sample that measures the link. It doubles while the responses are too short for that."""
+        self.duplicated_ns: int | None = None
+        """When the peer last got a sample of blocks that another peer was sending too."""
+        self.gave_way_to: int | None = None
+        """The id of the faster peer that last took over this peer's requests."""
+        self.rests_until_ns = 0
+        """Until when this peer is not asked for blocks that the faster peer has."""
         self.is_outpaced = False
         """Whether the peer has lost its requests to faster peers, and still has to send some of those blocks."""
         self.stalls = 0
         """The number of consecutive timeouts during which the peer sent nothing of the requested blocks."""
         self._stalled_ns: int | None = None
-        self.pace = 0
-        """The bytes of blocks that the peer has shown it can send during a timeout."""
-        self._measured_ns: int | None = None
-        """When the peer's link was last measured. A short request gives only a lower bound, and does not count."""
-        self._last_mark: Mark | None = None
-        """The start of the latest request, until the peer is idle again."""
+        self.pace = Pace(peer)
         self._received = 0
         """The bytes received from the peer as of the last request or `is_sending` check."""
 
@@ -198,7 +204,9 @@ class Source:
 
     def record_requests(self, hashes: Sequence[bytes], mono_ns: int, all_bytes: int) -> None:
         """Start the timeout of these blocks at `mono_ns`, when all peers together have delivered `all_bytes`."""
-        mark = self._last_mark = Mark(mono_ns, self.peer.block_bytes(), self.delivered, all_bytes)
+        if self.pace.timed_block not in self.in_flight:
+            self.pace.time_block(hashes[-1], mono_ns)
+        mark = Mark(mono_ns, self.peer.block_bytes(), self.delivered, all_bytes)
         self.in_flight.update(dict.fromkeys(hashes, mark))
         self._received = self.peer.received.bytes
 
@@ -244,6 +252,10 @@ class Source:
         """Returns when the oldest block request times out, or None if no block is in flight."""
         return next(iter(self.in_flight.values())).mono_ns + timeout_ns if self.in_flight else None
 
+    def request_age_ns(self, mono_ns: int) -> int:
+        """Returns how long the timeout of the oldest block in flight has been running, or 0 if there is none."""
+        return mono_ns - next(iter(self.in_flight.values())).mono_ns if self.in_flight else 0
+
     def overdue(self, mono_ns: int, timeout_ns: int) -> list[bytes]:
         """Returns the blocks in flight whose timeout has ended, oldest first."""
         overdue = []
@@ -266,24 +278,10 @@ class Source:
             self.stalls = self.stalls + 1 if is_stall else 0
             self._stalled_ns = mono_ns
 
-    def record_slow(self, mark: Mark, mono_ns: int) -> None:
-        """Set the pace of a peer that has needed more than a timeout for the requests of `mark`."""
-        self.pace = self.peer.block_bytes() - mark.peer_bytes
-        self._measured_ns = mono_ns
-
-    def record_idle(self, mono_ns: int, timeout_ns: int) -> None:
-        """Raise the pace if the peer has finished its latest request faster."""
-        mark, self._last_mark = self._last_mark, None
-        if mark is not None and self.delivered > mark.peer_blocks:
-            elapsed_ns = max(1, mono_ns - mark.mono_ns)
-            self.pace = max(self.pace, (self.peer.block_bytes() - mark.peer_bytes) * timeout_ns // elapsed_ns)
-            if elapsed_ns * SAMPLE_SHARE >= timeout_ns:
-                self._measured_ns = mono_ns
-
-    def record_sample(self, slow: Source, mono_ns: int) -> None:
-        """Record that the peer is asked for a sample of the backlog of `slow`."""
-        self.sampled_for = slow
-        self._measured_ns = mono_ns
+    @property
+    def is_reliable(self) -> bool:
+        """Whether the peer's latest requests have gone well, so that the download may depend on it."""
+        return not (self.stalls or self.failures or self.lacks or self.is_outpaced)
 
     @property
     def is_idle(self) -> bool:
@@ -292,16 +290,29 @@ class Source:
 
     def needs_sample(self, mono_ns: int) -> bool:
         """Whether the peer is idle, and its link has not been measured lately."""
-        return self.is_idle and (self._measured_ns is None or mono_ns >= self._measured_ns + _MEASUREMENT_NS)
+        return self.is_idle and self.pace.timed_block is None and not self.pace.is_known(mono_ns)
 
     def outpaces(self, slow: Source) -> bool:
         """Whether the peer is idle, and has shown more than twice the pace of `slow`."""
-        return self.is_idle and self.pace > 2 * slow.pace
+        return self.is_idle and self.pace.exceeds(slow.pace.bytes_per_s)
 
     def record_outpaced(self) -> None:
         """Rank the peer behind others and give it the smallest quota, because it has a backlog to send."""
         self.is_outpaced = True
         self.quota = 1
+
+    def give_way(self, fast: Source, mono_ns: int) -> None:
+        """Leave the blocks that `fast` has to that peer for a while."""
+        self.record_outpaced()
+        self.gave_way_to = fast.peer.peer_id
+        self.rests_until_ns = mono_ns + limits.SYNC_REST_NS
+        # The faster peer never rests, so peers cannot wait for each other in a circle.
+        fast.gave_way_to = None
+        fast.quota = max(fast.quota, limits.SYNC_BLOCKS_START)
+
+    def is_resting(self, mono_ns: int) -> bool:
+        """Whether the peer has given way lately, or is still sending the blocks that it lost."""
+        return self.gave_way_to is not None and (self.is_outpaced or mono_ns < self.rests_until_ns)
 
 
 class Ranking:
