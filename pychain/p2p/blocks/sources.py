@@ -59,6 +59,7 @@ class Source:
         "full_only",
         "gave_way_to",
         "has_delivered",
+        "has_light_chain",
         "headers",
         "headers_allowance",
         "headers_bytes",
@@ -103,6 +104,8 @@ class Source:
         """The header at which the response to the last request stops, if that request was a probe."""
         self.presync_requests = 0
         """How many requests in a row have asked for a chain that has not proved enough work to be stored."""
+        self.has_light_chain = False
+        """Whether a chain of the peer has ended with too little work to be stored."""
         self.headers = HeaderState.IDLE
         self.headers_allowance = TokenBucket(limits.GET_HEADERS_PACE, 0)
         self.headers_due_ns: int | None = None
