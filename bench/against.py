@@ -1,6 +1,6 @@
 """The CPU time of syncs and imports, the start of a node with a long chain, and the instructions of short commands.
 
-    python bench/against.py [PYTHON] [--only empty peers full latency reindex start commands]
+    python bench/against.py [PYTHON] [--only empty peers full slow latency reindex start commands]
                             [--transports plain libp2p] [--rounds N] [--blocks N] [--transfers N] [--keep DIRECTORY]
 
 PYTHON is the interpreter of another installation to compare with. Each side makes its own data directories from the
@@ -8,6 +8,7 @@ same chain files. --transports adds sides that sync without encryption or over l
 the connection until both nodes have stopped. `peers` syncs the empty blocks from four peers, one of which mines a block
 a second. `reindex` compares this installation's reindex with its import, on both chains. `latency` calls the API often
 during a sync of the full chain. `commands` needs valgrind. --keep keeps the chain files for the next run.
+`slow` syncs both chains from a fast peer alone, and together with a peer that uploads 60 kB/s, in both orders.
 """
 
 from __future__ import annotations
@@ -28,9 +29,10 @@ from statistics import quantiles
 import chains
 from store import directory_bytes
 from support.chain_sides import OverLibp2p, Pychain, Unencrypted, sync
-from support.daemons import cache_bytecode, wait_for_exit
+from support.daemons import TIMEOUT_S, cache_bytecode, wait_for_exit, wait_until
 from support.processes import anonymous_bytes, cpu_seconds, peak_anonymous_bytes, peak_resident_bytes, resident_bytes
 from support.rounds import Results, compare
+from support.slow_link import slow_link
 
 from pychain.chain.address import encode_address
 
@@ -39,6 +41,7 @@ POLL_S = 0.1
 TRANSPORTS = {"plain": Unencrypted, "libp2p": OverLibp2p}
 COMMANDS = ("getblockcount", "status")
 PEERS = 4
+SLOW_BYTES_PER_S = 60_000
 START_BLOCKS = 100_000
 IDLE_S = 10
 """How long a started node idles before its memory is read."""
@@ -106,6 +109,35 @@ def measure_sync_from_peers(side: Pychain, datadir: Path) -> Results:
             time.sleep(POLL_S)
         took, received = time.perf_counter() - begin, node.call("getnettotals")["totalbytesrecv"]
     return {f"sync from {PEERS} peers, s": took, "received bytes for each block": received / height}
+
+
+def time_sync(side: Pychain, datadir: Path, ports: list[int], height: int) -> tuple[float, int]:
+    """Sync a new node from peers that it connects to in this order. Returns the seconds and the received bytes."""
+    datadir.mkdir()
+    with side.run_node(datadir) as node:
+        begin = time.perf_counter()
+        for port in ports:
+            node.call("addnode", f"127.0.0.1:{port}", "onetry")
+            wait_until(lambda: node.call("getconnectioncount") > 0, "the first peer did not connect", TIMEOUT_S)
+        wait_until(lambda: node.call("getblockcount") == height, "the sync did not end", TIMEOUT_S, POLL_S)
+        return time.perf_counter() - begin, node.call("getnettotals")["totalbytesrecv"]
+
+
+def measure_slow_peer(side: Pychain, directory: Path) -> Results:
+    copy = shutil.copytree(side.source, directory / "slow", ignore=shutil.ignore_patterns("node.key", "*.sock"))
+    results = {}
+    with side.run_node(side.source) as fast, side.run_node(copy) as slow, slow_link(slow.p2p, SLOW_BYTES_PER_S) as port:
+        height = fast.call("getblockcount")
+        orders = {
+            "fast peer alone": [fast.p2p],
+            "slow peer first": [port, fast.p2p],
+            "slow peer second": [fast.p2p, port],
+        }
+        for name, ports in orders.items():
+            took, received = time_sync(side, directory / name, ports, height)
+            results[f"{name}, s"] = took
+            results[f"{name}, received bytes for each block"] = received / height
+    return results
 
 
 def measure_latency(side: Pychain, datadir: Path) -> Results:
@@ -187,7 +219,7 @@ def compare_starts(sides: list[Pychain], rounds: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("python", nargs="?")
-    parts = ["empty", "peers", "full", "latency", "reindex", "start", "commands"]
+    parts = ["empty", "peers", "full", "slow", "latency", "reindex", "start", "commands"]
     parser.add_argument("--only", nargs="+", choices=parts, default=parts)
     parser.add_argument("--transports", nargs="+", choices=TRANSPORTS, default=[])
     parser.add_argument("--rounds", type=int, default=5)
@@ -200,7 +232,7 @@ def main() -> None:
         directory = Path(temporary)
         kept = arguments.keep or directory
         cache_bytecode(directory / "bytecode")
-        of_empty_chain = {"empty": measure_sync, "peers": measure_sync_from_peers}
+        of_empty_chain = {"empty": measure_sync, "peers": measure_sync_from_peers, "slow": measure_slow_peer}
         if measures := [measure for part, measure in of_empty_chain.items() if part in arguments.only]:
             print(f"# {arguments.blocks:,} empty blocks", flush=True)
             sides = prepare(
@@ -211,7 +243,7 @@ def main() -> None:
                 chains.Shape(accounts=0, transfers=0, empty=arguments.blocks),
             )
             compare_syncs(sides, arguments.rounds, *measures)
-        of_full_chain = {"full": measure_sync, "latency": measure_latency}
+        of_full_chain = {"full": measure_sync, "slow": measure_slow_peer, "latency": measure_latency}
         if measures := [measure for part, measure in of_full_chain.items() if part in arguments.only]:
             shape = chains.Shape(transfers=arguments.transfers)
             print(f"# {shape.accounts + shape.transfers:,} transfers in blocks of {shape.per_block:,}", flush=True)
