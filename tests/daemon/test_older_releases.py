@@ -182,9 +182,10 @@ def test_release_0_6_stays_a_full_peer_of_nodes_with_a_subprotocol(start: Start)
 
 @pytest.mark.wide
 @pytest.mark.parametrize(
-    ("source_release", "new_release"), [pair for old in ("0.8", "0.9", "0.10") for pair in ((old, None), (None, old))]
+    ("source_release", "new_release"),
+    [pair for old in ("0.8", "0.9", "0.10", "0.11") for pair in ((old, None), (None, old))],
 )
-def test_recent_releases_and_the_current_version_sync_from_each_other(
+def test_recent_releases_and_the_current_version_sync_from_each_other_and_pay(
     start: Start, source_release: str | None, new_release: str | None
 ) -> None:
     spec, recipient = packaged_spec("dev"), dev_key(1).public_key
@@ -201,6 +202,12 @@ def test_recent_releases_and_the_current_version_sync_from_each_other(
     new.wait_until(lambda: new.rpc("getblockcount") == 3)
 
     assert new.rpc("getstatehash") == source.rpc("getstatehash")
+
+    for number, node in enumerate((source, new), start=2):
+        payment = sign_transfer(dev_key(number), spec.genesis_hash, 0, Payment(recipient, 1))
+        node.rpc("sendrawtransaction", payment.raw.hex())
+    new.wait_until(lambda: len(new.rpc("getrawmempool")) == len(source.rpc("getrawmempool")) == 2)
+
     old = source if source_release else new
     assert f"/pychain:{source_release or new_release}." in old.rpc("getnetworkinfo")["subversion"]
     assert [peer["misbehaviour"] for node in (source, new) for peer in node.rpc("getpeerinfo")] == [0, 0]
