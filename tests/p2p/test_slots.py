@@ -349,6 +349,19 @@ def test_dials_to_silent_addresses_make_no_anchor_of_a_live_peer(silence: str) -
     assert node.connect(live, 6).role is Role.OUTBOUND
 
 
+def test_search_among_dead_addresses_uses_all_slots_but_keeps_no_surplus_peer() -> None:
+    node = node_with_addresses(max_blocks_only=2)
+    for _, address in node.poll_until(start=0, end=5):
+        node.slots.dial_failed(address, at(5))
+
+    peers = [node.connect(address, 7) for _, address in node.poll_until(start=5, end=7)]
+    assert len(peers) == 10
+    assert [peer.role for peer in peers if peer.is_open] == [Role.OUTBOUND] * 8
+
+    anchors = [node.connect(address, 8) for _, address in node.poll_until(start=7, end=8)]
+    assert [peer.role for peer in anchors] == [Role.BLOCKS_ONLY] * 2
+
+
 def test_blocks_only_slots_are_filled_after_the_outbound_slots() -> None:
     peers = fill_slots(node_with_addresses(max_blocks_only=2))
     assert [peer.role for peer in peers] == [Role.OUTBOUND] * 8 + [Role.BLOCKS_ONLY] * 2

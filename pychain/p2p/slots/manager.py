@@ -104,6 +104,7 @@ class SlotManager(Manager):
 
         The role is None for a manual or one-off dial.
         """
+        self._has_last_dial_failed = False
         self._manual: dict[NetAddress, _Manual] = {}
         """The endpoints of manual peers, by address."""
         self._redials: Timers[NetAddress] = Timers()
@@ -162,7 +163,7 @@ class SlotManager(Manager):
     @property
     def has_free_slot(self) -> bool:
         """Whether an automatic outbound slot is neither filled nor being dialled."""
-        return bool(self._free_roles())
+        return any(count > 0 for count in self._count_free_slots().values())
 
     def set_active(self, active: bool) -> None:
         """Switch networking on or off. Switching it off disconnects all peers, and refuses new connections."""
@@ -201,7 +202,12 @@ class SlotManager(Manager):
         """
         self._peers[peer.peer_id] = peer
         if not peer.inbound:
-            peer.role = self._dialling.pop(peer.address, None) or peer.role
+            self._has_last_dial_failed = False
+            role = self._dialling.pop(peer.address, None)
+            # There can be more dials than free slots, so a late answer may only prove that its address works.
+            if role is Role.OUTBOUND and len(self._full_peers()) >= self._slots_by_role[role]:
+                role = Role.FEELER
+            peer.role = role or peer.role
             peer.is_feeler = peer.role is Role.FEELER
             self._outbound[peer.peer_id] = peer
         if not self._active:
@@ -268,7 +274,8 @@ class SlotManager(Manager):
 
     def dial_failed(self, address: NetAddress, now: Now) -> None:
         """Free the slot of a failed dial, and schedule a retry if the address is a manual peer."""
-        self._dialling.pop(address, None)
+        if self._dialling.pop(address, None) is Role.OUTBOUND:
+            self._has_last_dial_failed = True
         manual = self._manual.get(address)
         if manual is not None:
             manual.failures += 1
@@ -362,20 +369,26 @@ class SlotManager(Manager):
         if self._searched_ns is None or self._found_none_at is not None or len(self._addresses) == 1:
             self._schedule_dial()
 
-    def _free_roles(self) -> list[Role]:
-        """Returns the roles that have a slot which is neither filled nor being dialled."""
+    def _count_free_slots(self) -> dict[Role, int]:
+        """Returns for each role its number of slots, less its peers and its pending dials."""
         roles = [*self._dialling.values(), *[peer.role for peer in self._outbound.values() if _holds_slot(peer)]]
-        return [role for role, most in self._slots_by_role.items() if roles.count(role) < most]
+        return {role: most - roles.count(role) for role, most in self._slots_by_role.items()}
 
     def _free_slot(self) -> Role | None:
         """Returns the role of the next outbound slot to fill, or None if none can be filled now.
 
         Saved anchors come first, then full connections, and then new anchors.
         """
-        free = self._free_roles()
-        if Role.BLOCKS_ONLY in free and (self.anchors.to_dial or self._has_all_full_peers()):
+        free = self._count_free_slots()
+        if free.get(Role.BLOCKS_ONLY, 0) > 0 and (self.anchors.to_dial or self._has_all_full_peers()):
             return Role.BLOCKS_ONLY
-        return Role.OUTBOUND if Role.OUTBOUND in free else None
+        # Among dead addresses, the idle slots of the anchors are used for further dials, to find a live peer sooner.
+        may_borrow = self._has_last_dial_failed and sum(free.values()) > 0
+        return Role.OUTBOUND if free.get(Role.OUTBOUND, 0) > 0 or may_borrow else None
+
+    def _full_peers(self) -> list[Peer]:
+        """Returns the peers in the slots for full connections."""
+        return [peer for peer in self._outbound.values() if peer.role is Role.OUTBOUND and _holds_slot(peer)]
 
     def _has_all_full_peers(self) -> bool:
         """Whether each slot for a full connection has a peer that has answered.
@@ -383,8 +396,7 @@ class SlotManager(Manager):
         A new anchor is dialled only then, or dials to silent addresses could make an anchor of the only live peer.
         Giving out the roles in the order of the answers would let an attacker become an anchor by answering late.
         """
-        roles = [peer.role for peer in self._outbound.values() if peer.hello is not None and _holds_slot(peer)]
-        return roles.count(Role.OUTBOUND) >= self._slots_by_role[Role.OUTBOUND]
+        return sum(peer.hello is not None for peer in self._full_peers()) >= self._slots_by_role[Role.OUTBOUND]
 
     def _next_dial_ns(self) -> int | None:
         """Returns when the next automatic dial is due, or None if there is nothing to dial.
