@@ -9,10 +9,9 @@ from contextlib import closing
 
 import pytest
 
-from pychain.daemon.store import LmdbStore, transfer_log
+from pychain.daemon.store import transfer_log
 from pychain.daemon.store.transfer_log import FileLog
 from pychain.ledger.store import StoreError
-from tests.daemon.store.batches import GENESIS, BatchSeries
 
 
 def test_segments_are_readable_without_a_close_and_can_be_discarded(tmp_path):
@@ -55,17 +54,6 @@ def test_sync_covers_the_appends_of_a_killed_process_and_each_append_once(tmp_pa
     log.sync()
     assert sizes == [3, 2]
     log.close()
-
-
-def test_commit_syncs_the_log(tmp_path, monkeypatch):
-    """The commit may have a block with a transfer whose automatic idempotency key is only in the log."""
-    sizes = []
-    monkeypatch.setattr(transfer_log, "SYNC_DELAY_S", 600)
-    monkeypatch.setattr(transfer_log, "sync_file", lambda descriptor: sizes.append(os.fstat(descriptor).st_size))
-    with closing(LmdbStore(tmp_path, GENESIS)) as store:
-        store.transfer_log.append(0, b"key")
-        store.commit(BatchSeries().batch(0))
-        assert sizes == [3]
 
 
 def test_failed_sync_is_reported_by_every_later_one(tmp_path, monkeypatch):

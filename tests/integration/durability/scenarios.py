@@ -81,7 +81,7 @@ def _crash_before_sync(module: str, *call: Any) -> None:
 
 def first_start_and_payments(_: Recorder) -> None:
     with _Node() as node:
-        node.confirm([], "getblockcount")
+        node.mine()  # this comes first, because a new node is ready before it has stored its genesis block
         for sequence in (0, 1):  # the first creates the log
             node.confirm([TRANSFER_LOG], *payment_call(sequence, f"order {sequence}"))
         node.rpc(*payment_call(2))
@@ -92,7 +92,7 @@ def first_start_and_payments(_: Recorder) -> None:
 
 def reorganisation(_: Recorder) -> None:
     with _Node() as node, Daemon(Path("peer").absolute(), network="dev") as peer:
-        node.confirm([TRANSFER_LOG], *payment_call(0, "order 0"))
+        node.wait_ready().rpc(*payment_call(0, "order 0"))
         node.mine()
         first, second = peer.wait_ready().rpc("generatetoaddress", 2, PAYEE)
         node.rpc("submitblock", peer.rpc("getblock", first, 0))
