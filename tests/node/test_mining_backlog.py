@@ -9,7 +9,7 @@ import pytest
 from pychain import native
 from pychain.ledger import mining
 from pychain.ledger.mempool import tip_follower
-from pychain.node.effects import Effect, StartMining, StopMining
+from pychain.node.effects import Commit, Effect, StartMining, StopMining
 from pychain.node.inputs import BlockMined
 from pychain.node.requests import SetMining
 from tests.support.vocabulary import ALICE, BOB, CAROL, NETWORK, SHOP, NodeWithChain
@@ -83,3 +83,34 @@ def test_miner_of_hard_blocks_starts_before_the_selection_is_complete() -> None:
     node.request(SetMining(SHOP.key))
 
     assert [len(each.template.transfers) for each in node.effects if isinstance(each, StartMining)] == [0, 10]
+
+
+@pytest.mark.parametrize(("few", "first_count"), [(2, 5), (5, 0)], ids=["many", "few"])
+def test_miner_lets_many_undone_transfers_return(monkeypatch: pytest.MonkeyPatch, few: int, first_count: int) -> None:
+    """They return only while the disk is idle, which it hardly is under a miner of easy blocks."""
+    monkeypatch.setattr(mining, "FEW_RETURNING", few)
+    node = NodeWithChain(EASY)
+    node.mine(*[ALICE.pay(SHOP, sequence=n, network=EASY) for n in range(5)])
+    node.chain.clear()
+    node.mine()
+    node.hold(Commit)
+    node.mine()
+
+    node.request(SetMining(SHOP.key))
+    node.wait(0.1)
+    assert node.queries.is_mining
+    node.release()
+
+    assert next(len(each.template.transfers) for each in node.effects if isinstance(each, StartMining)) == first_count
+
+
+@pytest.mark.parametrize("after", ["stop", "crash"])
+def test_first_block_after_a_restart_is_full(monkeypatch: pytest.MonkeyPatch, after: str) -> None:
+    monkeypatch.setattr(mining, "FEW_RETURNING", 2)
+    monkeypatch.setattr(tip_follower, "OFFERED_PER_TURN", 1)
+    node = NodeWithChain(EASY, mine_to=SHOP.key)
+    node.submit(*[ALICE.pay(SHOP, sequence=n, network=EASY) for n in range(20)])
+
+    node.restart(after=after)
+
+    assert next(len(each.template.transfers) for each in node.effects if isinstance(each, StartMining)) == 5

@@ -61,6 +61,7 @@ class LocalTransfers:
         self.unmined_bytes = 0
         self.deferred: dict[bytes, list[Transfer]] = {}
         """The unmined transfers that are not in the mempool, by sender, in the order of their sequences."""
+        self.deferred_count = 0
         self.deferred_cost: dict[bytes, int] = {}
         """The sum of the amounts and fees of each account's deferred transfers."""
         self.obstacles: dict[bytes, Policy] = {}
@@ -97,6 +98,7 @@ class LocalTransfers:
             return
         else:
             insort(deferred, transfer, key=_sequence_of)
+        self.deferred_count += 1
         cost = transfer.amount + transfer.fee
         self.deferred_cost[transfer.sender] = self.deferred_cost.get(transfer.sender, 0) + cost
         if self._deferred_to is not None:
@@ -119,6 +121,7 @@ class LocalTransfers:
         if self.is_deferred(transfer):
             deferred = self.deferred[transfer.sender]
             del deferred[deferred.index(transfer, bisect_left(deferred, transfer.sequence, key=_sequence_of))]
+            self.deferred_count -= 1
             self.deferred_cost[transfer.sender] -= transfer.amount + transfer.fee
             if not deferred:
                 del self.deferred[transfer.sender], self.deferred_cost[transfer.sender]
@@ -170,6 +173,7 @@ class LocalTransfers:
         """Forget all transfers that are not in the chain, dropped ones too, as if they had never been submitted."""
         self.unmined.clear()
         self.deferred.clear()
+        self.deferred_count = 0
         self.deferred_cost.clear()
         self._deferred_to = None
         self.deferred_revision += 1
