@@ -171,6 +171,26 @@ def test_account_costs_nothing_for_the_transfers_of_others(are_local: bool) -> N
     assert cost_with(300) == cost_with(10)
 
 
+@pytest.mark.parametrize("key", [None, SHOP.key], ids=["all", "shop"])
+def test_one_view_has_all_payments_while_they_return(monkeypatch: pytest.MonkeyPatch, key: bytes | None) -> None:
+    # A block is then finished in one turn, but the queues of its three senders need two.
+    monkeypatch.setattr(tip_follower, "REBUILT_PER_TURN", 4)
+    node, views, sizes = NodeWithChain(), set(), set()
+    for sequence in range(5):
+        node.mine(*[payer.pay(SHOP, sequence=sequence) for payer in PAYERS])
+
+    def read() -> None:
+        if node.height == 6 and node.queries.is_settling:
+            view = node.node._parts.unconfirmed.view(key)
+            views.add(view)
+            sizes.add(len(view))
+
+    node.after_each_input(read)
+    node.reorganise(depth=5)
+
+    assert (len(views), sizes) == (1, {15})
+
+
 def test_views_are_freed_when_the_node_has_settled() -> None:
     node = node_with_undone_payments(10, are_local=True)
     view = weakref.ref(node.node._parts.unconfirmed.view(None))

@@ -28,7 +28,9 @@ class DisconnectedTransfers:
         self._mined: dict[bytes, None] = {}
         """Txids mined since the first of these blocks was disconnected."""
         self.with_transfers: dict[bytes, Block] = {}
-        """The disconnected blocks that have transfers and have not been processed completely, by hash."""
+        """The disconnected blocks that have transfers, by hash. They stay until `forget_finished`."""
+        self._finished: dict[bytes, None] = {}
+        """The hashes of the blocks whose transfers have all been popped."""
 
     def __bool__(self) -> bool:
         return bool(self._unprocessed_blocks or self._disconnected)
@@ -41,6 +43,14 @@ class DisconnectedTransfers:
         self._unprocessed_blocks.extend([(block, True) for block in reversed(disconnected)])
         self._unprocessed_blocks.extend([(block, False) for block in connected])
         self.with_transfers.update({block.hash: block for block in reversed(disconnected) if block.count > 1})
+        for block in disconnected:
+            self._finished.pop(block.hash, None)
+
+    def forget_finished(self) -> None:
+        """Forget the blocks whose transfers have all been popped. Call it once the mempool has processed those."""
+        for block_hash in self._finished:
+            self.with_transfers.pop(block_hash, None)
+        self._finished.clear()
 
     def pop_transfers(self, budget: int, accounts: BulkAccountReader) -> tuple[list[Transfer], list[Transfer]]:
         """Process about `budget` transfers of disconnected blocks. `accounts` is the state after the working tip.
@@ -112,6 +122,6 @@ class DisconnectedTransfers:
         self._position += len(moves)
         if self._position >= block.count:
             del self._disconnected[block.hash]
-            self.with_transfers.pop(block.hash, None)
+            self._finished[block.hash] = None
             self._position = 1
         return 1 + len(moves)

@@ -162,7 +162,8 @@ class LocalTransfers:
 
     def drop(self, transfer: Transfer, reason: str, wall_s: int) -> None:
         """Record a transfer as dropped, with the reason."""
-        if self.is_deferred(transfer):
+        # A conflict comes from a block, which already shows that the sequence is taken.
+        if reason != Policy.CONFLICT.value and self.is_deferred(transfer):
             self.deferred_revision += 1
         self.untrack(transfer.txid)
         dropped = self.dropped[transfer.txid] = DroppedTransfer(transfer, reason, wall_s)

@@ -12,7 +12,7 @@ A transfer that only moves between these places stays in the view as it is.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import accumulate
 
@@ -38,8 +38,11 @@ class View:
         self._rows = b""
         """The senders' packed accounts at the last commit. Comparing them is much faster than decoding them."""
         self._unwritten = sources.unwritten
-        self._in_blocks: set[bytes] = set()
-        """The txids that stay when they leave the mempool, because a block has them."""
+        self._undone = sources.undone
+        self._in_unwritten: set[bytes] = set()
+        """The txids that an unwritten block has."""
+        self._in_undone: dict[bytes, BlockTransfers] = {}
+        """The last undone block that has each txid."""
         self._contested: set[bytes] = set()
         """The txids that hide another transfer with their sequence."""
         self.size = 0
@@ -50,11 +53,10 @@ class View:
         self._lists: Lists | None = None
 
         for block in sources.unwritten.values():
-            self._add(self._read_block(block))
+            self._add_unwritten(block)
         self._add(list(sources.pending(key)))
-        dropped = ledger.transfers.local.dropped
         for block in sources.undone.values():
-            self._add([each for each in self._read_block(block) if each.transfer.txid not in dropped])
+            self._add_undone(block)
         self._add(sources.held(key))
 
     def __len__(self) -> int:
@@ -83,23 +85,47 @@ class View:
         known, self._unwritten = self._unwritten, self._sources.unwritten
         for block_hash, block in self._unwritten.items():
             if block_hash not in known:
-                self._add(self._read_block(block), replaces=True)
-        dropped = self._ledger.transfers.local.dropped
+                self._add_unwritten(block)
         entered = []
-        for txid in changed:
+        for txid in (*changed, *self._pop_returned()):
             if txid in self._contested:
                 return False
             found = self._sources.find(txid, self._key)
             if found is not None:
                 entered.append(found)
-            elif txid in self._by_txid and (txid in dropped or txid not in self._in_blocks):
+            elif txid in self._by_txid and not self._is_in_block(txid):
                 self._remove([self._by_txid[txid]])
         return self._add(entered)
 
-    def _read_block(self, block: BlockTransfers) -> list[Pending]:
-        """Returns a block's transfers that the view lacks. Only those that the node has nowhere else are decoded."""
+    def _pop_returned(self) -> list[bytes]:
+        """Forget the undone blocks that the mempool has processed. Returns their txids."""
+        known, self._undone = self._undone, self._sources.undone
+        txids = []
+        for block_hash, block in known.items():
+            if block_hash not in self._undone:
+                txids += [txid for txid in block.positions_of(self._key) if self._in_undone.get(txid) is block]
+        for txid in txids:
+            del self._in_undone[txid]
+        return txids
+
+    def _is_in_block(self, txid: bytes) -> bool:
+        """Whether a block keeps a transfer in the view."""
+        may_return = txid in self._in_undone and txid not in self._ledger.transfers.local.dropped
+        return may_return or txid in self._in_unwritten
+
+    def _add_unwritten(self, block: BlockTransfers) -> None:
         positions = block.positions_of(self._key)
-        self._in_blocks.update(positions)
+        self._in_unwritten.update(positions)
+        self._add(self._read_block(block, positions), replaces=True)
+
+    def _add_undone(self, block: BlockTransfers) -> None:
+        positions = block.positions_of(self._key)
+        self._in_undone.update(dict.fromkeys(positions, block))
+        dropped = self._ledger.transfers.local.dropped
+        self._add([each for each in self._read_block(block, positions) if each.transfer.txid not in dropped])
+
+    def _read_block(self, block: BlockTransfers, positions: Mapping[bytes, int]) -> list[Pending]:
+        """Returns a block's transfers that the view lacks. Only those that the node has nowhere else are decoded."""
         find_pending = self._ledger.transfers.pending.get
         return [find_pending(txid) or block.at(at) for txid, at in positions.items() if txid not in self._by_txid]
 
@@ -144,7 +170,7 @@ class View:
         for pending in removed:
             transfer = pending.transfer
             del self._by_txid[transfer.txid], self._by_sender[transfer.sender][transfer.sequence]
-            self._in_blocks.discard(transfer.txid)
+            self._in_unwritten.discard(transfer.txid)
             self.size -= len(transfer.raw)
             self.fees -= transfer.fee
             if transfer.sender != self._key:

@@ -70,7 +70,7 @@ class UnconfirmedViews:
             self._sources = Sources(ledger)
         self._changed += self._sources.update()
         self._changed += _changed_txids(ledger.outcomes)  # a timer's outcomes wait for the next turn
-        basis = (list(self._sources.undone), self._sources.is_syncing, ledger.transfers.local.deferred_revision)
+        basis = (self._sources.is_syncing, ledger.transfers.local.deferred_revision)
         if self._views and (basis != self._basis or not ledger.commits.durable.descends_from(self._durable)):
             self._forget_views()
         self._basis = basis
