@@ -7,7 +7,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pychain.base.errors import DecodeError
-from pychain.chain.address import PACKAGED_PREFIXES, bech32m_decode, bech32m_encode, decode_address, encode_address
+from pychain.chain.address import (
+    PACKAGED_PREFIXES,
+    bech32m_decode,
+    bech32m_encode,
+    decode_address,
+    encode_address,
+    key_prefix,
+)
 from pychain.chain.spec import PACKAGED_NETWORKS, packaged_spec
 from tests.support.strategies import bytes32
 
@@ -217,3 +224,9 @@ def test_arbitrary_text_round_trips_or_raises_decode_error(text: str) -> None:
     except DecodeError:
         return
     assert encode_address("pyc", key) == text.lower()
+
+
+@pytest.mark.parametrize("beginning", ["tpyc1qq", "pyc", "pyc1qb"])
+def test_beginning_of_no_address_of_the_network_is_refused(beginning: str) -> None:
+    with pytest.raises(DecodeError, match=beginning):
+        key_prefix("pyc", beginning)

@@ -414,3 +414,14 @@ def test_other_value_in_the_place_of_a_table_is_refused_by_its_name(value: objec
         table = file.setdefault(outer, {}) if outer else file
         table[name] = value
         assert name in parse_error(file)
+
+
+def test_spec_may_have_exactly_the_most_characters() -> None:
+    assert parse_spec(PLAIN.toml().ljust(MAX_SPEC_BYTES - 1, "#") + "\n").genesis_hash == PLAIN.genesis_hash
+
+
+def test_upgrades_may_have_at_most_32_heights() -> None:
+    sizes = [{"height": height, "value": 200_000 + height} for height in range(10, 42)]
+    file = tomllib.loads(PLAIN.toml())
+    parse_spec(toml_text(file | {"upgrades": {"max_block_bytes": sizes, "shared_accounts": 41}}))
+    assert "32 heights" in parse_error(file | {"upgrades": {"max_block_bytes": sizes, "shared_accounts": 42}})
