@@ -353,6 +353,7 @@ def snapshot(tree: BlockTree) -> object:
         [(tree.headers.hash(row), tree.headers.work(row), tree.headers.children(row)) for row in rows],
         [tree.headers.ancestor(row, tree.headers.height(row) // 3) for row in rows],
         sorted(tree.headers.leaves()),
+        [list(tree.headers.highest_leaves(height)) for height in (0, 40)],
         tree.best_header.hash,
         best and best.hash,
     )

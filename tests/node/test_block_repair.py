@@ -6,6 +6,8 @@ commit writes to the store: bodies, changes to the block index, and the new tip.
 
 from __future__ import annotations
 
+import pytest
+
 from pychain.base.time import NS
 from pychain.ledger.store import Batch
 from pychain.node.events import Notice
@@ -133,3 +135,21 @@ def test_peer_that_lacked_the_block_is_asked_again_later() -> None:
 
     node.wait(2)
     assert peer.wanted(BLOCK) == [blocks["a11"].hash] * 2
+
+
+def test_repairs_are_limited_and_only_for_stored_bodies(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.ledger.bodies.MAX_REPAIRS", 2)
+    blocks = Blocks("""
+        genesis - a1..a3
+        genesis - b1
+    """)
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a3"))
+    node.connect_peer().announce(blocks["b1"])
+
+    # Block b1 has no body, a1 is reported twice, and a3 is beyond the limit.
+    for name in ("b1", "a1", "a1", "a2", "a3"):
+        node.deliver(BodyDamaged(blocks[name].hash))
+    assert len(damage_notices(node)) == 2
+    peer = node.connect_chain_peer(blocks.up_to("a3"))
+    assert peer.wanted(BLOCK) == [blocks["a1"].hash, blocks["a2"].hash]

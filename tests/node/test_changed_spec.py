@@ -404,3 +404,12 @@ def test_waiting_template_request_is_answered_at_a_stop() -> None:
     node.stop()
     node.release()
     assert request in node.answers
+
+
+@pytest.mark.parametrize(("tip", "warnings"), [("a4", 0), ("a5", 1)])
+def test_warning_begins_with_a_single_disconnected_block(tip: str, warnings: int) -> None:
+    node = NodeWithChain(PLAIN)
+    node.submit_blocks(Blocks("genesis - a1..a5", PLAIN).up_to(tip))
+
+    node.restart(after="crash", network=UPGRADE_AT_5)
+    assert (node.height, len(node.logged_warnings())) == (4, warnings)

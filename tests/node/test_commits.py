@@ -5,6 +5,7 @@ A commit writes one batch: the raw blocks (`bodies`), the records of the block i
 
 from __future__ import annotations
 
+from pychain.node.effects import Commit
 from pychain.node.requests import SubmitBlock
 from tests.node.test_block_repair import record_commits
 from tests.support.vocabulary import ACCEPTED, Blocks, NodeWithChain
@@ -20,3 +21,12 @@ def test_new_block_is_written_in_a_single_batch() -> None:
     assert batch.tip == block.hash
     assert list(batch.bodies) == [block.hash]
     assert [record.hash for record in batch.index] == [block.hash]
+
+
+def test_blocks_of_one_batch_are_published_as_one_new_tip() -> None:
+    node = NodeWithChain()
+    node.hold(Commit)
+    first, _, third = node.mine(), node.mine(), node.mine()
+
+    node.release()
+    assert node.published_tips() == [first.hash, third.hash]

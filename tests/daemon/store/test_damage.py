@@ -303,3 +303,18 @@ def test_truncated_file_is_reported_by_a_check(node: Path) -> None:
 def test_crash_of_the_reading_child_is_reported_as_damage() -> None:
     with pytest.raises(ReaderCrashedError, match=f"SIGABRT.*{REMEDY}"):
         run_in_child(os.abort)
+
+
+@pytest.mark.parametrize("key", ["genesis", "tip", "end", "next", "pruned", "recipients"])
+def test_missing_row_of_the_meta_table_is_damage(node: Path, key: str) -> None:
+    LmdbStore(node, SPEC.genesis_hash).close()  # moves the deferred rows to their tables
+    with lmdb.open(str(node / "state"), max_dbs=32) as raw, raw.begin(write=True) as transaction:
+        assert transaction.delete(key.encode(), db=raw.open_db(b"meta", txn=transaction))
+
+    with pytest.raises(DamagedStoreError, match=f"is missing: '{key}'"):
+        LmdbStore(node, SPEC.genesis_hash)
+
+
+def test_error_in_the_reading_process_reaches_its_caller() -> None:
+    with pytest.raises(ValueError, match="no number"):
+        run_in_child(int, "no number")

@@ -238,3 +238,29 @@ def test_new_store_keeps_the_empty_tables_that_old_releases_open(tmp_path):
         tables = read_old_tables(directory)
         assert [tables[name] for name in ("transactions", "history", "rewards", "bodies")] == [{}] * 4
         assert tables["meta"][b"schema"] == struct.pack("<I", 8)
+
+
+def swap_first_records(row):
+    return row[40:80] + row[:40] + row[80:]
+
+
+@pytest.mark.parametrize(
+    ("release", "table", "key", "change", "fault"),
+    [
+        ("0.4", "accounts", None, lambda row: row[1:], "wrong size"),
+        ("0.4", "rewards", None, lambda row: row[1:], "wrong size"),
+        ("0.4", "transactions", None, lambda row: row[1:], "wrong size"),
+        ("0.4", "meta", b"next", lambda row: bytes(len(row)), "does not match the table 'connections'"),
+        ("0.5", "transaction_runs", None, lambda row: row[:-40], "does not match its key"),
+        ("0.5", "transaction_runs", None, swap_first_records, "out of order"),
+    ],
+)
+def test_migration_gives_no_checksum_to_a_malformed_row(tmp_path, release, table, key, change, fault):
+    node, genesis = unpack(RELEASES[0].with_name(release), tmp_path)
+    with lmdb.open(str(node / "state"), max_dbs=20) as raw, raw.begin(write=True) as transaction:
+        cursor = transaction.cursor(raw.open_db(table.encode(), txn=transaction))
+        assert cursor.set_key(key) if key else cursor.first()
+        cursor.put(cursor.key(), change(cursor.value()))
+
+    with pytest.raises(DamagedStoreError, match=fault):
+        LmdbStore(node, genesis)

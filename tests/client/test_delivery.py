@@ -1,0 +1,114 @@
+"""What a payment does after each answer of its node: send the same bytes again, sign again, wait, or fail."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from pychain.client import ClientError, RefusedError
+from pychain.client.errors import NotConnectedError, UnauthorizedError
+from pychain.client.payments import Habits
+from pychain.testing import Node
+from tests.client.test_exactly_once import (
+    PayingClient,
+    PayingClientOnOldNode,
+    lose_request_while,
+    mine_and_get_shop_balance,
+)
+from tests.client.test_exactly_once import node as node
+
+LOSE_REQUEST = lose_request_while(lambda: None)
+
+
+def fail_with(error: ClientError) -> Callable[[object], None]:
+    """Returns a fault: the node never gets the submission, and the client gets this error."""
+
+    def fail(_: object) -> None:
+        raise error
+
+    return fail
+
+
+def refuse(reason: str) -> Callable[[object], None]:
+    return fail_with(RefusedError(-26, f"{reason}: planted"))
+
+
+@pytest.mark.parametrize("client", [PayingClient, PayingClientOnOldNode])
+@pytest.mark.parametrize(
+    "faults",
+    [
+        pytest.param([lambda _: "OK"], id="an answer that is no txid"),
+        pytest.param([fail_with(NotConnectedError("refused"))], id="no connection"),
+        pytest.param([refuse("bad-tx-sequence-gap")], id="one gap"),
+        pytest.param([LOSE_REQUEST, refuse("mempool-full")], id="no room for a transfer in doubt"),
+        pytest.param([LOSE_REQUEST, refuse("sequence-pending")], id="a rival that never becomes pending"),
+    ],
+)
+def test_passing_fault_ends_in_exactly_one_payment(node: Node, client: type[PayingClient], faults: list[Any]) -> None:
+    assert [client(node, *faults).pay()] == node.call("getrawmempool")
+
+
+@pytest.mark.parametrize("client", [PayingClient, PayingClientOnOldNode])
+@pytest.mark.parametrize(
+    ("faults", "error", "uncertain"),
+    [
+        pytest.param([fail_with(UnauthorizedError("planted"))], UnauthorizedError, 0, id="wrong login"),
+        pytest.param([refuse("bad-tx-sequence-gap")] * 2, RefusedError, 0, id="a gap that stays"),
+        pytest.param([LOSE_REQUEST, refuse("bad-tx-balance")], RefusedError, 1, id="refusal of a transfer in doubt"),
+    ],
+)
+def test_final_error_is_raised_without_another_attempt(
+    node: Node, client: type[PayingClient], faults: list[Any], error: type[ClientError], uncertain: int
+) -> None:
+    with pytest.raises(error, match="planted") as caught:
+        client(node, *faults).pay()
+    assert len(caught.value.uncertain_txids) == uncertain
+    assert node.call("getrawmempool") == []
+
+
+class PayingClientOnSyncingNode(PayingClient):
+    """Makes the node report a sync in its first three answers."""
+
+    checks = 0
+
+    def call(self, method: str, *params: Any, timeout_s: float | None = None) -> Any:
+        result = super().call(method, *params)
+        if method == "getblockchaininfo":
+            self.checks += 1
+            result["initialblockdownload"] = self.checks <= 3
+        return result
+
+
+def test_payment_waits_for_the_end_of_a_sync(node: Node) -> None:
+    client = PayingClientOnSyncingNode(node)
+    client.pay()
+    assert (client.checks, mine_and_get_shop_balance(node)) == (4, 500)
+
+
+@pytest.mark.parametrize(("timeout_s", "is_patient"), [(0, True), (60, False)])
+def test_payment_that_may_not_wait_fails_during_a_sync(node: Node, timeout_s: int, is_patient: bool) -> None:
+    client = PayingClientOnSyncingNode(node)
+    client.payer.habits = Habits(is_patient=is_patient)
+    with pytest.raises(ClientError, match="still syncing"):
+        client.pay(timeout_s=timeout_s)
+    assert node.call("getrawmempool") == []
+
+
+@pytest.mark.parametrize("amount", [0, 500])
+def test_repeated_payment_raises_its_fee_only_as_far_as_the_balance_allows(node: Node, amount: int) -> None:
+    """After the first payment, the account can afford exactly one base unit more."""
+    client = PayingClient(node)
+    client.pay(node.wallet(0).balance() - 7 - (amount + 8), fee=7)
+    dropped = []
+    for _ in range(2):
+        dropped.append(client.pay(amount, fee=7))
+        node.call("droptransaction", dropped[-1])
+    assert dropped[0] != dropped[1]
+
+    if amount:
+        with pytest.raises(RefusedError, match="txn-dropped"):
+            client.pay(amount, fee=7)
+    else:  # it moves no coins, so it may be the dropped transfer again
+        assert client.pay(amount, fee=7) == dropped[1]
