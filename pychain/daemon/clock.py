@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 
 from pychain.base.time import NS, Now, wall_time
+from pychain.system.sleeping import sleep
 
 MS = 1_000_000
 """Nanoseconds in a millisecond."""
@@ -20,7 +20,7 @@ class Clock:
         """Seconds by which the wall time is ahead of the system's. Only development networks set it."""
 
     mono_ns = staticmethod(time.monotonic_ns)
-    sleep = staticmethod(asyncio.sleep)
+    sleep = staticmethod(sleep)
 
     def now(self) -> Now:
         return Now(time.monotonic_ns(), self.wall_s(), self._mocked_s is not None)

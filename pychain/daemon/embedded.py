@@ -35,6 +35,7 @@ from pychain.daemon.stopping import CleanupStack, describe_interrupt, finish_des
 from pychain.daemon.web.server import check_web_files
 from pychain.system.interrupts import INTERRUPTS
 from pychain.system.networks import is_spec_path
+from pychain.system.sleeping import sleep
 
 _log = get_logger(__name__)
 
@@ -186,7 +187,7 @@ class RunningNode:
         is_own_loop = task.get_loop() is asyncio.get_running_loop()
         while not task.is_over and not (for_start and self._started is not None):
             if not is_own_loop:
-                await asyncio.sleep(POLL_S)
+                await sleep(POLL_S)
                 await _require_running_loop(task)
             elif task.done():
                 task.finish()
@@ -250,7 +251,7 @@ async def _require_running_loop(task: GuestTask) -> None:
     while not (loop.is_running() or task.is_over or task.is_inherited):
         if time.monotonic() > end_s:
             raise NodeError(_LOOP_PAUSED)
-        await asyncio.sleep(POLL_S)
+        await sleep(POLL_S)
 
 
 def _refuse_closed_network(settings: Settings) -> None:

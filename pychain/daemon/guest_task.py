@@ -24,6 +24,7 @@ from pychain.base.log import get_logger
 from pychain.daemon.daemon import STOP_TIMEOUT_S, Controls
 from pychain.daemon.stopping import CleanupStack
 from pychain.system.descriptors import OWNER, release_all
+from pychain.system.sleeping import sleep_blocking
 
 _log = get_logger(__name__)
 
@@ -93,7 +94,7 @@ class GuestTask(asyncio.Task[None]):
             self.request_stop()
             end_s = time.monotonic() + STOP_TIMEOUT_S
             while not self.is_over and loop.is_running() and time.monotonic() < end_s:
-                time.sleep(POLL_S)
+                sleep_blocking(POLL_S)
         # asyncio would report each task of the node as "destroyed but pending".
         for task in asyncio.all_tasks(loop):
             frame = getattr(task.get_coro(), "cr_frame", None)

@@ -18,6 +18,7 @@ from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import Transaction, Transfer
 from pychain.node.events import Event, NewTip, TransferAccepted
 from pychain.system.shell import Process, start_command, stop_command, wait_for_exit
+from pychain.system.sleeping import sleep
 
 PLACEHOLDER = "%s"
 """The placeholder in a command for the block hash or txid."""
@@ -206,7 +207,7 @@ class Notifier:
                 return start_command(command.line)
             except OSError as error:
                 _log.warning("%s cannot be started yet: %s", command, error.strerror)
-                await asyncio.sleep(RETRY_S)
+                await sleep(RETRY_S)
         _log.warning("stopping: %s was not run", command)
         return None
 

@@ -15,6 +15,7 @@ from pychain.devnet.identity import Identity
 from pychain.devnet.links import Link
 from pychain.devnet.processes import Log, Process, start_python
 from pychain.devnet.relay import CONTROL_SOCKET, MAX_CONTROL_BYTES, Answer
+from pychain.system.sleeping import sleep
 
 RELAY_LOG = "links.log"
 START_TIMEOUT_S = 30.0
@@ -50,7 +51,7 @@ class RelayProcess(Process):
             except DevnetError:
                 if not self.is_running or asyncio.get_running_loop().time() > give_up:
                     raise DevnetError(f"the relay of {directory} does not run: {self.describe_exit()}") from None
-            await asyncio.sleep(_POLL_S)
+            await sleep(_POLL_S)
 
 
 def find_relay(directory: Path, identity: Identity | None) -> RelayProcess | None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from pychain.system.sleeping import sleep
+
 
 async def until(condition: Callable[[], object], timeout_s: float, pause_s: float = 0.01) -> bool:
     """Check `condition` every `pause_s` until it is true. Returns False on timeout."""
@@ -12,5 +14,5 @@ async def until(condition: Callable[[], object], timeout_s: float, pause_s: floa
     while not condition():
         if asyncio.get_running_loop().time() > give_up:
             return False
-        await asyncio.sleep(pause_s)
+        await sleep(pause_s)
     return True

@@ -39,6 +39,7 @@ from pychain.devnet.links import IDEAL, Link, Quality
 from pychain.devnet.record import Record, read_record
 from pychain.system.guards import describe_loss, guard_directory
 from pychain.system.processes import STOP_ON_EOF, stop_on_eof
+from pychain.system.sleeping import sleep_blocking
 from pychain.system.sockets import disable_delay, set_option
 
 CONTROL_SOCKET = "links.sock"
@@ -411,7 +412,7 @@ def end_orphans(record: Record | None) -> None:
         node.send(signal.SIGCONT)
     give_up = time.monotonic() + ORPHAN_TIMEOUT_S
     while any(node.is_running for node in nodes) and time.monotonic() < give_up:
-        time.sleep(_POLL_S)
+        sleep_blocking(_POLL_S)
     for node in nodes:
         node.send(signal.SIGKILL)
 

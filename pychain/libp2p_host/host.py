@@ -29,6 +29,7 @@ from pychain.libp2p.multiaddr import Multiaddr, MultiaddrError
 from pychain.libp2p_host.link import TIMEOUT_S, Link, Owner
 from pychain.libp2p_host.stream import Serve
 from pychain.system.entropy import SystemEntropy
+from pychain.system.sleeping import sleep
 
 MAX_CONNECTIONS: Final = 256
 """The default limit on inbound connections."""
@@ -313,7 +314,7 @@ class Host:
                 lasted_s = 0.0
             # A peer that accepts and closes at once counts as a failure, or it would be redialled without backoff.
             pause_s = FIRST_PAUSE_S if lasted_s > pause_s else min(2 * pause_s, LONGEST_PAUSE_S)
-            await asyncio.sleep(pause_s)
+            await sleep(pause_s)
 
     def _remember_addresses(self, peer: PeerId, *addresses: Multiaddr) -> None:
         """Remember where a peer can be dialled, the latest first."""

@@ -38,6 +38,7 @@ from pychain.mining.stratum.client import (
 from pychain.mining.stratum.lines import LineFramer
 from pychain.mining.threads import SearchThreads
 from pychain.system.proxy import PROXY_TIMEOUT_S, ProxyClient
+from pychain.system.sleeping import sleep
 
 AGENT = f"pychain/{__version__}"
 SCHEMES = ("stratum+tcp", "tcp")
@@ -203,7 +204,7 @@ class PoolMiner:
             self._pause_s = min(2 * self._pause_s, LONGEST_PAUSE_S)
             text = f"not connected to {self.server.host_port} ({reason}), again in {pause_s:.1f} s"
             self._report("disconnected", text, {"reason": reason, "retry_s": round(pause_s, 1)})
-            await asyncio.sleep(pause_s)
+            await sleep(pause_s)
 
     async def _connect_and_mine(self) -> str:
         """Connect and mine until the connection ends, and return the reason. Raises `OSError` if the dial fails."""

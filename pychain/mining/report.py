@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import time
 from collections import deque
@@ -18,6 +17,7 @@ from pychain.base.text import format_hash_rate, format_span, printable
 from pychain.base.time import NS
 from pychain.mining.formatting import rate_text, wait_text
 from pychain.mining.pool import Fields, PoolMiner
+from pychain.system.sleeping import sleep
 from pychain.system.terminal.layout import Section, facts, title
 from pychain.system.terminal.screen import Screen
 
@@ -81,7 +81,7 @@ class LineReporter:
 
     async def display(self, miner: PoolMiner) -> None:
         while True:
-            await asyncio.sleep(RATE_PERIOD_S)
+            await sleep(RATE_PERIOD_S)
             rate = miner.hash_rate()
             self._write("rate", summary_line(miner, rate), summary(miner, rate))
 
@@ -122,7 +122,7 @@ class LiveReporter:
         self._miner = miner
         while True:
             self._screen.draw()
-            await asyncio.sleep(REDRAW_S)
+            await sleep(REDRAW_S)
 
     def sections(self, columns: int, rows: int) -> list[Section]:
         """Returns the sections of the current screen."""

@@ -15,11 +15,12 @@ import runpy
 import socket
 import sys
 import threading
-import time
 from array import array
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
+
+from pychain.system.sleeping import sleep_blocking
 
 Job = dict[str, Any]
 """What to start: `argv`, `cwd`, `env`, and `session`, which is true for a new session."""
@@ -95,7 +96,7 @@ def serve(requests: socket.socket, can_fork: Callable[[], bool] = lambda: True) 
     reply = max([2, *numbers]) + 1
     apply_job(job, dict(zip([*numbers, reply], descriptors, strict=True)))
     while os.getppid() == between:
-        time.sleep(_POLL_S)
+        sleep_blocking(_POLL_S)
     os.write(reply, b"%d" % os.getpid())  # this raises if the requester has given up, so no unknown process runs
     os.close(reply)
     return job

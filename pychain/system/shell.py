@@ -6,12 +6,13 @@ else's, and a cancellation during their start would lose the command.
 
 from __future__ import annotations
 
-import asyncio
 import os
 import signal
 import time
 from contextlib import suppress
 from subprocess import DEVNULL, Popen
+
+from pychain.system.sleeping import sleep
 
 Process = Popen[bytes]
 
@@ -30,7 +31,7 @@ async def wait_for_exit(process: Process, within_s: float) -> int | None:
     """Wait for a process and return its exit code, or None if it is still running after `within_s` seconds."""
     end_s, pause_s = time.monotonic() + within_s, FIRST_POLL_S
     while (code := process.poll()) is None and time.monotonic() < end_s:
-        await asyncio.sleep(pause_s)
+        await sleep(pause_s)
         pause_s = min(2 * pause_s, LONGEST_POLL_S)
     return code
 

@@ -14,7 +14,6 @@ forwarding headers are never read, because any client can send them.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Collection
 from functools import partial
 from http import HTTPStatus
@@ -35,6 +34,7 @@ from pychain.api.http.message import (
     text_response,
 )
 from pychain.api.http.routes import NOT_JSON, Endpoint, Routes, has_acceptable_content_type
+from pychain.system.sleeping import sleep
 
 MAX_CACHED_ROUTES = 64
 """The size of the cache of accepted request heads. Few local programs call often."""
@@ -223,7 +223,7 @@ _READ_ONLY = problem_response(HTTPStatus.FORBIDDEN, Code.MISC_ERROR, "this API u
 
 async def _answer_late(response: Response, request: Request) -> Response:
     """Returns `response` after a delay that slows down password guessing."""
-    await asyncio.sleep(FAILED_LOGIN_DELAY_S)
+    await sleep(FAILED_LOGIN_DELAY_S)
     return response
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from functools import partial
@@ -19,6 +18,7 @@ from pychain.daemon.apps.host import ChildHost
 from pychain.daemon.apps.published import PublishedApps
 from pychain.daemon.reporting.log import log_notice
 from pychain.p2p.membership.manifest_set import ManifestSet
+from pychain.system.sleeping import sleep
 
 WATCH_INTERVAL_S = 0.5
 
@@ -96,7 +96,7 @@ class AppService:
         loading: Task | None = None
         try:
             while True:
-                await asyncio.sleep(WATCH_INTERVAL_S)
+                await sleep(WATCH_INTERVAL_S)
                 # The contents are compared, because a quick edit may change neither the size nor the time of a file.
                 source = await self._read(app, first.path)
                 if source == seen:

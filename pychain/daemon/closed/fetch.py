@@ -20,6 +20,7 @@ from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.netaddress import NO_PROXY, AddressError, NetAddress
 from pychain.system.entropy import SystemEntropy
 from pychain.system.proxy import LastingDialError, Proxy, ProxyClient
+from pychain.system.sleeping import sleep
 
 JOIN_TIMEOUT_S: Final = 15.0
 RETRY_S: Final = 1.0
@@ -66,7 +67,7 @@ async def _keep_trying(address: NetAddress, proxy: ProxyClient | None, begin: Ca
                     reason = describe_network_error(error)
                 except DecodeError:
                     reason = "another program answers there"
-                await asyncio.sleep(RETRY_S)
+                await sleep(RETRY_S)
     needs = "its URL leads to the API's port" if address.scheme else "no firewall blocks its port"
     raise UnreachableError(
         f"no node answers at {address.host_port} within {JOIN_TIMEOUT_S:.0f} s ({reason}). Check that it "

@@ -9,6 +9,7 @@ from typing import Final, Protocol
 
 from pychain.base.log import get_logger
 from pychain.daemon.discovery.mapping import LIFETIME_S, Mapping, MappingError
+from pychain.system.sleeping import sleep
 
 _log = get_logger(__name__)
 
@@ -70,7 +71,7 @@ class Forwarding:
     async def _run(self) -> None:
         while True:
             await self._renew()
-            await asyncio.sleep(RENEWAL_S)
+            await sleep(RENEWAL_S)
 
     async def _renew(self) -> None:
         """Request the mapping with each protocol until one succeeds, starting with the one that worked last.

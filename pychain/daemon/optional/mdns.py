@@ -17,6 +17,7 @@ from pychain.libp2p.keys import PeerId
 from pychain.node.inputs import Input, NameResolved
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import AddressError, NetAddress
+from pychain.system.sleeping import sleep
 
 if TYPE_CHECKING:
     from pychain.daemon.daemon import Daemon
@@ -76,7 +77,7 @@ def find_local_peers(
                 await peers.start()
             announced_s = time.monotonic()
             while read_hosts() == known:  # no portable event reports a new address
-                await asyncio.sleep(ADDRESS_POLL_S)
+                await sleep(ADDRESS_POLL_S)
                 if time.monotonic() >= announced_s + ANNOUNCE_INTERVAL_S:
                     announced_s = time.monotonic()
                     await peers.announce_again()
@@ -93,7 +94,7 @@ def find_local_peers(
                 if str(error) != reported:
                     reported = str(error)
                     _log.warning("mDNS discovery in the local network could not start: %s", printable(reported))
-                await asyncio.sleep(ADDRESS_POLL_S)
+                await sleep(ADDRESS_POLL_S)
 
     task = asyncio.get_running_loop().create_task(follow())
     # The stack first cancels the task, and then waits until the task has withdrawn the announcement.

@@ -13,6 +13,7 @@ from pychain.daemon.engine.engine import Engine
 from pychain.daemon.reindex.ordering import OrderedBlocks
 from pychain.daemon.store.block_files import BodyLocation
 from pychain.node.requests import Answer, AwaitRest, LoadBlocks
+from pychain.system.sleeping import sleep
 
 MAX_CHUNKS: Final = 256
 """The most chunks that wait for their result. Each stale block ends a chunk, so chunks may be small."""
@@ -67,7 +68,7 @@ class Feeder:
         self._waiting.append((task, max(len(self._chunk) / CHUNK_BLOCKS, self._chunk_bytes / CHUNK_BYTES)))
         self._chunk, self._chunk_bytes = [], 0
         # Yield to the event loop, so that the chunk is submitted before the next blocking read.
-        await asyncio.sleep(0)
+        await sleep(0)
         while len(self._waiting) >= MAX_CHUNKS or sum([share for _, share in self._waiting]) >= CHUNKS_AHEAD:
             await self._waiting.popleft()[0]
 

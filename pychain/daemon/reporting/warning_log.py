@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
-
 from pychain.base.log import get_logger
 from pychain.base.warnings import WarningBoard
+from pychain.system.sleeping import sleep
 
 _log = get_logger(__name__)
 
@@ -22,5 +21,5 @@ def log_new_warnings(board: WarningBoard) -> None:
 async def follow_warnings(board: WarningBoard) -> None:
     """Log new warnings until the task is cancelled."""
     while True:
-        await asyncio.sleep(CHECK_S)
+        await sleep(CHECK_S)
         log_new_warnings(board)

@@ -44,6 +44,7 @@ from pychain.node.queries import Queries
 from pychain.node.requests import INCONCLUSIVE, Answer, GetTemplate, Request, SubmitBlock
 from pychain.p2p.netaddress import NetAddress
 from pychain.system.entropy import SystemEntropy
+from pychain.system.sleeping import sleep
 
 _log = get_logger(__name__)
 
@@ -103,7 +104,7 @@ class StratumServer:
         await asyncio.gather(*tasks, return_exceptions=True)
         for connection in list(self._connections):
             connection.abort("this node is stopping")
-        await asyncio.sleep(0)  # lets the connections notice
+        await sleep(0)  # lets the connections notice
 
     def __len__(self) -> int:
         """The number of open connections."""
@@ -231,7 +232,7 @@ class StratumServer:
     async def _tick_sessions(self) -> None:
         """Run forever, calling `Session.tick` on every session every `SWEEP_S` seconds."""
         while True:
-            await asyncio.sleep(SWEEP_S)
+            await sleep(SWEEP_S)
             await self._for_each_session(Session.tick)
 
     async def _for_each_session(self, act: Callable[[Session, Now], list[Effect]]) -> None:
@@ -241,7 +242,7 @@ class StratumServer:
             if (session := self._connections.get(connection)) is not None:
                 connection.execute_effects(act(session, self.clock.now()))
             if served % SLICE_CONNECTIONS == 0:
-                await asyncio.sleep(0)
+                await sleep(0)
 
     # --- blocks
 

@@ -22,6 +22,7 @@ from pychain.sim.sweep.results import RunFailedError
 from pychain.sim.sweep.sources import Code, own_code
 from pychain.sim.sweep.sweeps import Cell, Outcome, run_cell
 from pychain.system.plugins import Source, reload_plugin, source_of
+from pychain.system.sleeping import sleep_blocking
 
 if TYPE_CHECKING:
     from distributed import Client, as_completed
@@ -106,7 +107,7 @@ def _wait_for_result(client: Client, results: as_completed) -> bool:
     ever."""
     check_at = time.monotonic() + CHECK_S
     while not results.has_ready():
-        time.sleep(_POLL_S)
+        sleep_blocking(_POLL_S)
         if time.monotonic() >= check_at:
             if not _wait_for_worker(client):
                 return False

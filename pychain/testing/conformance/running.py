@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from pychain.system.sleeping import sleep_blocking
 from pychain.testing.conformance.driver import ChainDriver, UnsupportedError
 from pychain.testing.conformance.rpc import RefusedError, RpcChain
 from pychain.testing.conformance.story import Case, Story, WrongAnswerError, play
@@ -110,7 +111,7 @@ def _wait_until_ready(
                 raise OSError(f"it ended with code {process.returncode}") from None
             if time.monotonic() > give_up:
                 raise OSError(f"it does not answer after {START_S:g} s ({error})") from None
-            time.sleep(POLL_S)
+            sleep_blocking(POLL_S)
         else:
             return chain
 
@@ -141,7 +142,7 @@ def _wait_for_tip(chain: ChainDriver, expected: bytes) -> bytes:
     """
     give_up = time.monotonic() + TIP_TIMEOUT_S
     while (tip := chain.tip()) != expected and time.monotonic() < give_up:
-        time.sleep(POLL_S)
+        sleep_blocking(POLL_S)
     return tip
 
 
