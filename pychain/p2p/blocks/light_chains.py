@@ -28,6 +28,8 @@ class LightChains:
 
     def update(self, now: Now) -> None:
         """Begin or end the warning."""
+        if not self._required:  # the usual case, and this runs at every poll
+            return
         was_warning = self._is_warning
         if not self._is_stuck():
             self._is_warning = False
