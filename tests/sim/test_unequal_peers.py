@@ -122,6 +122,12 @@ def test_slow_challenger_costs_at_most_one_slow_response() -> None:
 
 
 @pytest.mark.wide
+def test_peer_with_half_the_speed_does_not_keep_a_short_chain() -> None:
+    faster = Link(60_000, dial_s=0.5)
+    assert sync("short", Link(32_000), faster).took_s <= 1.5 * sync("short", faster).took_s + 3
+
+
+@pytest.mark.wide
 def test_best_of_several_slow_peers_is_kept() -> None:
     best = Link(125_000)
     assert sync("empty", best, *[Link(20_000, 0.03)] * 4).took_s <= 1.2 * sync("empty", best).took_s

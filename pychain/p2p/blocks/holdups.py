@@ -2,10 +2,9 @@
 
 A slow peer does no harm while the others have blocks to fetch. It holds them up once the window or the limit on blocks
 in flight is used up, and at the end of the chain. A request cannot be withdrawn, so each block that moves to another
-peer is downloaded twice. A peer therefore loses its requests only if all of this is true:
+peer is downloaded twice. A peer therefore loses its requests only if both of these hold:
 
 - Another peer has waited for it for `SYNC_HOLDUP_NS`, at a stretch or in frequent short waits.
-- That peer has shown over twice the rate at which this one has sent meanwhile.
 - That peer alone has shown a much higher rate than all peers together had meanwhile. If our own link is the limit,
   no peer has.
 
@@ -49,8 +48,7 @@ class _Holdup(Struct):
 
     def is_outpaced_by(self, other: Source, more_bytes: int = 0) -> bool:
         """Whether `other` would have done much better, even if the peer had sent `more_bytes` as well."""
-        is_faster = other.pace.exceeds(self.rate(self.own_bytes + more_bytes))
-        return is_faster and other.pace.bytes_per_s > _GAIN * self.rate(self.all_bytes + more_bytes)
+        return other.pace.bytes_per_s > _GAIN * self.rate(self.all_bytes + more_bytes)
 
 
 class Holdups:

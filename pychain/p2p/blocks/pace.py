@@ -8,7 +8,7 @@ from pychain.base.time import NS, seconds
 from pychain.p2p.connections.peer import Peer
 
 FASTER: Final = 2
-"""A peer is left only for one that has shown over this many times its rate."""
+"""A peer counts as much faster than another if it has shown over this many times the other's rate."""
 _PROMPT_NS: Final = seconds(0.25)
 """A response is prompt if it takes at most this much longer than a ping."""
 _MEASUREMENT_NS: Final = seconds(30)
