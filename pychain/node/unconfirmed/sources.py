@@ -5,7 +5,7 @@ A `key` selects the transfers from or to one account, or with None those of all 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from functools import cached_property
 
 from pychain.chain.block import Block
@@ -106,14 +106,14 @@ class Sources:
         received = self._mempool.paying(key, len(self._mempool))
         return [*self._ledger.transfers.pending.queue(key), *reversed(received)]
 
-    def held(self, key: bytes | None) -> list[Pending]:
-        """Returns the further transfers that have yet to be offered to the mempool again."""
+    def held(self, key: bytes | None, known: Container[bytes]) -> list[Pending]:
+        """Returns the transfers that have yet to be offered to the mempool again, without the `known` txids."""
         local = self._local
-        orphans = [each for txid, each in self._orphans.get(key, {}).items() if txid not in local.dropped]
-        if key is None:
-            deferred = [each for queue in local.deferred.values() for each in queue]
-        else:
-            deferred = local.deferred_to(key)
+        orphans = [
+            each for txid, each in self._orphans.get(key, {}).items() if txid not in known and txid not in local.dropped
+        ]
+        queues = list(local.deferred.values()) if key is None else [local.deferred_to(key)]
+        deferred = [each for queue in queues for each in queue if each.txid not in known]
         # An obstacle shows that the mempool has refused an account's transfers even when the chain was at rest.
         return orphans + [local.unmined[each.txid] for each in deferred if each.sender not in local.obstacles]
 

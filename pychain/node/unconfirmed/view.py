@@ -41,8 +41,8 @@ class View:
         self._undone = sources.undone
         self._in_unwritten: set[bytes] = set()
         """The txids that an unwritten block has."""
-        self._in_undone: dict[bytes, BlockTransfers] = {}
-        """The last undone block that has each txid."""
+        self._in_undone: dict[bytes, bytes] = {}
+        """The hash of the last undone block that has each txid."""
         self._contested: set[bytes] = set()
         """The txids that hide another transfer with their sequence."""
         self.size = 0
@@ -57,7 +57,7 @@ class View:
         self._add(list(sources.pending(key)))
         for block in sources.undone.values():
             self._add_undone(block)
-        self._add(sources.held(key))
+        self._add(sources.held(key, known=self._by_txid))
 
     def __len__(self) -> int:
         return len(self._by_txid)
@@ -86,10 +86,13 @@ class View:
         for block_hash, block in self._unwritten.items():
             if block_hash not in known:
                 self._add_unwritten(block)
+        mempool = self._ledger.mempool.by_txid
         entered = []
         for txid in (*changed, *self._pop_returned()):
             if txid in self._contested:
                 return False
+            if txid in mempool and txid in self._by_txid:  # as for nearly all that return
+                continue
             found = self._sources.find(txid, self._key)
             if found is not None:
                 entered.append(found)
@@ -100,17 +103,15 @@ class View:
     def _pop_returned(self) -> list[bytes]:
         """Forget the undone blocks that the mempool has processed. Returns their txids."""
         known, self._undone = self._undone, self._sources.undone
-        txids = []
+        txids: list[bytes] = []
         for block_hash, block in known.items():
             if block_hash not in self._undone:
-                txids += [txid for txid in block.positions_of(self._key) if self._in_undone.get(txid) is block]
-        for txid in txids:
-            del self._in_undone[txid]
+                txids += block.positions_of(self._key)
         return txids
 
     def _is_in_block(self, txid: bytes) -> bool:
         """Whether a block keeps a transfer in the view."""
-        may_return = txid in self._in_undone and txid not in self._ledger.transfers.local.dropped
+        may_return = self._in_undone.get(txid) in self._undone and txid not in self._ledger.transfers.local.dropped
         return may_return or txid in self._in_unwritten
 
     def _add_unwritten(self, block: BlockTransfers) -> None:
@@ -119,15 +120,23 @@ class View:
         self._add(self._read_block(block, positions), replaces=True)
 
     def _add_undone(self, block: BlockTransfers) -> None:
+        entry = self._ledger.tree.get(block.block.hash)
+        if entry is not None and self._durable.descends_from(entry):  # the reorganisation is not durable yet
+            return
         positions = block.positions_of(self._key)
-        self._in_undone.update(dict.fromkeys(positions, block))
+        self._in_undone.update(dict.fromkeys(positions, block.block.hash))
         dropped = self._ledger.transfers.local.dropped
-        self._add([each for each in self._read_block(block, positions) if each.transfer.txid not in dropped])
+        found = self._read_block(block, positions)
+        self._add([each for each in found if each.transfer.txid not in dropped] if dropped else found)
 
     def _read_block(self, block: BlockTransfers, positions: Mapping[bytes, int]) -> list[Pending]:
         """Returns a block's transfers that the view lacks. Only those that the node has nowhere else are decoded."""
-        find_pending = self._ledger.transfers.pending.get
-        return [find_pending(txid) or block.at(at) for txid, at in positions.items() if txid not in self._by_txid]
+        local, mempool = self._ledger.transfers.local.unmined, self._ledger.mempool.by_txid
+        return [
+            mempool.get(txid) or local.get(txid) or block.at(position)
+            for txid, position in positions.items()
+            if txid not in self._by_txid
+        ]
 
     def _add(self, found: Sequence[Pending], *, replaces: bool = False) -> bool:
         """Add the transfers whose sequences the durable chain has not used.

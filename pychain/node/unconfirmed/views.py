@@ -26,8 +26,7 @@ class UnconfirmedViews:
         self._views: dict[bytes | None, tuple[View, int]] = {}
         """Each view by its key, with the number of `_changed` that it has applied."""
         self._changed: list[bytes] = []
-        self._basis: object = None
-        """What the views were built on and cannot follow."""
+        self._deferred_revision = 0
         self._durable = ledger.commits.durable
 
     @property
@@ -68,12 +67,15 @@ class UnconfirmedViews:
         ledger = self._ledger
         if self._sources is None:
             self._sources = Sources(ledger)
+        showed_all_unwritten = bool(self._sources.unwritten) and not self._sources.is_syncing
         self._changed += self._sources.update()
         self._changed += _changed_txids(ledger.outcomes)  # a timer's outcomes wait for the next turn
-        basis = (self._sources.is_syncing, ledger.transfers.local.deferred_revision)
-        if self._views and (basis != self._basis or not ledger.commits.durable.descends_from(self._durable)):
+        hides_blocks = showed_all_unwritten and self._sources.is_syncing
+        revision = ledger.transfers.local.deferred_revision
+        is_reorganised = not ledger.commits.durable.descends_from(self._durable)
+        if hides_blocks or is_reorganised or revision != self._deferred_revision:
             self._forget_views()
-        self._basis = basis
+        self._deferred_revision = revision
         self._durable = ledger.commits.durable
         return self._sources
 
