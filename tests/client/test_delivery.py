@@ -12,12 +12,15 @@ from pychain.client.errors import NotConnectedError, UnauthorizedError
 from pychain.client.payments import Habits
 from pychain.testing import Node
 from tests.client.test_exactly_once import (
+    KEY,
     PayingClient,
     PayingClientOnOldNode,
     lose_request_while,
+    lose_response,
     mine_and_get_shop_balance,
 )
 from tests.client.test_exactly_once import node as node
+from tests.client.test_pay_many import start_program
 
 LOSE_REQUEST = lose_request_while(lambda: None)
 
@@ -112,3 +115,23 @@ def test_repeated_payment_raises_its_fee_only_as_far_as_the_balance_allows(node:
             client.pay(amount, fee=7)
     else:  # it moves no coins, so it may be the dropped transfer again
         assert client.pay(amount, fee=7) == dropped[1]
+
+
+def test_accepted_transfer_is_no_longer_uncertain(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.client.payments.BATCH", 1)
+    shop, too_much = node.wallet("shop").address, node.wallet(0).balance()
+    with pytest.raises(RefusedError, match="bad-tx-balance") as caught:
+        start_program(node, lose_response).pay_many(KEY, [(shop, 500), (shop, too_much)])
+    assert (caught.value.txids, caught.value.uncertain_txids) == (node.call("getrawmempool"), [])
+
+
+@pytest.mark.parametrize("is_mined", [False, True])
+def test_list_whose_last_transfer_got_a_higher_fee_can_be_repeated(node: Node, is_mined: bool) -> None:
+    payments = [(node.wallet("shop").address, 500)] * 2
+    txids = start_program(node).pay_many(KEY, payments, idempotency_key="wages")
+    PayingClient(node).pay(sequence=1, fee=5_000)
+    if is_mined:
+        node.mine()
+
+    assert start_program(node).pay_many(KEY, payments, idempotency_key="wages") == txids
+    assert mine_and_get_shop_balance(node) == 1_000

@@ -7,6 +7,7 @@ may request from it at a time. The peers here ignore `want`, so that the test de
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 import pytest
 from hypothesis import given
@@ -204,3 +205,15 @@ def test_unknown_block_in_a_run_does_not_hide_the_others() -> None:
         peer, [LONG_CHAIN["a1"].raw, other.raw, *[block.raw for block in LONG_CHAIN.up_to("a16", after="a1")]]
     )
     assert node.height == 16
+
+
+@pytest.mark.parametrize("read_blocks", [1, 16])
+def test_small_blocks_raise_the_limit_on_blocks_in_flight(read_blocks: int) -> None:
+    network = replace(NETWORK, max_block_bytes=4_000_000)
+    node, chain = NodeWithChain(network), Blocks("genesis - a1..a60", network).up_to("a60")
+    peer = node.connect_chain_peer(chain, ignores={"want"})
+    assert node.queries.sync().in_flight == 16
+
+    for start in range(0, 16, read_blocks):
+        send_in_one_read(peer, [block.raw for block in chain[start : start + read_blocks]])
+    assert node.queries.sync().in_flight == 32

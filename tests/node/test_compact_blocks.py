@@ -544,3 +544,79 @@ def test_get_block_txs_rejects_unknown_blocks_and_positions() -> None:
     # The block's last position is 12.
     peer.say("get_block_txs", block.hash, [13])
     assert peer.goodbye_code == "protocol_error"
+
+
+@pytest.mark.parametrize(
+    "arrival", ["its answer", "another answer", "a whole push", "a whole push that is relayed", "in full"]
+)
+def test_peer_keeps_its_rank_if_the_block_was_completed_in_time(arrival: str) -> None:
+    block = first_block(independent_transfers(count=1))
+    node = NodeWithChain(PAYERS_NETWORK)
+    peer, other = node.connect_peer(), node.connect_peer()
+    node.connect_peer().say("push_blocks", arrival == "a whole push that is relayed")
+    push_compact_block(peer, block)
+    if arrival == "its answer":
+        answer_get_block_txs(peer, block)
+    elif arrival == "another answer":
+        push_compact_block(other, block)
+        answer_get_block_txs(other, block)
+    elif arrival == "in full":
+        other.send_block(block)
+    else:
+        push_compact_block(other, block, prefilled=(0, 1))
+    node.wait(3)
+
+    # The node would not wait for the transactions of a peer that has stalled, and would also ask for the full block.
+    push_compact_block(peer, forge(PAYERS_NETWORK, "a2", block, [ACCOUNTS[1].pay(SHOP, network=PAYERS_NETWORK)]))
+    assert (len(peer.all("get_block_txs")), peer.all("want")) == (2, [])
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_wrong_number_of_transactions_is_a_protocol_error(count: int) -> None:
+    block = first_block(independent_transfers(count=2))
+    peer = NodeWithChain(PAYERS_NETWORK).connect_peer()
+    push_compact_block(peer, block)
+
+    peer.say("block_txs", block.hash, independent_transfers(count=count))
+    assert peer.goodbye_code == "protocol_error"
+
+
+def test_requested_compact_block_that_lacks_too_much_is_requested_in_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.p2p.limits.MAX_BLOCK_TXS", 1)
+    transfers = independent_transfers(count=3)
+    block = first_block(transfers)
+    peer = NodeWithChain(PAYERS_NETWORK).connect_peer()
+    peer.send_transfers(transfers[0])
+    peer.announce(block)
+    assert peer.wanted(COMPACT_BLOCK) == [block.hash]
+
+    push_compact_block(peer, block)
+    assert (peer.wanted(BLOCK), peer.all("get_block_txs")) == ([block.hash], [])
+
+
+def test_at_most_eight_blocks_wait_for_transactions_and_each_is_rebuilt_once() -> None:
+    peer = NodeWithChain().connect_peer()
+    rivals = [forge(NETWORK, f"rival {number}", genesis(NETWORK), [ALICE.pay(SHOP)]) for number in range(9)]
+    for block in rivals * 2:
+        push_compact_block(peer, block)
+    assert peer.all("get_block_txs") == [[block.hash, [1]] for block in rivals[:8]]
+
+
+@pytest.mark.parametrize("sign", ["none", "is the source", "asks for headers", "asks for the tip", "announces the tip"])
+def test_push_after_a_long_announcement_needs_a_sign_that_the_peer_has_the_parent(sign: str) -> None:
+    """Over eight blocks are announced only by the hash of the tip."""
+    node, blocks = NodeWithChain(), Blocks("genesis - a1..a13")
+    node.hold(VerifyBlocks)
+    source = node.connect_chain_peer(blocks.up_to("a12"))
+    peer = source if sign == "is the source" else node.connect_peer()
+    peer.say("push_blocks", True)
+    node.release(newest_first=True)
+
+    if sign == "asks for headers":
+        peer.say("get_headers", [NETWORK.genesis_hash], bytes(32))
+    elif sign == "asks for the tip":
+        peer.say("want", BLOCK, [blocks["a12"].hash])
+    elif sign == "announces the tip":
+        peer.announce(blocks["a12"])
+    node.submit_blocks([blocks["a13"]])
+    assert len(peer.all("compact_block")) == (0 if sign == "none" else 1)

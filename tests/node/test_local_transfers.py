@@ -19,7 +19,7 @@ from pychain.ledger.mempool import MempoolLimits
 from pychain.ledger.store import Batch, StoreError
 from pychain.node import local_table
 from pychain.node.effects import Commit, VerifyTransfers
-from pychain.node.requests import DropTransfer, DropTransfers, Refused, SubmitTransfer
+from pychain.node.requests import DropTransfer, DropTransfers, Refused, SubmitTransfer, TestTransfer
 from pychain.p2p import saved
 from tests.support.puppet import TRANSACTION
 from tests.support.vocabulary import (
@@ -961,3 +961,28 @@ def test_payment_that_was_dropped_earlier_does_not_keep_an_unfundable_transfer()
     # Alice spends her sequence on something else, so the funding can never be mined.
     node.mine(ALICE.pay(SHOP))
     assert node.drop_reason(spending) == "bad-tx-balance"
+
+
+@pytest.mark.parametrize(
+    ("transfer", "code"),
+    [
+        pytest.param(ALICE.pay(SHOP, sequence=1), "mempool-full", id="no room beside a deferred transfer"),
+        pytest.param(ALICE.pay(SHOP, amount=2**64 - 1), "bad-tx-amount-overflow", id="malformed"),
+        pytest.param(NEWCOMER.pay(SHOP), "txn-already-in-mempool", id="the deferred transfer"),
+    ],
+)
+def test_dry_run_also_checks_what_the_mempool_does_not(transfer, code):
+    node = NodeWithChain(mempool=MempoolLimits(max_bytes=2 * TRANSFER_BYTES))
+    node.defer(NEWCOMER.pay(SHOP), funded_by=ALICE.pay(NEWCOMER, amount=5_000))
+    assert node.request(TestTransfer(transfer)).code == code
+
+
+def test_queue_below_a_raised_relay_fee_is_dropped_once_and_as_a_whole():
+    node = NodeWithChain()
+    queue = [ALICE.pay(SHOP, sequence=0, fee=1_000), ALICE.pay(SHOP, sequence=1, fee=1_000)]
+    node.submit(*queue)
+    node.store.crash()
+
+    node = NodeWithChain(store=node.store, mempool=MempoolLimits(relay_fee=100_000))
+    assert [transfer for transfer, _ in node.published_drops()] == queue
+    assert node.pending(ALICE) == []

@@ -22,7 +22,7 @@ from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.wallet.keys import dev_key
 from tests.support.networks import quick_spec
-from tests.support.vocabulary import ACCEPTED
+from tests.support.vocabulary import ACCEPTED, Blocks, NodeWithChain
 
 DEV = packaged_spec("dev")
 MINER = dev_key(9).public_key
@@ -231,3 +231,14 @@ def test_delayed_block_is_answered_when_it_is_invalid() -> None:
     world.run_for(3)  # longer than the interval
     assert len(answers) == 1
     assert answers[0] is not ACCEPTED
+
+
+@pytest.mark.parametrize("recipient", [MINER, None], ids=["on", "off"])
+def test_only_a_miner_that_is_on_reports_why_it_pauses(recipient: bytes | None) -> None:
+    node = NodeWithChain(mine_alone=False)
+    node.request(SetMining(recipient))
+    reasons = [node.queries.mining_pause]
+    node.connect_chain_peer(Blocks("genesis - a1..a9").up_to("a9"), ignores={"want"})
+    reasons.append(node.queries.mining_pause)
+
+    assert reasons == (["with no peer", "during the sync"] if recipient else [None, None])

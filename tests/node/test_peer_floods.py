@@ -429,3 +429,21 @@ def test_dns_local_and_malformed_addresses_are_ignored() -> None:
     sender.say("addrs", [[text, 1, 0] for text in unusable])
     assert node.queries.known_addresses() == known
     assert sender.closed is None
+
+
+def test_four_disk_reads_run_at_once_and_waiting_peers_are_served_afterwards() -> None:
+    node = NodeWithChain()
+    block = node.mine()
+    node.restart(after="stop")
+    node.hold(ReadBlocks)
+    first, *others, last = peers = [node.connect_peer() for _ in range(7)]
+    for peer in peers:
+        peer.say("want", BLOCK, [block.hash])
+    assert len(node.held) == 4
+
+    # Those who wait for our disk are not slow, and those who leave hold nobody up.
+    node.wait(5)
+    first.leave()
+    last.leave()
+    node.release()
+    assert [peer.received_blocks() for peer in others] == [[block.raw]] * 5

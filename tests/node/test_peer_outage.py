@@ -189,3 +189,15 @@ def test_end_mark_covers_a_held_transfer_and_its_time_does_not_reveal_one(monkey
         node.wait(10)
         assert asking_peer.all("mempool_end") == [[nonce]]
         assert asking_peer.all("inv") == [[TRANSACTION, [txid(transfer)]] for transfer in held_transfers]
+
+
+def test_outages_that_begin_at_the_same_wall_time_have_different_names():
+    node = NodeWithChain(connect=A_PEER_TO_DIAL)
+    first, began_s = node.queries.peer_outage(), node.wall_s
+    peer = node.connect_chain_peer()
+    node.wait(MEMPOOL_DOWNLOAD_TIMEOUT_S)
+    assert node.queries.peer_outage() is None
+
+    node.move_clock(began_s)
+    peer.leave()
+    assert node.queries.peer_outage() not in (None, first)

@@ -5,6 +5,7 @@ A withholder is a peer that ignores `want`, so it serves the headers of its chai
 
 from __future__ import annotations
 
+from pychain.node.requests import InvalidateBlock
 from tests.support.puppet import BLOCK, MAX_WORK
 from tests.support.vocabulary import Blocks, NodeWithChain
 
@@ -285,3 +286,26 @@ def test_fetching_the_lighter_branch_counts_as_a_sync() -> None:
 
     node.connect_chain_peer(blocks.up_to("light63"), ignores={"want"})
     assert node.queries.sync().behind
+
+
+def test_lighter_peer_is_asked_at_once_while_the_best_branch_is_stalled() -> None:
+    blocks = Blocks("""
+        genesis - heavy1..heavy5
+        genesis - light1..light3
+    """)
+    node = NodeWithChain()
+    node.connect_chain_peer(blocks.up_to("heavy5"), ignores={"want"}).leave()
+    node.connect_peer(ready=False).greet(work=1_000)  # its headers never come
+
+    node.connect_chain_peer(blocks.up_to("light3"))
+    assert node.tip == blocks["light3"].hash
+
+
+def test_warning_ends_when_the_withheld_branch_is_invalidated() -> None:
+    node, blocks = NodeWithChain(), Blocks("genesis - a1..a9")
+    node.connect_chain_peer(blocks.up_to("a9"), ignores={"want"}).leave()
+    node.wait(61)
+    assert any("no peer delivers" in warning for warning in node.queries.warnings())
+
+    node.request(InvalidateBlock(blocks["a1"].hash))
+    assert not any("no peer delivers" in warning for warning in node.queries.warnings())

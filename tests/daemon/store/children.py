@@ -271,6 +271,7 @@ def read_only(directory: str) -> None:
         body = store.body(series.record(number).hash)
         assert body == series.body(number)
         assert len(indexed_headers(store)) == number + 1
+        assert all(store.account(key) == account for key, account in series.batch(number).accounts.items())
         os.write(sys.stdout.fileno(), b"%d\n" % number)
     try:
         store.commit(Batch(tip=bytes(32)))

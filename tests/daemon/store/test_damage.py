@@ -9,9 +9,11 @@ from __future__ import annotations
 import faulthandler
 import os
 import random
+import re
 import resource
 import shutil
 import signal
+import struct
 from collections import Counter
 from contextlib import closing
 from pathlib import Path
@@ -24,7 +26,7 @@ from pychain.consensus.state import Account
 from pychain.daemon.store import LmdbStore, StoreRefusedError, inspection
 from pychain.daemon.store.child import ReaderCrashedError, run_in_child
 from pychain.daemon.store.inspection import check_store, salvage_store
-from pychain.daemon.store.schema import UNCHECKED, Tables
+from pychain.daemon.store.schema import UNCHECKED, Tables, check_genesis
 from pychain.ledger.store import Batch, DamagedBlockError, DamagedStoreError, StoreError
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
@@ -318,3 +320,38 @@ def test_missing_row_of_the_meta_table_is_damage(node: Path, key: str) -> None:
 def test_error_in_the_reading_process_reaches_its_caller() -> None:
     with pytest.raises(ValueError, match="no number"):
         run_in_child(int, "no number")
+
+
+def test_check_notices_that_the_header_of_the_tip_is_gone(node: Path) -> None:
+    LmdbStore(node, SPEC.genesis_hash).close()  # moves the deferred rows to their tables
+    with lmdb.open(str(node / "state"), max_dbs=32) as raw, raw.begin(write=True) as transaction:
+        transaction.drop(raw.open_db(b"headers", txn=transaction), delete=False)
+
+    (damage,) = check_store(node / "state", node / "blocks").damage
+    assert "is missing: the tip" in damage
+
+
+@pytest.mark.parametrize(
+    ("table", "more", "fault"),
+    [("tables", 1, "is missing"), ("tables", -1, "is not counted"), ("deferred", 1, "is missing")],
+)
+def test_rows_are_compared_with_the_count_of_their_table(node: Path, table: str, more: int, fault: str) -> None:
+    data = bytearray((node / DATA_FILE).read_bytes())
+    # LMDB describes a table after its name. Before the name are the description's size, flags and the name's size.
+    for found in re.finditer(re.escape(struct.pack("<IHH", 48, 2, len(table)) + table.encode()), bytes(data)):
+        data[found.end() + 32] = (data[found.end() + 32] + more) % 256
+    (node / DATA_FILE).write_bytes(data)
+
+    (damage,) = check_store(node / "state", node / "blocks").damage
+    assert table in damage
+    assert fault in damage
+    assert salvage_store(node / "state").tables_complete == (more < 0)
+
+
+def test_index_without_tables_is_not_taken_for_a_new_store(node: Path) -> None:
+    shutil.rmtree(node / "state")
+    lmdb.open(str(node / "state")).close()
+    with pytest.raises(StoreRefusedError, match="block files without their index"):
+        LmdbStore(node, SPEC.genesis_hash)
+    with pytest.raises(StoreRefusedError, match="block files without their index"):
+        check_genesis(node, SPEC.genesis_hash)

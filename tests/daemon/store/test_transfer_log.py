@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import math
 import os
 import threading
 from contextlib import closing
@@ -105,3 +106,13 @@ def test_stalled_sync_is_logged_and_threads_do_not_pile_up(tmp_path, monkeypatch
         log.append(0, b"a")
         assert set(threading.enumerate()) <= threads
         resumed.set()
+
+
+def test_start_of_a_sync_is_visible_only_while_it_runs(tmp_path, monkeypatch):
+    """The daemon notices a stalled disk by this time."""
+    log, seen = FileLog(tmp_path), []
+    monkeypatch.setattr(transfer_log, "sync_file", lambda _: seen.append(log.sync_began_s))
+    log.append(0, b"a")
+    log.sync()
+    log.close()
+    assert seen[0] < log.sync_began_s == math.inf

@@ -591,3 +591,13 @@ def test_eviction_and_recipient_queries_work_around_the_indexing_threshold(count
     admit(pool, expensive)
     assert pop_changes(pool) == [(transfers[-1], Policy.FULL)]
     assert [each.transfer for each in pool.paying(BOB, limit=count + 1)] == [expensive, *reversed(transfers[:-1])]
+
+
+def test_withdrawal_of_a_transfer_that_was_just_mined_spares_its_successor() -> None:
+    pool, chain = pool_and_chain()
+    mined, later = [transfer(ALICE, sequence=sequence, fee=10) for sequence in range(2)]
+    admit(pool, mined, later)
+    connect_block(pool, chain, mined)
+
+    assert not pool.withdraw(mined.txid)
+    assert pending(pool, ALICE) == [later]
