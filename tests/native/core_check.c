@@ -179,6 +179,22 @@ static size_t check_transactions(unsigned number, uint8_t result[MOST_RESULT])
     return (found + 1) * sizeof *offsets;
 }
 
+/* Parses `number` random bytes as a transaction of each type. Its length field may lie beyond their end. */
+static size_t check_cut_off(unsigned number, uint8_t result[MOST_RESULT])
+{
+    enum { TYPES = 4 };
+    const struct buffer data = allocate(number);
+    uint32_t offsets[2];
+
+    for (uint8_t type = 0; type < TYPES; type++) {
+        if (number != 0)
+            data.bytes[0] = type;
+        result[type] = (uint8_t)pychain_transaction_offsets(offsets, data.bytes, number, 0, 1);
+    }
+    free(data.memory);
+    return TYPES;
+}
+
 /* Sorts records that consist of few different bytes. */
 static size_t check_sort(unsigned number, uint8_t result[MOST_RESULT])
 {
@@ -265,6 +281,7 @@ static const struct {
     {"sha256d", check_one, 400},       {"sha256d_many", check_many, 160}, {"sha256d_records", check_records, 533},
     {"merkle_root", check_merkle, 90}, {"search", check_search, 400},
     {"transactions", check_transactions, 300}, {"sort", check_sort, 100},
+    {"cut-off transactions", check_cut_off, 160},
     {"fields", check_fields, 100},
     {"touches", check_touches, 40},
 };

@@ -4,6 +4,8 @@
  *
  * This program cannot sign. But under ZIP-215, a key and an R of small order make a valid signature on any message with
  * S = 0, and an invalid one with S = 1. */
+#define _POSIX_C_SOURCE 200112L /* posix_memalign */
+
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -33,6 +35,18 @@ static const uint8_t SMALL_ORDER[SMALL][KEY] = {
     {0xc7, 0x17, 0x6a, 0x70, 0x3d, 0x4d, 0xd8, 0x4f, 0xba, 0x3c, 0x0b, 0x76, 0x0d, 0x10, 0x67, 0x0f,
      0x2a, 0x20, 0x53, 0xfa, 0x2c, 0x39, 0xcc, 0xc6, 0x4e, 0xc7, 0xfd, 0x77, 0x92, 0xac, 0x03, 0x7a},
 };
+
+static int is_out_of_memory;
+
+/* Replaces the C library's function, from which a batch gets its working memory. That memory is never zeroed by luck. */
+void *aligned_alloc(size_t alignment, size_t size)
+{
+    void *memory;
+
+    if (is_out_of_memory || posix_memalign(&memory, alignment, size) != 0)
+        return NULL;
+    return memset(memory, 0xa5, size);
+}
 
 static uint64_t random_state = 1;
 
@@ -184,6 +198,12 @@ int main(int arguments, char **argument)
                     return 1;
                 }
         }
+        is_out_of_memory = 1;
+        if (wrong_answers(64, 8, 1, SEED) != 0) {
+            printf("%s is wrong without working memory\n", kernel);
+            return 1;
+        }
+        is_out_of_memory = 0;
         if (!HAS_ODD_STATE()) {
             printf("%s changed the floating-point state\n", kernel);
             return 1;

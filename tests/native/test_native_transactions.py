@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import struct
 from array import array
-from itertools import pairwise
+from itertools import pairwise, product
 from types import ModuleType
 
 import pytest
@@ -14,6 +15,7 @@ from pychain import native
 from pychain.native import reference
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.keys import dev_signer
+from tests.consensus.test_shared_accounts import spend
 from tests.support.strategies import mutants
 
 DOMAIN = b"a domain of its own"
@@ -116,3 +118,51 @@ def test_large_block_verifies_on_all_cores() -> None:
     extents = list(pairwise(offsets_of(items)))
     starts, ends = [start for start, _ in extents], [end for _, end in extents]
     assert native.verify_transfers(b"".join(items), starts, ends, DOMAIN) == b"\1" * len(items)
+
+
+# --- exactly at a limit
+
+ALL_TYPES = {
+    "coinbase": wire.coinbase(7, dev_signer(0).key, 50, b""),
+    "transfer": TRANSFERS[0],
+    "future type": wire.later(3, bytes(152)),
+    "multisig": spend(),
+}
+
+
+def assert_same_outcome(function: str, *arguments: object) -> None:
+    """Asserts that the C core and the reference return the same result, or raise the same error."""
+    outcomes = []
+    for backend in (native, reference):
+        try:
+            outcomes.append(getattr(backend, function)(*arguments))
+        except ValueError as error:
+            outcomes.append(str(error))
+    assert outcomes[0] == outcomes[1], (function, arguments)
+
+
+@pytest.mark.parametrize("kind", ALL_TYPES)
+def test_transaction_is_complete_exactly_with_its_last_byte(kind: str) -> None:
+    whole = ALL_TYPES[kind]
+    for size in range(1, len(whole) + 1):
+        data = whole[:size]
+        assert list(native.transaction_offsets(data, 0, 1)) == ([0, size] if size == len(whole) else [0])
+        assert_same_outcome("read_shared", data)
+
+
+@pytest.mark.parametrize("kind", ALL_TYPES)
+def test_empty_short_and_overlong_extents_are_judged_as_by_the_reference(kind: str) -> None:
+    data = ALL_TYPES[kind]
+    for extent in product((0, 1, len(data) - 1, len(data), len(data) + 1), repeat=2):
+        for function in ("transaction_types", "transfer_rows", "shared_locks"):
+            assert_same_outcome(function, data, list(extent))
+
+
+def test_amounts_at_the_limits_are_judged_as_by_the_reference() -> None:
+    edges = (0, 1, 2**64 - 2, 2**64 - 1)
+    for sender, recipient in ((0, 0), (0, 1), (0, 2), (2, 0)):
+        for sequence, amount, fee, balance in product(edges, repeat=4):
+            accounts = 2 * struct.pack("<32sQQ", bytes(32), balance, 1)
+            row = struct.pack("=IIQQQ", sender, recipient, sequence, amount, fee)
+            assert_same_outcome("transfers_in_bounds", row)
+            assert_same_outcome("apply_transfers", accounts, row)
