@@ -1,11 +1,15 @@
-"""Runs the operator's `blocknotify` and `walletnotify` shell commands, as Bitcoin Core does."""
+"""Runs the operator's `blocknotify` and `walletnotify` shell commands, as Bitcoin Core does.
+
+`walletnotify` runs at least once for each transaction, also across a clean restart. So a block stays in the backlog
+until its txids are queued, and a txid stays there until its command has ended undisturbed by a stop.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import os
 import signal
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
@@ -16,6 +20,7 @@ from pychain.base.log import get_logger
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import Transaction, Transfer
+from pychain.daemon.notify_backlog import CATCH_UP_ADVICE, Backlog
 from pychain.node.events import Event, NewTip, TransferAccepted
 from pychain.system.shell import Process, start_command, stop_command, wait_for_exit
 from pychain.system.sleeping import sleep
@@ -34,6 +39,12 @@ RETRY_S = 1.0
 """Seconds to wait before retrying a command that could not be started."""
 GRACE_S = 2.0
 """Seconds that `end_commands` gives a command to finish by itself."""
+_KILLED_CODES = frozenset(
+    code
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGKILL, signal.SIGTERM)
+    for code in (-number, 128 + number)
+)
+"""The exit codes of a shell that was stopped from outside, or whose program was."""
 
 _log = get_logger(__name__)
 
@@ -62,6 +73,7 @@ class Notifier:
         watched: Collection[bytes],
         timeout_s: float,
         keep_unread: Callable[[int], None] = lambda count: None,
+        is_stopping: Callable[[], bool] = lambda: False,
     ) -> None:
         """Start listening to the node's events.
 
@@ -69,6 +81,7 @@ class Notifier:
         watched: the public keys of the watched accounts.
         timeout_s: seconds after which a command is killed.
         keep_unread: is called with the number of blocks that must not be pruned, because they are not scanned yet.
+        is_stopping: returns True once the node has been asked to stop.
         """
         self._backend = backend
         self._block = None if block is None else _Command("blocknotify", block)
@@ -77,27 +90,50 @@ class Notifier:
         self._timeout_s = timeout_s
         self._waiting: deque[tuple[_Command, bytes]] = deque()
         """The queued commands, each with its block hash or txid."""
+        self._unfinished: Counter[bytes] = Counter()
+        """The txids whose commands are running, or were disturbed and wait for the next start."""
         self._running = 0
         self._slow = 0
         self._processes: dict[Process, _Command] = {}
+        self._is_paused = False
         self._is_closed = False
+        self._is_stopping = is_stopping
+        self._on_caught_up: Callable[[], None] | None = None
         self._keep_unread = keep_unread
         self._blocks: deque[bytes] = deque()
         """The hashes of blocks that have not been scanned for watched transactions yet."""
         self._is_reading = False
         backend.listen(self._on_event)
 
+    def backlog(self) -> Backlog:
+        """Returns what `walletnotify` has not finished. Each txid occurs once."""
+        waiting = [name for command, name in self._waiting if command is self._transaction]
+        return Backlog([*dict.fromkeys([*self._unfinished, *waiting])], [*self._blocks])
+
+    def restore(self, backlog: Backlog, on_caught_up: Callable[[], None]) -> None:
+        """Queue an earlier run's backlog for `resume`. `on_caught_up` is called once, when no work is left."""
+        assert self._transaction is not None
+        self._waiting.extend((self._transaction, txid) for txid in backlog.txids)
+        self._blocks.extend(backlog.blocks)
+        self._keep_unread(len(self._blocks))
+        self._on_caught_up = on_caught_up
+
+    def pause(self) -> None:
+        """Only queue the work from now on."""
+        self._is_paused = True
+
+    def resume(self) -> None:
+        """Start the queued work."""
+        self._is_paused = False
+        self._start_queued()
+        self._start_scan()
+
     def close(self) -> None:
-        """Drop the queued notifications, and log how many there were. Running commands are not stopped."""
-        if self._waiting or self._blocks:
-            _log.warning(
-                "stopping: %d commands were not run, and %d blocks were not scanned for watched accounts",
-                len(self._waiting),
-                len(self._blocks),
-            )
+        """Start nothing more, and log how many `blocknotify` commands are lost. Running commands are not stopped."""
+        if lost := sum(command is self._block for command, _ in self._waiting):
+            _log.warning("stopping: %d blocknotify commands were not run", lost)
+        self.pause()
         self._is_closed = True
-        self._waiting.clear()
-        self._blocks.clear()
 
     async def end_commands(self) -> None:
         """Wait for the running commands, and stop those that take longer than `GRACE_S`. Call `close` first."""
@@ -119,26 +155,47 @@ class Notifier:
             if self._transaction is not None:
                 self._blocks.extend(event.connected)
                 self._keep_unread(len(self._blocks))
-                # A single task scans the blocks, so that their commands are queued in chain order.
-                if not self._is_reading:
-                    self._is_reading = True
-                    self._backend.spawn(self._scan_blocks())
+                self._start_scan()
         elif isinstance(event, TransferAccepted) and not self._watched.isdisjoint(_involved_accounts(event.transfer)):
             self._enqueue(self._transaction, event.transfer.txid)
 
+    def _start_scan(self) -> None:
+        # A single task scans the blocks, so that their commands are queued in chain order.
+        if not self._is_reading and not self._is_paused:
+            self._is_reading = True
+            self._backend.spawn(self._scan_blocks())
+
     async def _scan_blocks(self) -> None:
         """Scan the queued blocks, and queue `walletnotify` for each transaction of a watched account."""
-        while self._blocks:
-            block_hash = self._blocks.popleft()
-            self._keep_unread(len(self._blocks))  # the pruner's own margin covers the block that is being read
-            try:
-                raw = await self._backend.body(block_hash)
-            except OSError as error:
-                _log.warning("walletnotify is not run for the transactions of a block that cannot be read: %s", error)
-                continue
-            for txid in [] if raw is None else await self._backend.run_in_thread(partial(self._watched_txids, raw)):
+        while self._blocks and not self._is_paused:
+            for txid in await self._scan_block(self._blocks[0]):
                 self._enqueue(self._transaction, txid)
+            self._blocks.popleft()
+            self._keep_unread(len(self._blocks))
         self._is_reading = False
+        self._check_caught_up()
+
+    async def _scan_block(self, block_hash: bytes) -> list[bytes]:
+        """Returns the watched txids of a stored block. Warns if it cannot be read."""
+        try:
+            if (raw := await self._backend.body(block_hash)) is not None:
+                return await self._backend.run_in_thread(partial(self._watched_txids, raw))
+            reason = "it is no longer stored"
+        except OSError as error:
+            reason = str(error)
+        _log.warning(
+            "walletnotify is not run for block %s, which cannot be read: %s; %s on a node that has it",
+            hash_hex(block_hash),
+            reason,
+            CATCH_UP_ADVICE,
+        )
+        return []
+
+    def _check_caught_up(self) -> None:
+        is_busy = self._blocks or self._waiting or self._running or self._slow
+        if self._on_caught_up is not None and not is_busy and not self._is_paused:
+            self._on_caught_up()
+            self._on_caught_up = None
 
     def _watched_txids(self, raw: bytes) -> list[bytes]:
         """Returns the txids in a raw block that involve a watched account."""
@@ -160,20 +217,34 @@ class Notifier:
 
     def _start_queued(self) -> None:
         """Start queued commands until `MAX_RUNNING` are running."""
-        while self._waiting and self._running < MAX_RUNNING:
+        while self._waiting and self._running < MAX_RUNNING and not self._is_paused:
             command, name = self._waiting.popleft()
             self._running += 1
-            self._backend.spawn(self._run(_Command(command.setting, command.line.replace(PLACEHOLDER, hash_hex(name)))))
+            if command is self._transaction:
+                self._unfinished[name] += 1
+            self._backend.spawn(self._notify(command, name))
 
-    async def _run(self, command: _Command) -> None:
-        """Run one command, and kill it at the timeout.
+    async def _notify(self, command: _Command, name: bytes) -> None:
+        """Run a command for a block hash or txid. The txid leaves the backlog, unless the command was disturbed."""
+        code = await self._run(_Command(command.setting, command.line.replace(PLACEHOLDER, hash_hex(name))))
+        # systemd signals all processes of a service, so a command may be killed before the node notices the stop.
+        was_killed = code in _KILLED_CODES and len(self._unfinished) < MAX_WAITING
+        # During a stop even exit code 0 proves nothing, because a script may ignore that its call of the API failed.
+        if command is self._transaction and not (was_killed or self._is_paused or self._is_stopping()):
+            self._unfinished[name] -= 1
+            if not self._unfinished[name]:
+                del self._unfinished[name]
+        self._check_caught_up()
+
+    async def _run(self, command: _Command) -> int | None:
+        """Run one command, and kill it at the timeout. Returns its exit code, or None after a timeout or `close`.
 
         The command occupies one of the `MAX_RUNNING` slots until it exits. After `SLOW_S` it gives up its slot and runs
         on, so that it cannot block the queue, unless `MAX_SLOW` commands have already done so.
         """
         process = await self._start_process(command)
         if process is None:
-            return
+            return None
         self._processes[process] = command
         # `wait_for_exit` returns None if the process is still running.
         code = await wait_for_exit(process, min(SLOW_S, self._timeout_s))
@@ -194,6 +265,7 @@ class Notifier:
             self._slow -= 1
         else:
             self._release_slot()
+        return code
 
     def _release_slot(self) -> None:
         """Free a command's slot, and start the next queued command."""

@@ -76,6 +76,8 @@ LOCK_FILE: Final = ".lock"
 READY_FILE: Final = "ready.json"
 COOKIE_FILE: Final = ".cookie"
 LOG_FILE: Final = "node.log"
+NOTIFY_FILE: Final = "walletnotify.json"
+DAMAGED_NOTIFY_FILE: Final = f"{NOTIFY_FILE}.damaged"
 BACKUP_RECORD_FILE: Final = ".last-backup"
 CHAIN_HASHES: Final = f"{STATE_DIRECTORY}/chain-hashes"
 """Exists only in archives. It has the hashes of the active chain from genesis on, by which backups are compared."""
@@ -139,6 +141,8 @@ LAYOUT: Final[dict[str, Kind]] = {
     SIGNED_FILE: Kind.KEPT,
     SWEEPS_FILE: Kind.KEPT,
     OUTAGE_FILE: Kind.KEPT,
+    NOTIFY_FILE: Kind.KEPT,
+    DAMAGED_NOTIFY_FILE: Kind.KEPT,
 }
 """The kind of each path, relative to the data directory. The first row that matches applies."""
 

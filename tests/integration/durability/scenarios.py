@@ -117,6 +117,17 @@ def pruning(_: Recorder) -> None:
         assert node.stop() == 0
 
 
+def unfinished_notification(_: Recorder) -> None:
+    backlog = Path("node/walletnotify.json")
+    with _Node(walletnotify="kill $$", watch=[MINER]) as node:
+        node.mine()
+        assert node.stop() == 0
+    assert backlog.exists()
+    with _Node(walletnotify="true", watch=[MINER]) as node:
+        node.wait_ready().wait_until(lambda: not backlog.exists())
+        assert node.stop() == 0
+
+
 def crashes(pychain: Recorder) -> None:
     with _Node() as node:
         node.mine()
@@ -214,7 +225,7 @@ def changed_application(pychain: Recorder) -> None:
 
 
 GROUPS = {
-    "node": [first_start_and_payments, reorganisation, pruning, crashes, migration],
+    "node": [first_start_and_payments, reorganisation, pruning, unfinished_notification, crashes, migration],
     "replacements": [backups, replaced_keys, replaced_transfers, changed_application],
     "commands": [tour for name, tour in TOURS.items() if name not in SKIPPED_TOURS],
 }
