@@ -252,6 +252,23 @@ def test_oversized_chunked_body_is_refused_while_streaming() -> None:
     run_with_server(test)
 
 
+@pytest.mark.parametrize(
+    ("head", "cause"),
+    [
+        ("GET /?q=Müller HTTP/1.1", b"percent-encode"),
+        ("GET /Müller HTTP/1.1", b"percent-encode"),
+        ("GET / HTTP/1.1\r\nä: 1", b"header"),
+    ],
+)
+def test_refusal_of_a_malformed_request_names_the_cause(head: str, cause: bytes) -> None:
+    async def test(server: HttpServer, connect: Connect) -> None:
+        client = await connect()
+        client.send(f"{head}\r\n\r\n".encode())
+        assert cause in (await client.reader.read()).partition(b"\r\n\r\n")[2]
+
+    run_with_server(test)
+
+
 @pytest.mark.parametrize("garbage", [b"\x16\x03\x01\x02\x00\x01", b"GET\r\n\r\n", b"POST / HTTP/9.9\r\n\r\n"])
 def test_non_http_input_gets_400_and_a_close(garbage: bytes) -> None:
     async def test(server: HttpServer, connect: Connect) -> None:
