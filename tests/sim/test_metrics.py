@@ -201,7 +201,16 @@ def test_sweep_bounds_the_trials_of_a_single_run(report: Report, rate: float, ma
 def test_sweep_adjusts_nothing_if_luck_explains_every_run(report: Report) -> None:
     """The margin of an exact fit would only be a rounding error."""
     [row] = summarise(report, [(10, seed / 30) for seed in range(6)])
-    assert not row.adjusted
+    assert row.adjusted == {"success_rate": row.figures["success_rate"]}
+
+
+@pytest.mark.parametrize(
+    "runs", [[(10, 0.0)] * 6, [(10, 0.2), (10, 0.5), *[(0, 0.0)] * 4]], ids=["no success", "few trials"]
+)
+def test_sweep_has_adjusted_in_a_row_that_allows_no_fit(report: Report, runs: list[tuple[int, float]]) -> None:
+    [row] = summarise(report, runs)
+    assert row.adjusted == {"success_rate": row.figures["success_rate"]}
+    assert row.adjusted["success_rate"].margin
 
 
 def test_timewarp_waits_for_a_tiny_honest_minority() -> None:
