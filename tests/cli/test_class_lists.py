@@ -124,9 +124,8 @@ def test_last_row_that_may_be_a_total_gets_a_note() -> None:
     [
         b"Anna Lee,anna\nName,Login\nZoe Ray,zoe\n",
         b"anna,\nname,note\nben,\nzoe,new\n",
-        b"anna,\nname,note\nzoe,new\n",
-        b"max2\nname,note\nzoe,new\n",
-        b"1024,\nname,note\n2048,new\n",
+        b"max2\nname,note\nben\nzoe,new\n",
+        b"1024,\nname,note\n1536,\n2048,new\n",
     ],
 )
 def test_person_above_the_header_is_refused(content: bytes) -> None:

@@ -19,13 +19,13 @@ from pychain.cli.network.class_list import (
     check_count,
     clean_cell,
     derive_name,
-    drop_comments,
     find_header,
     guess_column,
     list_cells,
     normalise_heading,
     quote,
     rows_below,
+    split_comments,
     split_list,
     to_latin,
 )
@@ -74,9 +74,9 @@ def read_participants(content: bytes, columns: Sequence[str], note: Callable[[st
     columns: the headings or numbers of the columns that make up a real name. Without any, the column is searched for.
     note: is called with a sentence about each guess, and about each part of the file that is not used.
     """
-    used = drop_comments(split_list(content, note), note)
+    used, comments = split_comments(split_list(content, note), note)
     rows = [SheetRow(line, [*map(unescape_formula, cells)]) for line, cells in used]
-    header, rows, indexes = _find_names(rows, columns, note)
+    header, rows, indexes = _find_names(rows, comments, columns, note)
     check_count(len(rows))
     headings = [] if header is None else header.cells
     account_index = _find_account_column(headings)
@@ -112,10 +112,11 @@ def read_participants(content: bytes, columns: Sequence[str], note: Callable[[st
 
 
 def _find_names(
-    rows: list[SheetRow], columns: Sequence[str], note: Callable[[str], None]
+    rows: list[SheetRow], comments: set[int], columns: Sequence[str], note: Callable[[str], None]
 ) -> tuple[SheetRow | None, list[SheetRow], list[int]]:
     """Returns the header, the people's rows, and the columns of real names. There may be only that of the accounts."""
-    found = [find_header(rows, column, _HEADINGS) for column in columns] or [find_header(rows, None, _HEADINGS)]
+    found = [find_header(rows, comments, column, _HEADINGS) for column in columns]
+    found = found or [find_header(rows, comments, None, _HEADINGS)]
     header_indexes = {index for index, _ in found if index is not None}
     if len(header_indexes) > 1:
         raise ConfigError(f"the columns {', '.join(map(quote, columns))} are not in one line")
@@ -124,14 +125,14 @@ def _find_names(
         (position,) = header_indexes
         header = rows[position]
         accounts = [] if (index := _find_account_column(header.cells)) is None else [index]
-        below = rows_below(rows, position, note, logins=accounts, real_names=indexes)
+        below = rows_below(rows, comments, position, note, logins=accounts, real_names=indexes)
         if not columns and indexes == accounts:
             indexes = []
         return header, below, indexes
 
     # A single heading is taken for a title if the rows are wider, as in `Name` above `Müller, Jörg`.
     is_titled = bool(rows) and normalise_heading("".join(rows[0].cells)) in _HEADINGS
-    rows = rows_below(rows, 0 if is_titled else None, note)
+    rows = rows_below(rows, comments, 0 if is_titled else None, note)
     if not columns and len(rows) == 1 and _is_line_of_people(rows[0]):
         people = [SheetRow(rows[0].line, [cell]) for cell in rows[0].cells if cell]
         if len(people) > 1:
