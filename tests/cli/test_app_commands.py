@@ -11,10 +11,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from pychain.chain.spec import packaged_spec
+from pychain.cli.app import imported
 from pychain.cli.app.imported import SentCall, find_resumed_rows
 from pychain.cli.app.sheets import Row
 from pychain.client import BlockingClient, UnreachableError
@@ -313,6 +315,31 @@ def test_import_waits_for_the_rows_after_a_dropped_one(
     monkeypatch.setattr(Payer, "send", replace_a_and_mine)
     code, report = import_visits(shell, "name\na\nb\nc", "--dev-key=0", "--wait")
     assert (code, [(row["line"], row["status"]) for row in report["unsuccessful"]]) == (EXIT_FAILURE, [(2, "dropped")])
+
+
+def test_import_has_one_timeout_for_all_dropped_rows(
+    shell: Shell, client: BlockingClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send = Payer.send
+
+    async def send_and_drop(*arguments, **options):
+        txids = await send(*arguments, **options)
+        client.call("droptransaction", client.account_pending(dev_key(0))[0].txid)
+        return txids
+
+    wait = AsyncMock(wraps=imported._wait_for_height)
+    monkeypatch.setattr(imported, "_wait_for_height", wait)
+    monkeypatch.setattr(Payer, "send", send_and_drop)
+    code, report = import_visits(shell, "name\na\nb\nc", "--dev-key=0", "--wait", "--timeout=1")
+    assert (code, [row["status"] for row in report["unsuccessful"]]) == (EXIT_FAILURE, ["dropped"] * 3)
+    assert wait.await_count == 1
+
+
+def test_import_quotes_a_skipped_title_also_with_json(shell: Shell, client: BlockingClient) -> None:
+    Path("visits.csv").write_text("Visits\nSpring\n\nname\na\nb")
+    result = shell("app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--json")
+    assert result.json["sent"] == 2
+    assert "'Visits', 'Spring'" in result.err
 
 
 def test_import_prompts_once_with_the_total_fee(

@@ -155,7 +155,10 @@ async def wait_for_rows(node: Client, app: str, lines: Mapping[str, int], timeou
             txid = next(iter(waiting))
             try:
                 height = await _wait_for_height(node, app, txid, timeout_s)
-            except DroppedError:  # later rows may still be mined, if another transfer has this sequence
+            except DroppedError:
+                # Later rows can be mined if another transfer has used this sequence. Otherwise the time is over.
+                if not (await fetch_status(node, txid)).conflict_confirmations:
+                    break
                 dropped[txid] = waiting.pop(txid)
                 continue
             except UnreachableError:
