@@ -46,6 +46,12 @@ def identify(pid: int) -> Identity | None:
     return None if found is None else Identity(pid, found.started)
 
 
+def is_suspended(pid: int) -> bool:
+    """Returns True if a signal has stopped the process. The brief stops of a traced process do not count."""
+    found = _read_state(pid)
+    return found is not None and found.state == "T"
+
+
 class _ProcessState(NamedTuple):
     """A process's state letter, as `ps` shows it, and its start time."""
 
