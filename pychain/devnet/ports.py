@@ -8,7 +8,10 @@ from __future__ import annotations
 
 import socket
 import sys
+from collections.abc import Iterable
+from contextlib import suppress
 
+MAX_PORT = 65_535
 PER_NODE = 3
 """A node has one port each for peers, the API and Stratum."""
 
@@ -23,6 +26,14 @@ class Ports:
     def __init__(self) -> None:
         self._held: dict[int, list[socket.socket]] = {}
         """The sockets that reserve each node's ports, by node index."""
+        self._fixed: list[socket.socket] = []
+
+    def reserve_fixed(self, ports: Iterable[int]) -> None:
+        """Reserve ports that the user has chosen. Call it before `of`, which could otherwise return one of them."""
+        if sys.platform == "linux":
+            for port in ports:
+                with suppress(OSError):  # the node reports why it cannot listen there
+                    self._fixed.append(_reserve_port(port))
 
     def of(self, node: int) -> list[str]:
         """Returns a node's three ports, reserving them on first use.
@@ -38,19 +49,24 @@ class Ports:
     @property
     def descriptors(self) -> list[int]:
         """The file descriptors of the reserving sockets, for a child process to inherit."""
-        return [each.fileno() for held in self._held.values() for each in held]
+        return [each.fileno() for held in (self._fixed, *self._held.values()) for each in held]
 
     def close(self) -> None:
         """Close this process's reserving sockets."""
-        for held in self._held.values():
+        for held in (self._fixed, *self._held.values()):
             for each in held:
                 each.close()
         self._held.clear()
+        self._fixed.clear()
 
 
-def _reserve_port() -> socket.socket:
-    """Returns a socket that is bound to a free loopback port and does not listen."""
+def _reserve_port(port: int = 0) -> socket.socket:
+    """Returns a socket that is bound to a loopback port, by default a free one, and does not listen."""
     holder = socket.socket()
     holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    holder.bind(("127.0.0.1", 0))
+    try:
+        holder.bind(("127.0.0.1", port))
+    except OSError:
+        holder.close()
+        raise
     return holder

@@ -1,0 +1,43 @@
+"""The settings that all nodes of a devnet share, and the file through which each node gets them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from pychain.base.toml_text import toml_pairs
+from pychain.system.files import atomic_replace, make_directory
+from pychain.system.layout import CONFIG_FILE
+from pychain.system.networks import MAX_CONFIG_BYTES, read_config
+from pychain.system.reading import read_text
+
+MERGED_FILE = "devnet-settings.toml"
+HOOKS = ("blocknotify", "walletnotify", "watch")
+"""The settings that only node 0 gets, because a command would otherwise run once per node for each event."""
+
+
+class SharedConfig(msgspec.Struct, frozen=True):
+    """The configuration file of a devnet.
+
+    file: its absolute path.
+    working_directory: where the user named the file. Relative paths in it start there.
+    settings: what the nodes get of it, as last read, with absolute paths.
+    """
+
+    file: str
+    working_directory: str
+    settings: dict[str, Any] = {}
+
+    def write_for_node(self, index: int, datadir: Path) -> Path:
+        """Write the file for a node's --config, and return its path. The node's own `pychain.toml` takes precedence."""
+        own = read_config(datadir / CONFIG_FILE, required=False)
+        own_text = read_text(datadir / CONFIG_FILE, MAX_CONFIG_BYTES) if own else ""
+        left_out = {*own, *(HOOKS if index else ())}
+        shared = {name: value for name, value in self.settings.items() if name not in left_out}
+        text = f"# Each start rewrites this file, from --config and {CONFIG_FILE}.\n{toml_pairs(shared)}{own_text}"
+        make_directory(datadir)
+        with atomic_replace(datadir / MERGED_FILE) as file:
+            file.write(text.encode())
+        return datadir / MERGED_FILE
