@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Any, NamedTuple, Self
 from urllib.parse import quote
@@ -154,7 +155,7 @@ class EventStream(AsyncGenerator[Event, None]):
 
 
 async def follow_events(
-    subscribe: Callable[[str | None], Awaitable[Subscription]], deadline: Deadline
+    subscribe: Callable[[str | None], Awaitable[Subscription]], connector: Connector, deadline: Deadline
 ) -> AsyncGenerator[Event, None]:
     """Yields events, and subscribes again whenever the connection ends. See `Client.events`.
 
@@ -176,18 +177,21 @@ async def follow_events(
                 # A server that ends every stream at once must not keep the program waiting for ever.
                 if subscription.last_id != resumed_at or time.monotonic() - opened_s > _WORKING_S:
                     deadline.restart()
-                subscription = await _resubscribe(subscribe, subscription.last_id, deadline, error)
+                subscription = await _resubscribe(partial(subscribe, subscription.last_id), connector, deadline, error)
     finally:
         await subscription.close()
 
 
 async def _resubscribe(
-    subscribe: Callable[[str | None], Awaitable[Subscription]], last_id: str, deadline: Deadline, ended: ClientError
+    subscribe: Callable[[], Awaitable[Subscription]], connector: Connector, deadline: Deadline, ended: ClientError
 ) -> Subscription:
     """Subscribe until it works. Raises `ended`, the error of the last connection, when the time is over."""
     while await deadline.pause() and deadline.left_s:
         try:
-            return await subscribe(last_id)
+            async with connector.timeout(min(deadline.left_s, SILENCE_S)):
+                return await subscribe()
+        except TimeoutError:
+            continue
         except ClientError as error:
             if not is_transient(error):
                 raise

@@ -89,5 +89,5 @@ async def _request(directory: Path, line: bytes) -> bytes:
         writer.write(line + b"\n")
         return await reader.readline()
     finally:
-        writer.close()
+        writer.transport.abort()  # `close` would wait until a relay that hangs has read the whole line
         await writer.wait_closed()
