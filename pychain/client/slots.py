@@ -3,6 +3,8 @@
 Calls start in order, `MAX_QUICK` at a time. Any call may turn out to be a long poll that only a later call ends, and
 its name does not show that. So every `STALL_S` in which calls wait, the running ones count as slow and further calls
 start, up to a share of the process's descriptors. Beyond that, only a call of a method that is not running may start.
+
+All clients of a process use the same descriptors, so both limits shrink while other clients have running calls.
 """
 
 from __future__ import annotations
@@ -12,12 +14,22 @@ import resource
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Hashable
 from contextlib import asynccontextmanager
+from weakref import WeakSet
 
-MAX_QUICK = 16
-"""More concurrent calls would not keep a node any busier."""
+MAX_QUICK = 128
+"""How many calls start at once, as long as all clients together use less than half of one client's share."""
+MIN_QUICK = 16
+"""How many start at once otherwise. This is enough to keep a nearby node busy."""
+PROCESS_SHARES = 1.75
+"""All clients together may use this many times the share of one."""
+MIN_CALLS = 4
+"""How many calls a client may run even if the others have used up everything."""
 STALL_S = 0.25
 MAX_EXTRA = 8
 """How many calls of other methods may run while the share of descriptors is used up."""
+
+_ALL_RUNNING: WeakSet[asyncio.Event] = WeakSet()
+"""The running calls of all clients, in any thread."""
 
 
 class Slots:
@@ -26,10 +38,13 @@ class Slots:
     def __init__(self, descriptor_share: float) -> None:
         self.loop = asyncio.get_running_loop()
         descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-        self._most = float("inf") if descriptors == resource.RLIM_INFINITY else int(descriptors * descriptor_share)
+        self._share = float("inf") if descriptors == resource.RLIM_INFINITY else int(descriptors * descriptor_share)
         self._waiting: OrderedDict[asyncio.Event, Hashable] = OrderedDict()
         self._running: dict[asyncio.Event, Hashable] = {}
         self._slow: set[asyncio.Event] = set()
+        self._extra: set[asyncio.Event] = set()
+        self.starting: set[asyncio.Event] = set()
+        """The calls that have a slot, and will take a connection as soon as their tasks resume."""
         self._stall: asyncio.TimerHandle | None = None
 
     @asynccontextmanager
@@ -40,10 +55,12 @@ class Slots:
         self._start_calls()
         try:
             await call.wait()
+            self.starting.discard(call)
             yield
         finally:
             self._waiting.pop(call, None)
-            self._slow.discard(call)
+            for calls in (self.starting, self._slow, self._extra, _ALL_RUNNING):
+                calls.discard(call)
             if self._running.pop(call, None) is not None:
                 self._start_calls()
 
@@ -52,17 +69,25 @@ class Slots:
         self._start_calls()
 
     def _start_calls(self) -> None:
+        others = len(_ALL_RUNNING) - len(self._running)
+        most = min(self._share, max(MIN_CALLS, self._share * PROCESS_SHARES - others))
+        quick = min(MAX_QUICK, max(MIN_QUICK, self._share / 2 - others))
+        if len(self._running) < most:
+            self._extra.clear()
         # The room doubles with each stall, so that a thousand long polls start within two seconds.
-        room = min(self._most, len(self._slow) + max(MAX_QUICK, len(self._slow)))
+        room = min(most, len(self._slow) + max(quick, len(self._slow)))
         while self._waiting and len(self._running) < room:
             self._start(next(iter(self._waiting)))
-        if self._most <= len(self._running) < self._most + MAX_EXTRA:
+        if len(self._running) >= most and len(self._extra) < MAX_EXTRA:
             methods = set(self._running.values())
             if call := next((call for call, method in self._waiting.items() if method not in methods), None):
+                self._extra.add(call)
                 self._start(call)
         if self._waiting and self._stall is None:
             self._stall = self.loop.call_later(STALL_S, self._on_stall)
 
     def _start(self, call: asyncio.Event) -> None:
         self._running[call] = self._waiting.pop(call)
+        self.starting.add(call)
+        _ALL_RUNNING.add(call)
         call.set()

@@ -6,10 +6,12 @@ import asyncio
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from pychain.client import slots
+from pychain.client import Client, slots
+from pychain.client.connection import Response
 
 PROGRAM = """
 import asyncio, resource
@@ -79,7 +81,7 @@ def test_cancelled_calls_give_up_their_slots(monkeypatch: pytest.MonkeyPatch) ->
                 await asyncio.sleep(seconds)
 
         with pytest.raises(TimeoutError):
-            await asyncio.wait_for(asyncio.gather(*[call(1_000) for _ in range(100)]), 0.01)
+            await asyncio.wait_for(asyncio.gather(*[call(1_000) for _ in range(300)]), 0.01)
         await asyncio.wait_for(call(0), 60)
 
     asyncio.run(main())
@@ -106,3 +108,61 @@ def test_long_polls_that_keep_timing_out_let_a_later_call_start(monkeypatch: pyt
         return sum(poll.done() for poll in polls)
 
     assert asyncio.run(main()) < 200
+
+
+async def count_started(clients: int, polls: int, *, share: float = 0.4, stalls: int = 0) -> list[int]:
+    """Returns how many endless polls of each client have started. Checks that another method still gets a slot."""
+    limiters = [slots.Slots(share) for _ in range(clients)]
+    started = [0] * clients
+
+    async def poll(index: int) -> None:
+        async with limiters[index].hold("poll"):
+            started[index] += 1
+            await asyncio.Event().wait()
+
+    tasks = [asyncio.create_task(poll(index)) for index in range(clients) for _ in range(polls)]
+    await asyncio.sleep(0)
+    for limiter in limiters * stalls:
+        limiter._on_stall()
+    await asyncio.sleep(0)
+    counts = [*started]
+    for limiter in limiters:
+        async with asyncio.timeout(60), limiter.hold("other"):
+            assert not any(task.done() for task in tasks)
+    return counts
+
+
+@pytest.mark.parametrize(("clients", "share"), [(1, 0.4), (2, 0.4), (1, 0.3)], ids=["one", "two", "embedded"])
+def test_hundred_polls_start_at_once(monkeypatch: pytest.MonkeyPatch, clients: int, share: float) -> None:
+    monkeypatch.setattr(slots, "STALL_S", 1_000)
+    monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 1024))
+
+    assert asyncio.run(count_started(clients, 100, share=share)) == [100] * clients
+
+
+@pytest.mark.parametrize(("clients", "files"), [(3, 256), (10, 1024), (50, 1024)])
+def test_clients_of_a_slow_node_share_the_files(monkeypatch: pytest.MonkeyPatch, clients: int, files: int) -> None:
+    monkeypatch.setattr("resource.getrlimit", lambda _: (files, files))
+
+    counts = asyncio.run(count_started(clients, 150, stalls=6))
+
+    assert all(counts)
+    assert sum(counts) < 0.8 * files
+
+
+def test_gathered_calls_reuse_connections_and_leave_few_open(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slots, "STALL_S", 1_000)
+    monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 1024))
+    client = Client.connect(url="http://127.0.0.1:1", login="user:password")
+    connection = Mock(close=AsyncMock())
+    client._open_connection = opened = AsyncMock(return_value=connection)
+
+    async def ask(_: object) -> Response:
+        await asyncio.sleep(0)  # all answers arrive in the same turn of the loop
+        return Response(200, b"")
+
+    async def main() -> None:
+        await asyncio.gather(*[client._request(ask, None, "read") for _ in range(1_000)])
+
+    asyncio.run(main())
+    assert (opened.call_count, connection.close.call_count) == (128, 128 - 16)
