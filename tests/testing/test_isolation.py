@@ -9,6 +9,7 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -194,3 +195,34 @@ def test_run_replaces_a_directory_that_was_removed_before_it_was_locked(
     directory = RunDirectory(tmp_path)
     assert directory.path.is_dir()
     directory.remove()
+
+
+@pytest.mark.parametrize(("free_mb", "chosen"), [(64, "disk"), (4_000, "memory")])
+def test_run_directory_is_in_memory_only_if_that_has_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, free_mb: int, chosen: str
+) -> None:
+    abandoned = tmp_path / "memory" / "pychain-testing-run-killed"
+    abandoned.mkdir(parents=True)
+    (tmp_path / "disk").mkdir()
+    monkeypatch.setattr("pychain.testing.run_directory.MEMORY", tmp_path / "memory")
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "disk"))
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=free_mb * 10**6))
+
+    directory = RunDirectory()
+    directory.remove()
+
+    assert directory.path.parent.name == chosen
+    assert not abandoned.exists()
+
+
+@pytest.mark.wide
+def test_nodes_are_reused_only_until_their_files_have_grown(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.testing.session.MAX_REUSED_BYTES", 2_000_000)
+    with closing(Session()) as pool:
+        pool.network(1).close()
+        (datadir,) = pool._directory.glob("devnet*/node0")
+
+        with pool.network(1):
+            (datadir / "growth").write_bytes(os.urandom(3_000_000))
+
+        assert not datadir.exists()
