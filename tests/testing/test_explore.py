@@ -406,3 +406,34 @@ def test_pass_has_run_as_many_timings_as_it_claims() -> None:
             runs.append(timings.send(Run(runs[-1])))
     assert end.value.value.outcome == "passed with 40 timings"
     assert [bool(run.delays) for run in runs[1:]] == [True] * 40
+
+
+STARTS_ONCE = """
+STARTS = []
+
+@pytest.fixture(scope="session", autouse=True)
+def workers():
+    STARTS.append(None)
+    if len(STARTS) > 1:
+        raise RuntimeError("started twice")
+    yield
+"""
+
+
+@pytest.mark.wide
+def test_race_is_repeated_although_a_wider_fixture_starts_only_once(tmp_path: Path) -> None:
+    output = explore(tmp_path, STARTS_ONCE + RACE + "def test_other(): pass")
+    (command,) = re.findall(r"repeat it: pytest (.*)", output)
+    assert cause_in(run_pytest(tmp_path, *shlex.split(command)).stdout) == cause_in(output)
+
+
+@pytest.mark.wide
+def test_wider_fixture_that_starts_only_once_is_noted_and_fails_nothing(tmp_path: Path) -> None:
+    output = explore(tmp_path, STARTS_ONCE + CORRECT, count=3)
+    assert all(part in output for part in ("1 passed with 3 timings", "started twice", "1 passed in"))
+
+
+@pytest.mark.wide
+def test_error_in_a_wider_teardown_is_reported_for_a_single_test(tmp_path: Path) -> None:
+    output = explore(tmp_path, STARTS_ONCE + "    raise OSError('cannot stop')" + CORRECT, count=3)
+    assert all(part in output for part in ("OSError: cannot stop", "1 passed, 1 error in"))
