@@ -42,7 +42,8 @@ def forge(node: Node, diagram: str) -> dict[str, Block]:
     """
     node = plain_node(node)
     tree = _download_headers(node)
-    wall_s = int(node.call("getblocktemplate")["curtime"])
+    # A block template has the time too, but taking one would delay the node's answer to `submitblock`.
+    wall_s = node._runtime.wall_s(node.index)
     genesis = tree.get(node.spec.genesis_hash)
     assert genesis is not None
     known = {"tip": tree.best_header, "genesis": genesis}

@@ -38,3 +38,27 @@ def test_invalid_diagram_is_refused(pychain_network: Callable[..., Network]) -> 
         forge(node, "a1 - a2")
     with pytest.raises(ConfigError, match="'a1' is invalid or already used"):
         forge(node, "genesis - a1 - a1")
+
+
+@in_both_runtimes
+@pytest.mark.usefixtures("_world")
+def test_forged_block_has_the_time_of_a_changed_clock(pychain_network: Callable[..., Network]) -> None:
+    (node,) = pychain_network(1)
+    before_s = forge(node, "tip - a")["a"].header.time
+
+    node.clock(50_000)
+    assert forge(node, "tip - a")["a"].header.time > before_s + 49_000
+
+    node.call("setmocktime", before_s + 90_000)
+    assert forge(node, "tip - a")["a"].header.time == before_s + 90_000
+
+
+@pytest.mark.pychain(world="virtual")
+def test_forged_block_is_not_paced_like_a_miners_block(pychain_network: Callable[..., Network]) -> None:
+    net = pychain_network(1)
+    start_s = net.now_s
+
+    for _ in range(3):
+        assert net[0].call("submitblock", forge(net[0], "tip - a")["a"].raw.hex()) is None
+
+    assert net.now_s - start_s < 0.5  # simulated seconds
