@@ -52,9 +52,18 @@ def _compare_tips(nodes: Sequence[Node]) -> str | None:
 
 
 def _compare_mempools(nodes: Sequence[Node]) -> str | None:
-    pools = {node.index: set(node.call("getrawmempool")) for node in nodes}
+    verbose = True
+    pools = {node.index: node.call("getrawmempool", verbose) for node in nodes}
+    # A conflict comes first, because waiting ends it only if one transfer pays enough to replace the other.
+    seen: dict[tuple[str, int], tuple[int, str]] = {}
+    for index, pool in pools.items():
+        for txid, entry in pool.items():
+            other, rival = seen.setdefault((entry["sender"], entry["sequence"]), (index, txid))
+            if rival != txid:
+                conflict = f"its rival {rival} has the same sender and sequence: mine a block to decide"
+                return f"the mempool of node {other} lacks {txid}, which node {index} has, and {conflict}"
     for index, pool in pools.items():
         for other, other_pool in pools.items():
-            if missing := other_pool - pool:
+            if missing := other_pool.keys() - pool.keys():
                 return f"the mempool of node {index} lacks {min(missing)}, which node {other} has"
     return None

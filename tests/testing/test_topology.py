@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from pychain.testing import Network, WaitError, network
+from pychain.testing import Network, RpcError, WaitError, network
 from tests.testing.runtimes import in_both_runtimes, in_virtual_and_wide_real
 
 Make = Callable[..., Network]
@@ -241,3 +241,25 @@ def test_start_from_moves_a_shifted_clock_far_enough(pychain_network: Make, tmp_
     net.start_from(tmp_path / "chain")
 
     assert net[0].tip.height == 1
+
+
+def test_diverged_mempools_name_both_rivals_among_other_differences() -> None:
+    with network(2, world="virtual", topology="line") as net:
+        net.lag(60_000)
+        rivals = [node.wallet(0).send(node.wallet("shop"), 5 + node.index) for node in net]
+        for payer in range(1, 10):
+            net[1].wallet(payer).send(net[1].wallet("shop"), 5)
+
+        text = cause(net, mempools=True)
+
+    assert all(part in text for part in (*rivals, "mine a block"))
+
+
+def test_too_many_pending_transfers_advise_mining() -> None:
+    with network(1, world="virtual") as net:
+        wallet = net[0].wallet(0)
+        for _ in range(64):
+            wallet.send(wallet, 1)
+
+        with pytest.raises(RpcError, match=r"too-many-pending: .*mine\(\)"):
+            wallet.send(wallet, 1)
