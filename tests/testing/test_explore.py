@@ -78,7 +78,7 @@ def test_printed_command_works_outside_the_root_directory(tmp_path: Path) -> Non
     elsewhere.mkdir()
     marker = """import pytest\n@pytest.mark.parametrize("_", ["it's"])"""
     (tests / "test_it.py").write_text(marker + RACE.replace("(pychain_network)", "(pychain_network, _)"))
-    output = run_pytest(elsewhere, "--pychain-explore=10", f"--rootdir={tests.parent}", str(tests)).stdout
+    output = run_pytest(elsewhere, "--pychain-explore=50", f"--rootdir={tests.parent}", str(tests)).stdout
     (command,) = re.findall(r"repeat it: pytest (.*)", output)
     again = run_pytest(elsewhere, *shlex.split(command)).stdout
     assert cause_in(again) == cause_in(output)
