@@ -7,6 +7,7 @@ its directory. A sync covers only the calls that had ended when it began. A kill
 2. A directory is synced after it gains or loses a name, before success is reported.
 3. Whatever a commit of the index refers to is synced before that commit.
 4. What a thread has saved is synced before it replaces or deletes a file, because it may be the other copy.
+5. A file is replaced in one step. If it is emptied or deleted first, a power failure can leave neither version.
 
 Any output of a thread to a socket, a pipe or a user counts as a report of its own changes. The end of a command or a
 process reports the changes of all its threads. A reply in `confirming` reports those of the whole data directory.
@@ -77,6 +78,8 @@ class Checker:
         self.faults: list[str] = []
         self.paths: set[PurePath] = set()
         self._used_names: set[PurePath] = set()
+        self._empty: set[PurePath] = set()
+        """The files that were created and not written yet. Truncating them changes nothing."""
         self._unsynced: list[_Change] = []
         self._writes: list[Event] = []
         """The writes since the last request. Of the index, it has only the commits."""
@@ -107,8 +110,11 @@ class Checker:
     def _on_create(self, event: Event) -> None:
         if event.path not in self.paths:
             self._add_name(event.path, event)
+            self._empty.add(event.path)
 
     def _on_write(self, event: Event) -> None:
+        self._check_replacement(event.path, event)
+        self._empty.discard(event.path)
         if _is_commit(event):
             self._check_commit(event.path, event)
         if _is_commit(event) or not event.path.match(INDEX):
@@ -117,8 +123,15 @@ class Checker:
             self._add_change(event.path, Part.CONTENT, event)
 
     def _on_truncate(self, event: Event) -> None:
-        if event.path in self.paths:
+        if event.path in self.paths and event.path not in self._empty:
             self._add_change(event.path, Part.REMOVAL, event)
+
+    def _check_replacement(self, path: PurePath, event: Event) -> None:
+        """Report new content for a file that has just been emptied or deleted."""
+        if may_be_lost(path, Part.REMOVAL):
+            return
+        if any(each.path == path and each.event.action in ("truncate", "remove") for each in self._unsynced):
+            self._add_fault(f"{path} is destroyed before its replacement is durable", event)
 
     def _on_sync(self, event: Event) -> None:
         self._unsynced = [
@@ -135,6 +148,7 @@ class Checker:
             return event.target / path.relative_to(event.path)
 
         self._check_moving_aside(event)
+        self._check_replacement(event.target, event)
         changes = [each._replace(path=move(each.path)) for each in self._changes_in(event.path)]
         paths = {move(path) for path in self.paths if path.is_relative_to(event.path)}
         self._forget(event.path)
@@ -211,6 +225,7 @@ class Checker:
     def _add_name(self, path: PurePath, event: Event) -> None:
         self.paths.add(path)
         self._used_names.add(path)
+        self._empty.discard(path)
         self._add_change(path, Part.NAME, event)
 
     def _add_change(self, path: PurePath, part: Part, event: Event) -> None:

@@ -83,6 +83,20 @@ def test_sync_of_another_thread_must_begin_after_the_write_and_end_before_the_re
     assert find_faults(write("key"), begin, REPLY, end) == [fault]
 
 
+@pytest.mark.parametrize(
+    "steps",
+    [
+        [create("key", "O_CREAT|O_TRUNC"), write("key"), sync("key")],
+        ['1 unlink("key") = 0', create("key"), write("key"), sync("key"), sync("")],
+        ['1 unlink("key") = 0', *SAVE],
+    ],
+    ids=["overwritten", "deleted and written", "deleted and renamed"],
+)
+def test_file_must_be_replaced_in_one_step(steps: list[str]) -> None:
+    assert find_faults(*SAVE, *SAVE, EXIT) == []
+    assert find_faults(*SAVE, *steps, EXIT) == ["key is destroyed before its replacement is durable"]
+
+
 def test_confirmation_must_follow_the_commit() -> None:
     request = [OPEN_INDEX, mark("request n state/data.mdb")]
 
