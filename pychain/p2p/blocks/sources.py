@@ -57,6 +57,8 @@ class Source:
         "duplicated_ns",
         "failures",
         "full_only",
+        "full_response_ended_ns",
+        "full_response_ns",
         "gave_way_to",
         "has_delivered",
         "has_light_chain",
@@ -112,6 +114,9 @@ class Source:
         """When the pending `get_headers` times out."""
         self.headers_request = Reading(0, 0)
         """When the last `get_headers` was sent."""
+        self.full_response_ns = 0
+        """How long the peer's last full response to `get_headers` took, or 0 if it has sent none."""
+        self.full_response_ended_ns = 0
         self.challenges: Source | None = None
         """The slow peer whose headers the pending request asks for as well, to find out if this peer is faster."""
         self.headers_bytes = 0
