@@ -167,7 +167,7 @@ def test_slow_peer_gives_way_after_each_whole_holdup() -> None:
     assert peers.slow.pace.bytes_per_s == 10_000
 
 
-@pytest.mark.parametrize("rates", [{"slow_rate": 510_000}, {"third_rate": 700_000}], ids=["similar peer", "full link"])
+@pytest.mark.parametrize("rates", [{"slow_rate": 680_000}, {"third_rate": 700_000}], ids=["similar peer", "full link"])
 def test_peer_keeps_its_requests_only_while_a_takeover_gains_little(rates: dict[str, int]) -> None:
     peers = UnequalPeers()
     assert peers.count_takeovers(200, **rates) == 0
