@@ -13,6 +13,7 @@ from pychain.chain.transaction import decode_transaction
 from pychain.testing.conformance import wire
 from tests.support.memory import peak_allocated_bytes
 from tests.support.strategies import headers, mutants, transactions
+from tests.support.vocabulary import Blocks
 
 raw_headers = headers.map(lambda fields: fields.raw)
 raw_transactions = transactions.map(lambda fields: fields.raw)
@@ -69,3 +70,9 @@ def test_decoding_memory_is_proportional_to_block_size() -> None:
     """The worst case is a block of the smallest transactions, because each object has an overhead."""
     raw = wire.block(bytes(80), [wire.coinbase(number, bytes(32), 0) for number in range(13_000)])
     assert peak_allocated_bytes(lambda: decode_block(raw)) < 12 * len(raw)
+
+
+def test_blocks_are_equal_only_if_their_bytes_are() -> None:
+    first, second = [block.raw for block in Blocks("genesis - a1..a2").up_to("a2")]
+    assert decode_block(first) == decode_block(first)
+    assert decode_block(first) not in (decode_block(second), first)

@@ -135,3 +135,20 @@ def test_list_whose_last_transfer_got_a_higher_fee_can_be_repeated(node: Node, i
 
     assert start_program(node).pay_many(KEY, payments, idempotency_key="wages") == txids
     assert mine_and_get_shop_balance(node) == 1_000
+
+
+@pytest.mark.parametrize("reason", ["sequence-pending", "txn-dropped"])
+def test_refusal_under_the_same_key_ends_the_doubt(node: Node, reason: str) -> None:
+    with pytest.raises(RefusedError, match="bad-tx-balance") as caught:
+        PayingClient(node, LOSE_REQUEST, refuse(reason), refuse("bad-tx-balance")).pay()
+    assert caught.value.uncertain_txids == []
+
+
+def test_transfer_with_a_chosen_sequence_counts_as_paid_if_another_node_had_it_mined(node: Node) -> None:
+    def mine_the_same_transfer() -> None:
+        node.wallet(0).send(node.wallet("shop"), 500, fee=7)
+        node.mine()
+
+    txid = PayingClient(node, lose_request_while(mine_the_same_transfer)).pay(fee=7, sequence=0)
+    assert node.call("getrawtransaction", txid, True)["confirmations"] == 1
+    assert mine_and_get_shop_balance(node) == 500

@@ -59,3 +59,12 @@ def test_full_pool_refuses_new_blocks_but_adds_bodies_to_its_headers() -> None:
     assert len(pool) == 64
     (body,) = [each.raw for each in pool.due(NOW + 50) if each.raw is not None]
     assert body == b"body"
+
+
+def test_early_block_forgets_departed_senders_except_the_last() -> None:
+    pool, header = EarlyBlocks(max_future_s=100), early_block(time=NOW + 150).header
+    for peer in (1, 2, 3):
+        pool.set_aside(EarlyBlock(header, peer, raw=None), NOW)
+    for peer in (1, 2, 3):
+        pool.forget_peer(peer)
+    assert [early.peer for early in pool.due(NOW + 50)] == [3]

@@ -153,3 +153,20 @@ def test_repairs_are_limited_and_only_for_stored_bodies(monkeypatch: pytest.Monk
     assert len(damage_notices(node)) == 2
     peer = node.connect_chain_peer(blocks.up_to("a3"))
     assert peer.wanted(BLOCK) == [blocks["a1"].hash, blocks["a2"].hash]
+
+
+def test_lost_body_of_a_side_branch_is_reported_and_fetched_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.ledger.bodies.RECENT_BYTES", 0)  # so that each reorganisation reads the disk
+    blocks = Blocks("""
+        genesis - a1..a3
+        genesis - b1..b4
+    """)
+    node = NodeWithChain()
+    node.submit_blocks([blocks["a1"], blocks["b1"]])
+    del node.store._bodies[blocks["b1"].hash]
+    node.restart(after="crash")
+    node.sync(blocks.up_to("b2"))
+    assert ["no longer stored" in warning for warning in node.logged_warnings()] == [True]
+
+    node.submit_blocks([blocks[name] for name in ("a2", "a3", "b3", "b4")])
+    assert node.tip == blocks["b4"].hash

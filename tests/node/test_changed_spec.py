@@ -15,6 +15,8 @@ import pytest
 from pychain.base.errors import ConfigError
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import decode_header
+from pychain.consensus.rulebook import Rulebook
+from pychain.consensus.upgrades import rules_at
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch
 from pychain.ledger.template import BlockTemplate
@@ -22,6 +24,7 @@ from pychain.ledger.upgrade_record import TABLE
 from pychain.node.effects import Commit, ReadBlocks
 from pychain.node.requests import GetTemplate, InvalidateBlock, ReconsiderBlock, SubmitBlock, SubmitHeader
 from pychain.testing.conformance.network import Network
+from tests.support.builder import spec_of
 from tests.support.upgrades import PLAIN, SHARED_FROM_THE_START, shared_funding, shared_payment, upgraded
 from tests.support.vocabulary import ACCEPTED, SHOP, Account, Blocks, NodeWithChain
 
@@ -413,3 +416,14 @@ def test_warning_begins_with_a_single_disconnected_block(tip: str, warnings: int
 
     node.restart(after="crash", network=UPGRADE_AT_5)
     assert (node.height, len(node.logged_warnings())) == (4, warnings)
+
+
+@pytest.mark.parametrize("bits", [0x2100FFFF, 0x2000007F], ids=["above the limit", "not canonical"])
+def test_upgrade_with_unusable_bits_is_refused(bits: int) -> None:
+    with pytest.raises(ConfigError, match=f"upgrades.retarget.bits 0x{bits:08x}"):
+        Rulebook(spec_of(with_retarget_rule(height=5, rule="fixed", bits=bits)))
+
+
+def test_retarget_rule_is_reported_from_its_height_on() -> None:
+    spec = spec_of(with_retarget_rule(height=5, rule="lwma", bits=0))
+    assert [rules_at(spec, height).retarget for height in (4, 5)] == ["fixed", "lwma"]

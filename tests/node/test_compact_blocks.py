@@ -22,7 +22,7 @@ from pychain.p2p.blocks.compact import PartialBlock
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.forge import Forged, forge, genesis
 from pychain.testing.conformance.network import Network
-from tests.support.puppet import BLOCK, COMPACT_BLOCK, Puppet
+from tests.support.puppet import BLOCK, COMPACT_BLOCK, Puppet, message
 from tests.support.vocabulary import ALICE, NETWORK, SHOP, Account, Blocks, NodeWithChain, txid, with_bad_signature
 
 NONCE = 77
@@ -620,3 +620,50 @@ def test_push_after_a_long_announcement_needs_a_sign_that_the_peer_has_the_paren
         peer.announce(blocks["a12"])
     node.submit_blocks([blocks["a13"]])
     assert len(peer.all("compact_block")) == (0 if sign == "none" else 1)
+
+
+@pytest.mark.parametrize("failure", ["silence", "equal short ids", "wrong transactions"])
+def test_failed_rebuild_of_a_requested_block_is_not_tried_again(failure: str) -> None:
+    transfers = independent_transfers(count=2)
+    block = first_block(transfers)
+    node = NodeWithChain(PAYERS_NETWORK)
+    peer = node.connect_peer()
+    peer.send_transfers(transfers[0])
+    peer.announce(block)
+
+    header, nonce, ids, prefilled = compact_block_fields(block)
+    peer.say("compact_block", header, nonce, ids[:6] * 2 if failure == "equal short ids" else ids, prefilled)
+    if failure == "silence":
+        node.wait(2)
+    elif failure == "wrong transactions":
+        peer.say("block_txs", block.hash, transfers[:1])
+    assert peer.wanted(BLOCK) == [block.hash]
+
+    requests = peer.all("get_block_txs")
+    push_compact_block(peer, block)
+    assert peer.all("get_block_txs") == requests
+
+
+@pytest.mark.parametrize("sent_bytes", [0, 100])
+def test_late_transactions_make_another_peer_send_the_full_block(sent_bytes: int) -> None:
+    transfers = independent_transfers(count=2)
+    block = first_block(transfers)
+    node = NodeWithChain(PAYERS_NETWORK)
+    slow, other = node.connect_peer(), node.connect_peer(inbound=False)
+    other.send_transfers(transfers[0])
+    push_compact_block(slow, block)
+    other.announce(block)
+    slow.send(message("block_txs", block.hash, transfers[1:])[:sent_bytes])
+    assert other.all("want") == []
+
+    node.wait(2)
+    assert other.all("want") == [[BLOCK, [block.hash]]]
+
+
+def test_blocks_whose_transactions_never_come_free_their_slots() -> None:
+    node = NodeWithChain()
+    peer = node.connect_peer()
+    for number in range(9):
+        push_compact_block(peer, forge(NETWORK, f"rival {number}", genesis(NETWORK), [ALICE.pay(SHOP)]))
+        node.wait(2)
+    assert len(peer.all("get_block_txs")) == 9

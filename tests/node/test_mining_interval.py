@@ -14,6 +14,7 @@ from pychain.base.time import NS
 from pychain.chain.address import encode_address
 from pychain.chain.spec import ChainSpec, packaged_spec
 from pychain.consensus.rulebook import Rulebook
+from pychain.ledger.jobs import StartMining, StopMining
 from pychain.ledger.template import BlockTemplate
 from pychain.node.config import NodeConfig
 from pychain.node.events import NewTip
@@ -22,7 +23,7 @@ from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.wallet.keys import dev_key
 from tests.support.networks import quick_spec
-from tests.support.vocabulary import ACCEPTED, Blocks, NodeWithChain
+from tests.support.vocabulary import ACCEPTED, NETWORK, Blocks, NodeWithChain
 
 DEV = packaged_spec("dev")
 MINER = dev_key(9).public_key
@@ -242,3 +243,17 @@ def test_only_a_miner_that_is_on_reports_why_it_pauses(recipient: bytes | None) 
     reasons.append(node.queries.mining_pause)
 
     assert reasons == (["with no peer", "during the sync"] if recipient else [None, None])
+
+
+def test_search_stops_while_the_clock_is_behind_the_chain() -> None:
+    node = NodeWithChain(wall_s=NETWORK.genesis_time)
+    node.request(SetMining(MINER))
+
+    def last_order() -> object:
+        return [type(each) for each in node.effects if isinstance(each, StartMining | StopMining)][-1]
+
+    # This block has the latest allowed time, and the next one must be later.
+    node.submit_blocks([Blocks().add("a1", on="genesis", time=node.wall_s + NETWORK.max_future_s)])
+    assert last_order() is StopMining
+    node.wait(2)
+    assert last_order() is StartMining

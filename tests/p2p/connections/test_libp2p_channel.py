@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pychain.libp2p.identify import About
-from pychain.p2p.connections.libp2p_channel import PROTOCOL, Libp2pChannel
+from pychain.p2p.connections.libp2p_channel import PROTOCOL, WINDOW, Libp2pChannel
 from pychain.p2p.endpoint import Endpoint
 from pychain.sim.entropy import SeededEntropy
 from tests.libp2p.pair import identity
@@ -45,3 +45,12 @@ def test_events_that_nobody_collects_do_not_pile_up() -> None:
     exchange(dialler, new_channel(dialled=False))
     dialler.receive(b"")
     assert dialler.pop_events() == []
+
+
+def test_stream_carries_more_than_its_window() -> None:
+    dialler, listener = new_channel(dialled=True), new_channel(dialled=False)
+    exchange(dialler, listener)
+    part = bytes(WINDOW // 4)
+    for _ in range(5):
+        assert len(listener.receive(dialler.seal(part))) == len(part)
+        dialler.receive(listener.output())
