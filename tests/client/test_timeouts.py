@@ -157,3 +157,18 @@ def test_unanswered_last_batch_is_not_repeated_as_single_calls() -> None:
         asyncio.run(deadline.call_all([Call("uptime")]))
 
     assert clock() == SHORTEST_ATTEMPT_S
+
+
+@pytest.mark.parametrize("timeout_s", [1, 2.5, 10])
+def test_operation_on_a_silent_link_ends_with_its_timeout(timeout_s: float) -> None:
+    clock = Mock(return_value=0)
+
+    async def time_out(*_: object, timeout_s: float, **__: object) -> None:
+        clock.return_value += timeout_s
+        raise ClientError("no answer")
+
+    deadline = Deadline(AsyncMock(call=time_out), BlockingScheduler(clock), timeout_s)
+    with pytest.raises(ClientError):
+        asyncio.run(deadline.call("uptime", result=int))
+
+    assert clock() == timeout_s
