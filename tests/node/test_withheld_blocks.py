@@ -309,3 +309,21 @@ def test_warning_ends_when_the_withheld_branch_is_invalidated() -> None:
 
     node.request(InvalidateBlock(blocks["a1"].hash))
     assert not any("no peer delivers" in warning for warning in node.queries.warnings())
+
+
+def test_previous_tip_of_a_peer_is_fetched_if_its_latest_block_turns_out_missing() -> None:
+    blocks = Blocks("""
+        genesis - a1..a30
+        a29 - b30 - refused31
+    """)
+    node = NodeWithChain()
+    peer = node.connect_chain_peer(blocks.up_to("a30"), ignores={"want"})
+
+    # A peer passes a block on before it has validated it. If it then refuses the block, it stays on its previous tip.
+    peer.announce(blocks["b30"], blocks["refused31"])
+    while requests := peer.take("want"):
+        for _, hashes in requests:
+            for block_hash in hashes:
+                peer.serve(block_hash)
+
+    assert node.tip == blocks["a30"].hash

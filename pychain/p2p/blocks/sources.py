@@ -94,9 +94,9 @@ class Source:
         self.best: bytes | None = None
         """The hash of the heaviest valid header that the peer has sent."""
         self.other: bytes | None = None
-        """The last header that the peer sent, if it is lighter than `best`.
+        """The last header that the peer sent, if it is lighter than `best`, or else its previous `best`.
 
-        The peer may have switched to that branch.
+        The peer may have switched to that branch, or stayed on it.
         """
         self.announced: bytes | None = None
         """The hash of the last block that the peer has announced while we could not connect it."""
