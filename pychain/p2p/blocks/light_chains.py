@@ -62,6 +62,6 @@ class LightChains:
             "this node ignores a peer's blocks, because their chain has less work than the chain spec's "
             f"`min_chain_work` ({self._required:#x}), and it knows no chain with that much. Add a peer that has more "
             "blocks with `pychain peers add HOST:PORT`. If there is none, lower `min_chain_work` to at most the "
-            "`chainwork` that `pychain getblockchaininfo` shows on that peer, and restart this node"
+            "`chainwork` in the ignored peer's `getblockchaininfo`, and restart this node"
         )
         return [NodeWarning(WarningCode.MIN_CHAIN_WORK, text)]
