@@ -5,6 +5,9 @@ its name does not show that. So every `STALL_S` in which calls wait, the running
 start, up to a share of the process's descriptors. Beyond that, only a call of a method that is not running may start.
 
 All clients of a process use the same descriptors, so both limits shrink while other clients have running calls.
+
+After a burst of calls, its connections stay open as spares for a moment. A loop of bursts would otherwise connect anew
+for most calls. They do not stay longer, because a node limits the connections of each host.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import resource
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Hashable
+from collections.abc import AsyncIterator, Callable, Coroutine, Hashable
 from contextlib import asynccontextmanager
 from weakref import WeakSet
 
@@ -27,9 +30,13 @@ MIN_CALLS = 4
 STALL_S = 0.25
 MAX_EXTRA = 8
 """How many calls of other methods may run while the share of descriptors is used up."""
+SPARE_S = 2.0
+"""The longest time for which a spare connection stays open."""
 
 _ALL_RUNNING: WeakSet[asyncio.Event] = WeakSet()
 """The running calls of all clients, in any thread."""
+_ALL_SPARE: WeakSet[object] = WeakSet()
+"""The spare connections of all clients. Together they suffice for one burst."""
 
 
 class Slots:
@@ -46,6 +53,8 @@ class Slots:
         self.starting: set[asyncio.Event] = set()
         """The calls that have a slot, and will take a connection as soon as their tasks resume."""
         self._stall: asyncio.TimerHandle | None = None
+        self._expiry: asyncio.TimerHandle | None = None
+        self._closing: asyncio.Task[None] | None = None
 
     @asynccontextmanager
     async def hold(self, method: Hashable) -> AsyncIterator[None]:
@@ -64,13 +73,29 @@ class Slots:
             if self._running.pop(call, None) is not None:
                 self._start_calls()
 
+    def add_spare(self, connection: object, close_spares: Callable[[], Coroutine[None, None, None]]) -> bool:
+        """Count a connection as a spare, and schedule `close_spares`. Returns False if there is no room for it."""
+        if len(_ALL_SPARE) >= min(MAX_QUICK, self._share / 2) - MIN_QUICK:
+            return False
+
+        def on_expiry() -> None:
+            self._expiry = None
+            self._closing = self.loop.create_task(close_spares())  # the loop itself keeps no task alive
+
+        _ALL_SPARE.add(connection)
+        self._expiry = self._expiry or self.loop.call_later(SPARE_S, on_expiry)
+        return True
+
+    def discard_spare(self, connection: object) -> None:
+        _ALL_SPARE.discard(connection)
+
     def _on_stall(self) -> None:
         self._slow, self._stall = set(self._running), None
         self._start_calls()
 
     def _start_calls(self) -> None:
         others = len(_ALL_RUNNING) - len(self._running)
-        most = min(self._share, max(MIN_CALLS, self._share * PROCESS_SHARES - others))
+        most = min(self._share, max(MIN_CALLS, self._share * PROCESS_SHARES - others - len(_ALL_SPARE)))
         quick = min(MAX_QUICK, max(MIN_QUICK, self._share / 2 - others))
         if len(self._running) < most:
             self._extra.clear()

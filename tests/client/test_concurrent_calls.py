@@ -150,19 +150,67 @@ def test_clients_of_a_slow_node_share_the_files(monkeypatch: pytest.MonkeyPatch,
     assert sum(counts) < 0.8 * files
 
 
-def test_gathered_calls_reuse_connections_and_leave_few_open(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(slots, "STALL_S", 1_000)
-    monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 1024))
-    client = Client.connect(url="http://127.0.0.1:1", login="user:password")
-    connection = Mock(close=AsyncMock())
-    client._open_connection = opened = AsyncMock(return_value=connection)
+def fake_connections(opened: list[Mock]) -> Client:
+    """Returns a client that adds each new connection to `opened`."""
 
+    async def open_connection() -> Mock:
+        opened.append(Mock(close=AsyncMock()))
+        return opened[-1]
+
+    client = Client.connect(url="http://127.0.0.1:1", login="user:password")
+    client._open_connection = open_connection
+    return client
+
+
+async def gather_reads(client: Client, count: int) -> None:
     async def ask(_: object) -> Response:
         await asyncio.sleep(0)  # all answers arrive in the same turn of the loop
         return Response(200, b"")
 
+    await asyncio.gather(*[client._request(ask, None, "read") for _ in range(count)])
+
+
+def count_open(opened: list[Mock]) -> int:
+    return sum(not each.close.called for each in opened)
+
+
+@pytest.fixture
+def usual_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slots, "STALL_S", 1_000)
+    monkeypatch.setattr(slots, "SPARE_S", 1_000)
+    monkeypatch.setattr(slots, "_ALL_SPARE", set())
+    monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 1024))
+
+
+@pytest.mark.usefixtures("usual_limit")
+def test_gathered_calls_reuse_connections_and_leave_few_open(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slots, "SPARE_S", 0)
+    opened: list[Mock] = []
+
     async def main() -> None:
-        await asyncio.gather(*[client._request(ask, None, "read") for _ in range(1_000)])
+        client = fake_connections(opened)
+        for _ in range(2):
+            await gather_reads(client, 1_000)
+            for _ in range(10):
+                await asyncio.sleep(0)
+            assert count_open(opened) == 16
 
     asyncio.run(main())
-    assert (opened.call_count, connection.close.call_count) == (128, 128 - 16)
+    assert len(opened) == 2 * 128 - 16
+
+
+@pytest.mark.usefixtures("usual_limit")
+def test_rounds_of_gathered_calls_reuse_connections_within_one_limit_for_all_clients() -> None:
+    opened: list[Mock] = []
+    first, *others = [fake_connections(opened) for _ in range(3)]
+
+    async def main() -> None:
+        for _ in range(5):
+            await gather_reads(first, 100)
+        assert len(opened) == 100
+
+        for client in others:
+            await gather_reads(client, 100)
+        assert count_open(opened) == 128 + 2 * 16
+
+    asyncio.run(main())
