@@ -137,3 +137,19 @@ def test_row_that_was_sorted_above_the_header_is_refused(reader: Reader, text: s
 )
 def test_member_called_student_is_no_header(text: str) -> None:
     assert invite(text, print) == 3
+
+
+@pytest.mark.parametrize("reader", [invite, link])
+@pytest.mark.parametrize("text", ["anna\n\nstudent\nben", "teacher\n\npupil\npupil2", "anna\n\nmember\nben"])
+def test_empty_line_in_a_list_of_logins_makes_no_title(reader: Reader, text: str) -> None:
+    assert reader(text, print) == 3
+
+
+@pytest.mark.parametrize("text", ["name\nanna\n\nname\nben", "Name\nAnna Lee\n\nName\nBen Fox"])
+def test_group_above_a_repeated_header_is_no_title(text: str) -> None:
+    assert read_class_list(text.encode(), None, print)[0].line == 2
+
+
+@pytest.mark.parametrize("text", ["7b\n\nlogin\nben", "7b\n\nStudent\nben", "Class 7b\n\nstudent\nben"])
+def test_title_is_skipped_unless_it_and_the_heading_may_both_be_members(text: str) -> None:
+    assert invite(text, print) == 1
