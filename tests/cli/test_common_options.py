@@ -104,6 +104,17 @@ def test_miner_with_a_url_warns_of_a_selected_node(capsys):
     assert "--network has no effect" in Shell(capsys)("miner", "127.0.0.1:1", "--network", "dev").err
 
 
+def test_network_restore_warns_of_a_spec_file(capsys, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    shell = Shell(capsys)
+    shell.ok("network", "create", "office", "--datadir", "old")
+
+    for network, warnings in (("office", 0), ("./other.toml", 1)):
+        result = shell("network", "restore", "old/network.key", "--datadir", f"new{warnings}", "--network", network)
+        assert (result.code, result.err.count("has no effect")) == (0, warnings)
+        assert "other.toml" not in result.out
+
+
 def test_warning_leaves_json_results_and_errors_whole(capsys):
     shell = Shell(capsys, "--datadir", "lab", "--json")
 

@@ -145,6 +145,8 @@ def checked_spec(context: Context, manifest: ManifestSet, origin: str) -> ChainS
     named = context.options.get("network", spec.name)
     if named != spec.name and re.match(NETWORK_NAME, named):
         raise PychainError(f"the {origin} is for the network '{spec.name}', not for '{named}'")
+    if named != spec.name:
+        context.warn(f"--network {named} has no effect, because the {origin} selects the network '{spec.name}'")
     return spec
 
 
