@@ -1,6 +1,7 @@
 """A devnet's fixed API ports and shared settings."""
 
 import json
+import os
 import socket
 import tarfile
 import tomllib
@@ -104,11 +105,49 @@ def test_warning_about_datadir_precedes_any_change_even_with_json(line, capsys, 
 
     monkeypatch.setattr(Devnet, "start", change)
     monkeypatch.setattr("pychain.cli.devnet.life.stop_devnet", change)
-    monkeypatch.setattr("pychain.cli.devnet.life.is_up", lambda directory: True)
+    monkeypatch.setattr("pychain.cli.devnet.life.is_up", lambda directory: line == "down")
 
     Shell(capsys)("--datadir", "lab", "devnet", *line.split(), "--json")
 
     assert "only --dir" in printed[0]
+
+
+@pytest.fixture
+def running():
+    devnet("up -n 1 --network dev --no-mine --detach")
+    yield
+    devnet("down")
+
+
+@pytest.mark.wide
+def test_refusal_with_a_warning_is_one_json_object(running, capsys):
+    for line in ("kill 9 --network dev", "up --detach --datadir other"):
+        result = Shell(capsys)("devnet", *line.split(), "--dir", "lab", "--json")
+        assert "has no effect" in json.loads(result.err)["error"]["message"]
+
+
+@pytest.mark.wide
+def test_node_that_is_killed_during_its_start_has_crashed(running, capsys):
+    devnet("restart 0")
+    Shell(capsys).ok("stop", "--datadir", "lab/node0")
+    (node,) = Devnet.attach(Path("lab"), DEV).nodes
+    wait_until(lambda: not node.process.is_running)
+    assert not node.has_crashed
+
+    Path("lab/node0/kill.py").write_text("import os\nos.kill(os.getpid(), 9)")
+    Path("lab/node0/pychain.toml").write_text('plugins = ["kill.py"]')
+    assert "SIGKILL" in run_devnet("restart", "0", "--dir", "lab").stderr
+    assert Devnet.attach(Path("lab"), DEV).nodes[0].has_crashed
+
+
+def test_settings_from_a_pipe_are_kept_without_reading_it_again(context, plan):
+    reader, writer = os.pipe()
+    os.write(writer, b"cache_mb = 9")
+    os.close(writer)
+
+    with open(reader):
+        config = load_config(context, plan, f"/dev/fd/{reader}")
+        assert reload_config(context, plan, config).settings == {"cache_mb": 9}
 
 
 def test_devnet_decides_every_setting_for_ports_peers_and_mining():

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 import socket
-from contextlib import chdir, nullcontext
+from contextlib import chdir, nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
@@ -47,6 +47,7 @@ DECIDED = {
 _CODE_OPTIONS = {"plugins": "--plugin", "apps": "--app"}
 _TLS_FILES = ("api_tls_cert", "api_tls_key")
 _PATHS = (*_TLS_FILES, "web_dir")
+_DESCRIPTOR = re.compile(r"/dev/stdin|/(dev|proc/\w+)/fd/\d+")
 _READ_BY_COMMANDS = ("PYCHAIN_NETWORK", "PYCHAIN_PASSWORD")
 
 
@@ -69,6 +70,9 @@ def load_config(context: Context, plan: Plan, file: str) -> SharedConfig:
 
 def reload_config(context: Context, plan: Plan, config: SharedConfig) -> SharedConfig:
     """Read a devnet's file again. If it is gone or invalid, this warns and keeps the last settings."""
+    with suppress(OSError):  # reading reports it
+        if _DESCRIPTOR.fullmatch(config.file) or Path(config.file).is_fifo():  # it could be read only once
+            return config
     try:
         with chdir(config.working_directory) if os.path.isdir(config.working_directory) else nullcontext():
             return replace(config, settings=_select_settings(context, plan, Path(config.file)))
