@@ -1,6 +1,7 @@
 """Commands name the cause if a node is suspended, as by Ctrl-Z, and `stop` ends such a node."""
 
 import io
+import json
 import signal
 from contextlib import closing
 
@@ -8,6 +9,7 @@ import pytest
 
 from pychain.cli.context import Context
 from pychain.cli.suspended import find_suspended_node
+from pychain.client import Client, ClientError
 from pychain.daemon.datadir import DataDirectory
 from pychain.devnet.identity import is_suspended
 from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
@@ -54,6 +56,23 @@ def test_command_warns_before_it_waits_and_succeeds_once_the_node_is_resumed(nod
         suspend(node)
         result = Shell(capsys, "--datadir", str(node.datadir))(*line.split())
         assert (result.code, result.err.count("is suspended")) == (0, 1), line
+
+
+def test_with_json_the_warning_precedes_an_endless_call_and_is_otherwise_in_the_error(node, capsys, monkeypatch):
+    before_call = []
+
+    async def give_up(*arguments):
+        before_call.append(capsys.readouterr().err)
+        raise ClientError("far enough")
+
+    monkeypatch.setattr(Client, "_request", give_up)
+    shell = Shell(capsys, "--datadir", str(node.datadir), "--json")
+
+    for line in ("getblockcount", "mine", "chain verify", "console"):
+        shell(*line.split())
+        assert "is suspended" in before_call.pop(), line
+
+    assert "is suspended" in json.loads(shell("status").err)["error"]["message"]
 
 
 @pytest.mark.linux("/proc")
