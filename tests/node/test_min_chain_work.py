@@ -26,6 +26,7 @@ def test_chain_that_ends_too_early_is_logged_once(length: int) -> None:
     peer = node.connect_chain_peer(blocks)
     node.wait(10)
     assert has_warning(node)
+    assert node.queries.sync_problem() == "min-chain-work"
 
     # Each announcement makes the node read the chain again.
     peer.announce(blocks[-1])
