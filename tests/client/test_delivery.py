@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from pychain.client import ClientError, RefusedError
-from pychain.client.errors import NotConnectedError, UnauthorizedError
+from pychain.client import ClientError, RefusedError, UnreachableError
+from pychain.client.errors import INTERNAL_ERROR, NotConnectedError, UnauthorizedError
 from pychain.client.payments import Habits
 from pychain.testing import Node
 from tests.client.test_exactly_once import (
@@ -152,3 +152,11 @@ def test_transfer_with_a_chosen_sequence_counts_as_paid_if_another_node_had_it_m
     txid = PayingClient(node, lose_request_while(mine_the_same_transfer)).pay(fee=7, sequence=0)
     assert node.call("getrawtransaction", txid, True)["confirmations"] == 1
     assert mine_and_get_shop_balance(node) == 500
+
+
+@pytest.mark.parametrize("error", [RefusedError(INTERNAL_ERROR, "planted"), UnauthorizedError("planted")], ids=repr)
+def test_error_that_decides_nothing_warns_of_the_transfer_in_doubt(node: Node, error: ClientError) -> None:
+    """A caller that got a RefusedError would pay again."""
+    with pytest.raises(UnreachableError, match="do not send a new payment") as caught:
+        PayingClient(node, lose_response, *[fail_with(error)] * 99).pay(timeout_s=1)
+    assert [caught.value.txid] == node.call("getrawmempool")

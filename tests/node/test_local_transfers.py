@@ -624,6 +624,7 @@ def test_dropping_all_transfers_forgets_local_ones_even_after_a_crash():
 
     node.request(DropTransfers(accounts=10))  # of up to ten accounts, so all transfers
     assert {transfer for transfer, _ in node.published_drops()} == {funding, spending}
+    assert node.local_transfers() == []
     node.restart(after="crash")
     assert node.pending(NEWCOMER) == node.mempool() == []
 

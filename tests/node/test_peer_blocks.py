@@ -13,6 +13,7 @@ import pytest
 
 from pychain.node.effects import VerifyBlocks
 from pychain.node.requests import SubmitBlock
+from pychain.p2p.endpoint import Endpoint
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.forge import MINER, Forged
 from tests.support.puppet import BLOCK, forge_chain
@@ -324,3 +325,15 @@ def test_late_body_is_accepted_after_its_request_timed_out() -> None:
     slow.send_block(block)
     assert slow.misbehaviour_points == 0
     assert node.tip == block.hash
+
+
+def test_wrong_body_of_a_manual_peer_is_replaced_at_once() -> None:
+    """A manual peer is not disconnected, so its departure does not end the request."""
+    node = NodeWithChain(connect=(Endpoint.parse("203.0.113.1:30700"),))
+    blocks = Blocks("genesis - a1..a2")
+    manual = node.connect_chain_peer([blocks["a1"]], "203.0.113.1", inbound=False, ignores={"want"})
+    node.connect_chain_peer([blocks["a1"]])
+    assert node.height == 0
+
+    manual.say("block", blocks["a1"].header + blocks["a2"].raw[80:])
+    assert (node.height, manual.closed) == (1, None)

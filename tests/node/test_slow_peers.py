@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import cache
 
 import pytest
@@ -27,7 +28,7 @@ from tests.node.test_compact_blocks import (
     push_compact_block,
 )
 from tests.support.puppet import BLOCK
-from tests.support.vocabulary import Blocks, NodeWithChain
+from tests.support.vocabulary import NETWORK, Blocks, NodeWithChain
 
 SPACING_S = 10
 TIMEOUT_S = 20
@@ -218,3 +219,18 @@ def test_pong_may_wait_behind_slow_headers_only_once() -> None:
 
     node.wait(PING_TIMEOUT_S)
     assert peer.goodbye_code == "timeout"
+
+
+def test_block_that_cannot_serve_as_a_sample_is_still_requested_in_its_turn() -> None:
+    network = replace(NETWORK, max_block_bytes=4_000_000)  # so that only 16 blocks are in flight
+    node, chain = NodeWithChain(network), Blocks("genesis - a1..a30", network).up_to("a30")
+    slow = node.connect_chain_peer(chain, ignores={"want"})
+    idle = node.connect_chain_peer(chain[:10], ignores={"want"})
+
+    # The idle peer lacks a17, which is the next block to request, so its sample is one of the slow peer's blocks.
+    node.wait(1)
+    assert len(idle.wanted(BLOCK)) == 1
+    slow.silent.clear()
+    for block in chain[:16]:
+        slow.serve(block.hash)
+    assert slow.wanted(BLOCK) == [block.hash for block in chain]

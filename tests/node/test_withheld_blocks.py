@@ -327,3 +327,13 @@ def test_previous_tip_of_a_peer_is_fetched_if_its_latest_block_turns_out_missing
                 peer.serve(block_hash)
 
     assert node.tip == blocks["a30"].hash
+
+
+def test_wait_for_a_withheld_block_ends_after_a_minute_without_any_other_event() -> None:
+    node = NodeWithChain()
+    node.wait(7.3)  # so that the minute does not end together with a periodic timer
+    node.connect_chain_peer(Blocks("genesis - a1..a9").up_to("a9"), ignores={"want"}).leave()
+    node.wait(59)
+    assert node.queries.sync().behind
+    node.wait(1)
+    assert not node.queries.sync().behind

@@ -355,3 +355,22 @@ def test_index_without_tables_is_not_taken_for_a_new_store(node: Path) -> None:
         LmdbStore(node, SPEC.genesis_hash)
     with pytest.raises(StoreRefusedError, match="block files without their index"):
         check_genesis(node, SPEC.genesis_hash)
+
+
+def test_check_does_not_take_a_lost_block_file_for_a_pruned_one(node: Path) -> None:
+    (node / BLOCK_FILE).unlink()
+    assert SPEC.genesis_hash in check_store(node / "state", node / "blocks").damaged_hashes
+
+
+class ReportThenCrash:
+    """Unpickles as a function. The child is isolated, so it could not import a function of this file."""
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return eval, ("lambda report: (report('salvaged'), __import__('os').abort())",)
+
+
+def test_report_of_the_reading_process_survives_its_crash() -> None:
+    reports: list[str] = []
+    with pytest.raises(ReaderCrashedError):
+        run_in_child(ReportThenCrash(), report=reports.append)
+    assert reports == ["salvaged"]
