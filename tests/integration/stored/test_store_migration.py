@@ -264,3 +264,13 @@ def test_migration_gives_no_checksum_to_a_malformed_row(tmp_path, release, table
 
     with pytest.raises(DamagedStoreError, match=fault):
         LmdbStore(node, genesis)
+
+
+def test_salvage_of_an_old_store_trusts_no_tip_if_a_deferred_row_is_damaged(tmp_path):
+    """The lost row may have had a newer tip."""
+    node, genesis = unpack(RELEASES[0].with_name("0.5"), tmp_path)
+    with lmdb.open(str(node / "state"), max_dbs=20) as raw, raw.begin(write=True) as transaction:
+        transaction.put(b"\xff" * 8, b"damaged", db=raw.open_db(b"deferred", txn=transaction))
+
+    salvage = salvage_store(node / "state")
+    assert (salvage.genesis, salvage.tip, salvage.tables_complete) == (genesis, None, False)
