@@ -743,3 +743,14 @@ def test_closed_store_refuses_every_operation(harness: StoreHarness) -> None:
     store.close()
     harness.reopen()
     assert_same(harness.store, model, series)
+
+
+def test_closed_memory_store_starts_no_commit_and_prunes_nothing() -> None:
+    store, block = MemoryStore(), plain_block(0, bytes(32), [])
+    store.commit(Batch(bodies={block.hash: block.raw}))
+    store.advance()
+    store.close()
+
+    with pytest.raises(StoreError, match="the store is closed"):
+        store.start(Batch())
+    assert store.prune(below=1, keep_bytes=0) == 0

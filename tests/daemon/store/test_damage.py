@@ -331,16 +331,21 @@ def test_check_notices_that_the_header_of_the_tip_is_gone(node: Path) -> None:
     assert "is missing: the tip" in damage
 
 
-@pytest.mark.parametrize(
-    ("table", "more", "fault"),
-    [("tables", 1, "is missing"), ("tables", -1, "is not counted"), ("deferred", 1, "is missing")],
-)
-def test_rows_are_compared_with_the_count_of_their_table(node: Path, table: str, more: int, fault: str) -> None:
+def miscount_rows(node: Path, table: str, more: int) -> None:
+    """Make LMDB count `more` rows than a table has."""
     data = bytearray((node / DATA_FILE).read_bytes())
     # LMDB describes a table after its name. Before the name are the description's size, flags and the name's size.
     for found in re.finditer(re.escape(struct.pack("<IHH", 48, 2, len(table)) + table.encode()), bytes(data)):
         data[found.end() + 32] = (data[found.end() + 32] + more) % 256
     (node / DATA_FILE).write_bytes(data)
+
+
+@pytest.mark.parametrize(
+    ("table", "more", "fault"),
+    [("tables", 1, "is missing"), ("tables", -1, "is not counted"), ("deferred", 1, "is missing")],
+)
+def test_rows_are_compared_with_the_count_of_their_table(node: Path, table: str, more: int, fault: str) -> None:
+    miscount_rows(node, table, more)
 
     (damage,) = check_store(node / "state", node / "blocks").damage
     assert table in damage

@@ -10,6 +10,7 @@ from pychain.daemon.store.deferred import MAX_DEFERRED_BYTES
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch, DamagedStoreError
 from tests.daemon.store.batches import GENESIS, BatchSeries, assert_same
+from tests.daemon.store.test_damage import miscount_rows
 from tests.daemon.store.test_lmdb_store import edit_row, flip_last_bit
 
 
@@ -66,6 +67,14 @@ def test_flipped_bit_in_a_deferred_row_is_reported_as_damage(store, tmp_path):
     killed = copy_as_after_a_kill(tmp_path / "node", "killed")
     edit_row(killed, "deferred", flip_last_bit)
     with pytest.raises(DamagedStoreError, match="table 'deferred' does not match its checksum"):
+        LmdbStore(killed, GENESIS)
+
+
+def test_missing_deferred_row_is_reported_as_damage(store, tmp_path):
+    store.commit(BatchSeries().batch(0))
+    killed = copy_as_after_a_kill(tmp_path / "node", "killed")
+    miscount_rows(killed, "deferred", more=1)
+    with pytest.raises(DamagedStoreError, match="table 'deferred' is missing"):
         LmdbStore(killed, GENESIS)
 
 

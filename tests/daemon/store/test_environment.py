@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 import mmap
+import os
 import signal
 import struct
 import subprocess
@@ -13,15 +15,17 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from itertools import product
 from pathlib import Path
+from types import SimpleNamespace
 
 import lmdb
 import pytest
 
 from pychain.daemon.store.checked_table import CheckedTable
-from pychain.daemon.store.environment import SMALL_MAP_BYTES, Environment
+from pychain.daemon.store.environment import SMALL_MAP_BYTES, Environment, to_store_error
 from pychain.daemon.store.header_pages import has_wrong_page_size, has_wrong_transaction_id
-from pychain.daemon.store.legacy_tables import OldTable
-from pychain.ledger.store import DamagedStoreError, StoreError
+from pychain.daemon.store.legacy_tables import OLD_SCHEMAS, RUNS_SCHEMA, OldTable
+from pychain.daemon.store.schema import SCHEMA, guess_format
+from pychain.ledger.store import DamagedStoreError, StoreError, StoreFullError
 
 MIB = 1 << 20
 READERS = 4
@@ -267,3 +271,52 @@ def test_read_after_close_raises_store_error(tmp_path: Path) -> None:
     environment.close()
     with pytest.raises(StoreError, match="the index in"):
         environment.pinned.get(database, b"k")
+
+
+@pytest.mark.parametrize(("free_bytes", "code"), [(0, errno.ENOSPC), (1 << 40, errno.EIO)])
+def test_io_error_means_a_full_disk_only_without_free_space(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, free_bytes: int, code: int
+) -> None:
+    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_bavail=free_bytes, f_frsize=1))
+    error = to_store_error(lmdb.Error(f"mdb_txn_commit: {os.strerror(errno.EIO)}"), tmp_path)
+    assert os.strerror(code) in str(error)
+    assert isinstance(error, StoreFullError) == (code == errno.ENOSPC)
+
+
+@pytest.mark.parametrize(("call", "code"), [("mdb_txn_begin", errno.EINVAL), ("mdb_txn_commit", errno.EAGAIN)])
+def test_other_errors_are_not_blamed_on_a_process_with_the_same_id(tmp_path: Path, call: str, code: int) -> None:
+    cause = f"{call}: {os.strerror(code)}"
+    assert cause in str(to_store_error(lmdb.Error(cause), tmp_path))
+
+
+@pytest.fixture
+def torn_file(tmp_path: Path) -> Path:
+    """A data file that ends 100 bytes into a page of a large row."""
+    with lmdb.open(str(tmp_path)) as raw, raw.begin(write=True) as transaction:
+        transaction.put(b"k", b"x" * 10 * mmap.PAGESIZE)
+    os.truncate(tmp_path / "data.mdb", 8 * mmap.PAGESIZE + 100)
+    return tmp_path / "data.mdb"
+
+
+def test_writer_replaces_a_partial_last_page_with_zeros(torn_file: Path) -> None:
+    Environment(torn_file.parent, read_only=False, map_bytes=MIB).close()
+    assert set(torn_file.read_bytes()[8 * mmap.PAGESIZE :]) == {0}
+
+
+def test_reader_reports_a_partial_last_page_as_damage(torn_file: Path) -> None:
+    with pytest.raises(DamagedStoreError, match="it ends after"):
+        Environment(torn_file.parent, read_only=True, map_bytes=MIB)
+
+
+def test_reader_that_must_not_extend_a_short_file_leaves_it_unchanged(torn_file: Path) -> None:
+    os.truncate(torn_file, 8 * mmap.PAGESIZE)
+    Environment(torn_file.parent, read_only=True, map_bytes=MIB, extends=False).close()
+    assert torn_file.stat().st_size == 8 * mmap.PAGESIZE
+
+
+def test_format_of_a_store_is_guessed_from_its_tables(environment: Environment) -> None:
+    assert guess_format(environment) == OLD_SCHEMAS[0]
+    environment.write(lambda transaction: environment.open_table("deferred", transaction=transaction))
+    assert guess_format(environment) == RUNS_SCHEMA
+    environment.write(lambda transaction: environment.open_table("blocks", transaction=transaction))
+    assert guess_format(environment) == SCHEMA

@@ -23,3 +23,8 @@ def test_edited_packaged_spec_is_named_as_the_cause(monkeypatch):
 
 def test_chain_of_an_undone_edit_can_be_moved_away():
     assert "move blocks/ and state/" in schema.explain_other_chain(Path("node"), EDITED.genesis_hash, DEV.genesis_hash)
+
+
+def test_directory_of_a_custom_network_gets_the_advice_to_select_it():
+    advice = schema.explain_other_chain(Path("node"), EDITED.genesis_hash, DEV.genesis_hash)
+    assert "select its network with --network" in advice

@@ -171,6 +171,21 @@ def test_store_of_a_closed_network_stays_closed(tmp_path):
         LmdbStore(tmp_path / "closed" / "anna", genesis, closed=True).close()
 
 
+def test_store_of_a_closed_network_stays_closed_after_a_kill_right_after_its_migration(tmp_path, monkeypatch):
+    ReleaseData(RELEASES[0].with_name("0.4"), tmp_path)
+    genesis = parse_spec((tmp_path / "closed" / "office.toml").read_text()).genesis_hash
+
+    def migrate_and_die(*args):
+        migration.migrate(*args)
+        raise KilledError
+
+    monkeypatch.setattr("pychain.daemon.store.lmdb_store.migrate", migrate_and_die)
+    with pytest.raises(KilledError):
+        LmdbStore(tmp_path / "closed" / "anna", genesis, closed=True)
+    with pytest.raises(StoreRefusedError, match="belongs to a closed network"):
+        LmdbStore(tmp_path / "closed" / "anna", genesis)
+
+
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
 def test_store_that_root_migrates_keeps_its_owner(tmp_path):
     ReleaseData(RELEASES[0], tmp_path)
