@@ -12,8 +12,9 @@ from collections.abc import Iterator
 import pytest
 
 from pychain import native
+from pychain.chain.block import decode_block
 from pychain.consensus.rules import Rule, RuleError
-from pychain.consensus.semantic import verify_blocks
+from pychain.consensus.semantic import check_body, verify_blocks
 from pychain.native import SharedError, SharedFault
 from pychain.native.reference import ed25519
 from pychain.native.second_opinion import CoreFaults
@@ -85,6 +86,18 @@ def test_node_with_a_faulty_core_agrees_with_the_specification(fault: str, monke
     play(story, DifferentialDriver)
     (warning,) = faults.warnings()
     assert "PYCHAIN_KERNEL=ed25519:libsodium" in warning
+
+
+def test_block_that_the_core_hashed_wrongly_gets_the_txids_of_the_reference() -> None:
+    """The index and the mempool find a block's transfers by these txids."""
+    block = decode_block(forge(NETWORK, "b", genesis(NETWORK), [pay(0)]).raw)
+    txids, faults = block.txid_list(), CoreFaults()
+    block.txids = bytes(len(block.txids))
+
+    check_body(block)
+
+    assert block.txid_list() == txids
+    assert len(faults.warnings()) == 1
 
 
 @pytest.fixture(params=["the fastest kernel", "ed25519:libsodium"])

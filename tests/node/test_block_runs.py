@@ -217,3 +217,15 @@ def test_small_blocks_raise_the_limit_on_blocks_in_flight(read_blocks: int) -> N
     for start in range(0, 16, read_blocks):
         send_in_one_read(peer, [block.raw for block in chain[start : start + read_blocks]])
     assert node.queries.sync().in_flight == 32
+
+
+def test_nothing_is_read_after_a_run_that_ends_the_connection() -> None:
+    peer, chain = make_peer(1, hello=make_hello()), LONG_CHAIN.up_to("a5")
+    peer.pack(Want(Kind.BLOCK, tuple(block.hash for block in chain)))
+    sent = [messages.Block(chain[0].raw), messages.Block(chain[1].raw), messages.Ping(1)]
+    received = iter(peer.receive(b"".join(frame(encode(each)) for each in sent)))
+    assert isinstance(next(received), BlockRun)
+
+    peer.on_goodbye()
+
+    assert list(received) == []

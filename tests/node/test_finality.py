@@ -64,6 +64,26 @@ def test_heavier_branch_below_a_final_block_is_not_followed(
     assert node.queries.warnings() == [], "the active branch is the heaviest now"
 
 
+def test_excluded_branch_is_logged_when_it_becomes_the_heaviest() -> None:
+    blocks = Blocks("""
+        genesis - a1..a8
+        a4 - b5..b10
+    """)
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a8"))
+    lose_undo_records(node, [blocks["a5"]])
+    node.restart(after="crash")
+    # The node learns that a5 is final before it knows the other branch.
+    assert isinstance(node.request(InvalidateBlock(blocks["a5"].hash)), Refused)
+    peer = node.connect_peer()
+    assert node.logged_warnings() == []
+
+    peer.announce(*blocks.up_to("b10", after="a4"))
+
+    [warning] = node.logged_warnings()
+    assert "a heavier branch (block 10, " in warning
+
+
 def test_branch_above_the_final_block_is_followed() -> None:
     blocks = Blocks("""
         genesis - a1..a8

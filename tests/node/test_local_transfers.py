@@ -16,10 +16,11 @@ from pychain.base.errors import DecodeError
 from pychain.base.time import NS
 from pychain.chain.hashes import hash_hex
 from pychain.ledger.mempool import MempoolLimits
+from pychain.ledger.policy import Policy
 from pychain.ledger.store import Batch, StoreError
 from pychain.node import local_table
 from pychain.node.effects import Commit, VerifyTransfers
-from pychain.node.requests import DropTransfer, DropTransfers, Refused, SubmitTransfer, TestTransfer
+from pychain.node.requests import DropTransfer, DropTransfers, Refused, RestoreTransfers, SubmitTransfer, TestTransfer
 from pychain.p2p import saved
 from tests.support.puppet import TRANSACTION
 from tests.support.vocabulary import (
@@ -988,3 +989,23 @@ def test_queue_below_a_raised_relay_fee_is_dropped_once_and_as_a_whole():
     node = NodeWithChain(store=node.store, mempool=MempoolLimits(relay_fee=100_000))
     assert [transfer for transfer, _ in node.published_drops()] == queue
     assert node.pending(ALICE) == []
+
+
+def test_transfers_of_a_snapshot_are_restored_in_any_order():
+    node, payments = NodeWithChain(), [ALICE.pay(SHOP, sequence=sequence) for sequence in range(2)]
+    node.request(RestoreTransfers(payments[::-1]))
+    assert node.mempool() == payments
+
+
+@pytest.mark.parametrize(("why", "is_fetched"), [(Policy.INVALID, False), (Policy.DROPPED, True)])
+def test_withdrawn_transfer_is_fetched_again_unless_it_was_invalid(why, is_fetched):
+    """The miner withdraws a transfer that has made its block invalid. It would spoil the next block too."""
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    node.submit(payment)
+    assert node.node._parts.ledger.transfers.withdraw(txid(payment), why, node.now)
+
+    peer = node.connect_peer()
+    peer.say("inv", TRANSACTION, [txid(payment)])
+    node.wait(5)
+
+    assert bool(peer.wanted(TRANSACTION)) == is_fetched

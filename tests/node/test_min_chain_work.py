@@ -34,6 +34,15 @@ def test_chain_that_ends_too_early_is_logged_once(length: int) -> None:
     assert (node.height, has_warning(node), count_log_lines(node)) == (0, True, 1)
 
 
+def test_frequent_announcements_do_not_put_off_the_warning() -> None:
+    node = node_that_requires(height=20)
+    peer = node.connect_chain_peer(BLOCKS.up_to("a10"))
+    for _ in range(10):
+        node.wait(1)
+        peer.announce(BLOCKS["a1"])
+    assert has_warning(node)
+
+
 def test_first_block_of_a_network_raises_the_warning() -> None:
     node = node_that_requires(height=20)
     peer = node.connect_chain_peer()

@@ -17,7 +17,7 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.jobs import StartMining, StopMining
 from pychain.ledger.template import BlockTemplate
 from pychain.node.config import NodeConfig
-from pychain.node.events import NewTip
+from pychain.node.events import NewTip, Notice
 from pychain.node.requests import Answer, GetTemplate, InvalidateBlock, SetMining, SubmitBlock
 from pychain.sim.host import Host
 from pychain.sim.world import World
@@ -245,6 +245,18 @@ def test_only_a_miner_that_is_on_reports_why_it_pauses(recipient: bytes | None) 
     assert reasons == (["with no peer", "during the sync"] if recipient else [None, None])
 
 
+def test_miner_that_needs_a_peer_logs_when_it_resumes_and_pauses() -> None:
+    node = NodeWithChain(mine_alone=False)
+    node.request(SetMining(MINER))
+    before = len(node.published(Notice))
+
+    node.connect_peer().leave()
+
+    resumes, pauses = [each.text for each in node.published(Notice)[before:] if each.text.startswith("mining")]
+    assert "resumes" in resumes
+    assert "paused until a peer is connected" in pauses
+
+
 def test_search_stops_while_the_clock_is_behind_the_chain() -> None:
     node = NodeWithChain(wall_s=NETWORK.genesis_time)
     node.request(SetMining(MINER))
@@ -257,3 +269,15 @@ def test_search_stops_while_the_clock_is_behind_the_chain() -> None:
     assert last_order() is StopMining
     node.wait(2)
     assert last_order() is StartMining
+
+
+def test_miner_that_cannot_start_because_of_the_clock_logs_a_warning() -> None:
+    node = NodeWithChain(wall_s=NETWORK.genesis_time)
+    node.submit_blocks([Blocks().add("a1", on="genesis", time=node.wall_s + NETWORK.max_future_s)])
+    node.move_clock(node.wall_s - 3_600)
+    before = len(node.logged_warnings())
+
+    node.request(SetMining(MINER))
+
+    [warning] = node.logged_warnings()[before:]
+    assert "clock" in warning

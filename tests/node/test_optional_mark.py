@@ -122,6 +122,25 @@ def test_lighter_truncated_chain_causes_only_one_warning() -> None:
     assert node.tip == of_0_2["unmarked13"].hash
 
 
+def test_lighter_truncated_chain_stays_invalid_if_the_operator_marked_it() -> None:
+    of_0_2 = Blocks("genesis - a1..a4 - unmarked5..unmarked8", RULES_OF_0_2)
+    of_0_3 = Blocks("genesis - a1..a4 - marked5..marked7", RULES_OF_0_3)
+    node = NodeWithChain(RULES_OF_0_2)
+    node.submit_blocks(of_0_2.up_to("unmarked6"))
+    node.restart(after="crash", network=RULES_OF_0_3)
+    node.submit_blocks([of_0_3["marked5"]])
+    node.restart(after="crash", network=CURRENT_RULES)
+    assert node.request(InvalidateBlock(of_0_2["unmarked5"].hash)) is ACCEPTED
+    node.submit_blocks(of_0_3.up_to("marked7", after="marked5"))
+
+    # The unmarked chain is the lighter one now, so only the operator's mark keeps it invalid.
+    node.restart(after="crash")
+
+    for block in of_0_2.up_to("unmarked8", after="unmarked6"):
+        node.request(SubmitBlock(block.raw))
+    assert node.tip == of_0_3["marked7"].hash
+
+
 def test_unmarked_block_refused_by_0_3_is_valid_now() -> None:
     node, blocks = NodeWithChain(RULES_OF_0_3), Blocks("genesis - a1..a4 - unmarked5", RULES_OF_0_2)
     node.submit_blocks(blocks.up_to("a4"))

@@ -8,8 +8,10 @@ from hashlib import sha256
 
 import pytest
 
+from pychain.base.time import NS
 from pychain.ledger.memory_store import MemoryStore
 from pychain.node.effects import ReadBlocks
+from pychain.p2p import limits
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.forge import Forged
 from tests.support.memory import peak_allocated_bytes
@@ -189,6 +191,30 @@ def test_small_blocks_in_memory_are_served_in_portions() -> None:
 
     peer.read()
     assert peer.received_blocks() == [block.raw for block in LONG_CHAIN.up_to("a300")]
+
+
+@pytest.mark.parametrize("is_needed", [True, False], ids=["another peer waits", "the other peer has left"])
+def test_peer_that_does_not_read_is_dropped_only_while_others_wait(
+    monkeypatch: pytest.MonkeyPatch, is_needed: bool
+) -> None:
+    node = NodeWithChain()
+    block = node.mine()
+    stalled, other = node.connect_peer(), node.connect_peer()
+    node.wait(10)
+    # One unread block uses up the memory for serving blocks.
+    monkeypatch.setattr("pychain.p2p.limits.SERVING_BYTES", len(block.raw))
+    monkeypatch.setattr("pychain.p2p.blocks.serving.STALLED_BYTES", len(block.raw))
+    stalled.reads = False
+    stalled.say("want", BLOCK, [block.hash])
+    other.say("want", BLOCK, [block.hash])
+    assert other.received_blocks() == []
+    if not is_needed:
+        other.leave()
+
+    node.wait(1.5 * limits.SERVING_STALL_NS / NS)
+
+    assert (stalled.farewell is not None) == is_needed
+    assert other.received_blocks() == ([block.raw] if is_needed else [])
 
 
 def test_missing_and_present_blocks_are_answered_in_the_order_asked() -> None:

@@ -180,6 +180,21 @@ def test_transactions_that_arrive_slowly_complete_their_compact_block() -> None:
     assert peer.wanted(BLOCK) == []
 
 
+def test_compact_block_times_out_once_its_peer_has_sent_other_transactions() -> None:
+    transfers = independent_transfers(count=12)
+    block = first_block(transfers)
+    node = NodeWithChain(PAYERS_NETWORK)
+    peer = node.connect_peer()
+    push_compact_block(peer, block)
+    # Until its end, this message about another block looks like the answer.
+    data = frame(messages.encode(messages.BlockTxs(bytes(32), tuple(transfers))))
+    peer.send(data[:100])
+    node.wait(5)
+    peer.send(data[100:])
+    node.wait(5)
+    assert peer.wanted(BLOCK) == [block.hash]
+
+
 def test_peer_that_paused_once_still_takes_over_from_a_trickling_one() -> None:
     blocks = Blocks("genesis - a1..a90")
     node = NodeWithChain()

@@ -171,6 +171,20 @@ def test_transfer_beyond_a_full_queue_is_accepted_after_a_block():
     assert node.mempool() == payments[10:]
 
 
+def test_transfers_that_arrive_too_fast_are_fetched_again(monkeypatch):
+    node = NodeWithChain()
+    peer = node.connect(RecoveryPeer)
+    node.wait(30)
+    monkeypatch.setattr("pychain.ledger.mempool.arrivals.MAX_ARRIVED", 1)
+    peer.mempool = [ALICE.pay(SHOP), BOB.pay(SHOP)]
+
+    peer.send_transfers(*peer.mempool)
+    assert node.mempool() == peer.mempool[:1]
+
+    node.wait(10)
+    assert node.mempool() == peer.mempool
+
+
 # --- acknowledgements: the node sends `inv_ack` with a count when at least 1,000 announcements are resolved
 
 

@@ -73,6 +73,16 @@ def test_queued_messages_are_sent_before_the_connection_closes(
     assert remote.receive(b"".join(send.data for send in sends)) == frames(Ping(7), *last)
 
 
+def test_dropped_peer_is_closed_once_and_is_sent_nothing_more(peers: Peers) -> None:
+    connect(peers, 1)
+    peers.drop(1, "first")
+    peers.send(1, Ping(7))
+    peers.drop(1, "second")
+    peers.drop(2, "unknown peer")
+    peers.flush()
+    assert peers.outbox.pop_effects() == [HangUp(1, "first", at_once=True)]
+
+
 def test_queued_messages_count_towards_the_send_limit(peers: Peers) -> None:
     connect(peers, 1)
     for _ in range(unsent_limit(MAX_BLOCK_BYTES) // 50_000 + 1):

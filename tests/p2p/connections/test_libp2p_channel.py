@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pychain.libp2p.identify import About
+from pychain.libp2p.multiaddr import Multiaddr
+from pychain.p2p.connections.advertised_addresses import AdvertisedAddresses
 from pychain.p2p.connections.libp2p_channel import PROTOCOL, WINDOW, Libp2pChannel
 from pychain.p2p.endpoint import Endpoint
 from pychain.sim.entropy import SeededEntropy
@@ -31,6 +33,19 @@ def test_only_the_ip_address_of_a_tcp_peer_is_reported_as_observed(remote: str, 
     assert (channel.connection.observed is not None) == is_reported
 
 
+def test_public_peer_is_not_sent_private_addresses() -> None:
+    private, public = Multiaddr.parse("/ip4/10.0.1.2/tcp/30700"), Multiaddr.parse("/ip4/5.10.0.9/tcp/30700")
+    about = About(protocols=(PROTOCOL,), addresses=(private, public))
+    advertised = AdvertisedAddresses(identity(2), (private, public))
+    listener = Libp2pChannel(identity(2), False, SeededEntropy(2, "channel"), about, whereabouts=advertised)
+    dialler = new_channel(dialled=True)
+
+    listener.on_opened(Endpoint.parse("5.20.0.1:30700"))
+    exchange(dialler, listener)
+
+    assert dialler.connection.about.addresses == (public,)
+
+
 @pytest.mark.parametrize("protocols", [(PROTOCOL,), ()], ids=["a node", "another program"])
 def test_callback_opens_the_stream_only_if_the_peer_advertises_it(protocols: tuple[str, ...]) -> None:
     dialler = new_channel(dialled=True)
@@ -54,3 +69,7 @@ def test_stream_carries_more_than_its_window() -> None:
     for _ in range(5):
         assert len(listener.receive(dialler.seal(part))) == len(part)
         dialler.receive(listener.output())
+
+
+def test_channel_that_leaves_before_its_handshake_sends_nothing() -> None:
+    assert new_channel(dialled=True).leave(is_fault=False) == b""
