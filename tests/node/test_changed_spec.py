@@ -284,6 +284,16 @@ def test_smaller_size_limit_refuses_the_first_oversized_block() -> None:
         node.restart(after="crash", network=one_byte_less)
 
 
+def test_pruned_node_accepts_a_larger_size_limit() -> None:
+    node = NodeWithChain(PLAIN)
+    node.submit_blocks(Blocks("genesis - a1..a4", PLAIN).up_to("a4"))
+    assert node.store.prune(below=3, keep_bytes=0)
+
+    node.restart(after="crash", network=upgraded({"height": 1, "max_block_bytes": PLAIN.max_block_bytes + 1}))
+
+    assert node.height == 4
+
+
 @pytest.mark.parametrize("stricter", [PLAIN, upgraded({"height": 3, "shared_accounts": True})])
 def test_shared_accounts_cannot_be_disabled_after_a_payment(stricter: Network) -> None:
     node = NodeWithChain(WITH_SHARED_ACCOUNTS)
