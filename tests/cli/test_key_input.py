@@ -292,10 +292,10 @@ def test_restore_and_export_accept_secrets_however_they_were_saved(
 
 def test_blank_password_is_refused(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     file = write_secret_file(tmp_path, b"  \n")
-    for code, *args in ((2, "rpc-auth", "zoe"), (1, "wallet", "import", "x", "--dev-key", "1", "--network", "dev")):
-        assert "is empty" in Shell(capsys, "--datadir", str(tmp_path)).fails(
-            int(code), *map(str, args), "--password-file", file
-        )
+    shell = Shell(capsys, "--password-file", file)
+    node_options = ("--network", "dev", "--datadir", str(tmp_path))
+    assert "is empty" in shell.fails(2, "rpc-auth", "zoe")
+    assert "is empty" in shell.fails(1, "wallet", "import", "x", "--dev-key", "1", *node_options)
 
 
 def test_password_saved_by_earlier_versions_still_opens_the_wallet(tmp_path: Path) -> None:

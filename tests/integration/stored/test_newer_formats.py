@@ -53,9 +53,11 @@ def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytes
     ],
 )
 def test_file_of_a_newer_version_is_refused_and_kept(
-    shell: Shell, tmp_path: Path, file: str, name: str, command: str
+    shell: Shell, capsys: pytest.CaptureFixture[str], tmp_path: Path, file: str, name: str, command: str
 ) -> None:
     """The same unknown fields are reported as malformed in the current version, and as newer in the next version."""
+    if command.startswith(("devnet", "sim")):  # they would warn that they use no data directory
+        shell = Shell(capsys)
     path = tmp_path / file
     path.parent.mkdir(exist_ok=True)
     version = FORMATS.get(f"pychain-{name}", 1)
