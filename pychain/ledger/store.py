@@ -187,6 +187,14 @@ class Store(Protocol):
     Every read raises StoreError if the disk fails or the store is closed, and DamagedStoreError if a row is damaged.
     """
 
+    @property
+    def damaged(self) -> Sequence[DamagedBlockError]:
+        """The damage that was found on opening, in the newest bodies, which are the only ones that a crash can damage.
+
+        The runtime reports each of them to the node, as it does when a later read finds damage.
+        """
+        ...
+
     def tip(self) -> bytes | None:
         """Hash of the active tip, None in an empty store."""
         ...
@@ -250,14 +258,6 @@ class Store(Protocol):
 
 class BodyStore(Protocol):
     """The stored blocks. Any thread may read them; commits and pruning take effect at once."""
-
-    @property
-    def damaged(self) -> Sequence[DamagedBlockError]:
-        """The damage that was found on opening, in the newest bodies, which are the only ones that a crash can damage.
-
-        The runtime reports each of them to the node, as it does when a later read finds damage.
-        """
-        ...
 
     @property
     def pruned_below(self) -> int:

@@ -110,6 +110,7 @@ class LocalTable:
         """Serialise all local transfers as a checkpoint."""
         local = self._local
         changes = [*map(_encode_change, local.dropped.values()), *map(_encode_change, local.unmined.values())]
+        changes += [_encode_change(pending) for each in local.mined.values() for pending in each.copies]
         mined = [(block_hash, each.height, each.positions.tolist()) for block_hash, each in local.mined.items()]
         return saved.dump(_MAGIC, _Checkpoint(self._segment, changes, mined, self._running_s))
 

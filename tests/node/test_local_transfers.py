@@ -15,6 +15,7 @@ import pytest
 from pychain.base.errors import DecodeError
 from pychain.base.time import NS
 from pychain.chain.hashes import hash_hex
+from pychain.ledger.jobs import BodyDamaged
 from pychain.ledger.mempool import MempoolLimits
 from pychain.ledger.policy import Policy
 from pychain.ledger.store import Batch, StoreError
@@ -1009,3 +1010,22 @@ def test_withdrawn_transfer_is_fetched_again_unless_it_was_invalid(why, is_fetch
     node.wait(5)
 
     assert bool(peer.wanted(TRANSACTION)) == is_fetched
+
+
+@pytest.mark.parametrize("is_mined_again", [False, True])
+@pytest.mark.parametrize("later_stops", [0, 1])
+def test_transfer_in_a_block_that_a_crash_has_torn_survives_a_reorganisation(
+    later_stops: int, is_mined_again: bool
+) -> None:
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    node.submit_and_mine(payment)
+    node.store.damage(node.tip)
+    node.restart(after="crash")
+    for _ in range(later_stops):
+        node.restart(after="stop")
+    assert node.pending(ALICE) == []
+
+    # No peer has the block, so the node cannot read the transfer from it.
+    node.deliver(BodyDamaged(node.tip))
+    node.reorganise(depth=1, including=[payment] if is_mined_again else [])
+    assert node.mempool() == node.local_transfers() == ([] if is_mined_again else [payment])

@@ -12,6 +12,7 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import check_strict_signatures, verify_blocks
 from pychain.ledger.memory_store import MemoryStore
+from pychain.ledger.store import DamagedBlockError
 from pychain.node.config import NodeConfig
 from pychain.node.effects import (
     Commit,
@@ -118,7 +119,10 @@ class LoneNode:
                 self.effects.append(effect)
 
     def _block(self, block_hash: bytes, decoded: bool) -> Block | bytes | None:
-        raw = self.store.body(block_hash)
+        try:
+            raw = self.store.body(block_hash)
+        except DamagedBlockError:
+            return None
         return decode_block(raw) if raw is not None and decoded else raw
 
 

@@ -41,10 +41,14 @@ class DroppedTransfer(Struct, frozen=True, gc=False):
 
 
 class MinedIn(Struct, frozen=True):
-    """The local transfers in one block. Positions are enough, because a reorganisation reads the block anyway."""
+    """The local transfers in one block. Positions are enough, because a reorganisation reads the block anyway.
+
+    copies: the transfers themselves, if the block was found damaged at the start.
+    """
 
     height: int
     positions: array[int]
+    copies: list[Pending] = []
 
 
 def _sequence_of(transfer: Transfer) -> int:
@@ -228,6 +232,14 @@ class LocalTransfers:
             assert isinstance(transfer, Transfer)
             self.track(transfer, wall_s)
             self.defer(transfer)
+
+    def defer_copies(self, block_hash: bytes, wall_s: int) -> None:
+        """Defer the kept copies of the local transfers in a damaged block that has left the active chain."""
+        copies = self.mined[block_hash].copies
+        for pending in copies:
+            self.track(pending.transfer, wall_s)
+            self.defer(pending.transfer)
+        copies.clear()
 
 
 class PendingReader:
