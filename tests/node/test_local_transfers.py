@@ -1029,3 +1029,18 @@ def test_transfer_in_a_block_that_a_crash_has_torn_survives_a_reorganisation(
     node.deliver(BodyDamaged(node.tip))
     node.reorganise(depth=1, including=[payment] if is_mined_again else [])
     assert node.mempool() == node.local_transfers() == ([] if is_mined_again else [payment])
+
+
+def test_dropped_transfer_of_a_torn_block_stays_dropped_when_that_block_is_repaired() -> None:
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    node.submit(payment)
+    torn = node.mine(payment)
+    node.store.damage(torn.hash)
+    node.restart(after="crash")
+    node.reorganise(depth=1)
+    node.drop(payment)
+
+    node.stop()
+    node.store.commit(Batch(bodies={torn.hash: torn.raw}))
+    node.restart()
+    assert (node.mempool(), node.drop_reason(payment)) == ([], "dropped")

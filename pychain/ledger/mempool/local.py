@@ -235,11 +235,11 @@ class LocalTransfers:
 
     def defer_copies(self, block_hash: bytes, wall_s: int) -> None:
         """Defer the kept copies of the local transfers in a damaged block that has left the active chain."""
-        copies = self.mined[block_hash].copies
-        for pending in copies:
-            self.track(pending.transfer, wall_s)
-            self.defer(pending.transfer)
-        copies.clear()
+        # Without copies the positions stay, because the block may yet be repaired.
+        if self.mined[block_hash].copies:
+            for pending in self.mined.pop(block_hash).copies:
+                self.track(pending.transfer, wall_s)
+                self.defer(pending.transfer)
 
 
 class PendingReader:
