@@ -153,3 +153,7 @@ def test_group_above_a_repeated_header_is_no_title(text: str) -> None:
 @pytest.mark.parametrize("text", ["7b\n\nlogin\nben", "7b\n\nStudent\nben", "Class 7b\n\nstudent\nben"])
 def test_title_is_skipped_unless_it_and_the_heading_may_both_be_members(text: str) -> None:
     assert invite(text, print) == 1
+
+
+def test_title_that_looks_like_a_login_is_skipped_above_a_named_column() -> None:
+    assert [entry.line for entry in read_class_list(b"7b\n\nstudent\nben", "student", print)] == [4]
