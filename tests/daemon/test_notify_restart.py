@@ -18,7 +18,8 @@ from pychain.system.layout import DAMAGED_NOTIFY_FILE, NOTIFY_FILE, is_backed_up
 from tests.daemon.process import Daemon, RpcFailedError
 from tests.daemon.test_notify import MINER, read_words
 
-UNTIL_THE_NODE_ENDS = "while kill -0 $PPID; do sleep 0.1; done"
+UNTIL_THE_NODE_ENDS = f"while kill -0 $PPID && kill -0 {os.getpid()}; do sleep 0.1; done"
+"""It also ends with the tests, because a shell that starts just after its node was killed has init as its parent."""
 SMALL_STORE = """
 from pychain.daemon.engine import engine, pruner
 engine.ROLL_BYTES = 1000
