@@ -14,8 +14,7 @@ from pychain.consensus import state
 from pychain.consensus.accounts import ROW
 from pychain.consensus.fork_choice import Longest, MostWork
 from pychain.consensus.rulebook import Rulebook
-from pychain.ledger import activation, mining, template
-from pychain.ledger import activation as finality
+from pychain.ledger import activation, finality, mining, template
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.mempool.disconnected import DisconnectedTransfers
 from pychain.ledger.mining import Mining
