@@ -1,7 +1,7 @@
 """The table of consensus rules: each rule's error code, its validation level, and what a violation proves invalid.
 
 The codes are Bitcoin Core's reject reasons if the meaning is the same. To add a rule, add a row here, check it in the
-module of its level, and add a case to the executable chain specification in the tests.
+module of its level, and add a case to the conformance suite in `pychain/testing/conformance`.
 """
 
 from __future__ import annotations
