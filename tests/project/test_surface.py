@@ -206,11 +206,24 @@ def test_required_argument_may_get_another_type_but_no_other_name_or_position() 
     assert is_refused("needs 1 to: str | Key", "needs 2 fee: int")
 
 
-def test_changelog_line_goes_into_the_newest_section() -> None:
-    text = "# Changelog\n\n## [Unreleased]\n\n### Added\n\n- One.\n\n## [0.1.0]\n\n### Changed\n\n- Old.\n"
-    once = with_line(text, "Two.")
-    assert once == text.replace("### Added", "### Changed\n\n- Two.\n\n### Added")
-    assert with_line(once, "Three.") == once.replace("- Two.", "- Three.\n- Two.")
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        pytest.param("", "### Changed\n\n- New.\n\n", id="missing"),
+        pytest.param("## [Unreleased]\n\n", "### Changed\n\n- New.\n\n", id="empty"),
+        pytest.param("## [Unreleased]\n", "### Changed\n\n- New.\n\n", id="no-blank-line"),
+        pytest.param("## [Unreleased]\n\n### Changed\n\n- One.\n\n", "### Changed\n\n- New.\n- One.\n\n", id="entries"),
+        pytest.param(
+            "## [Unreleased]\n\nSummary.\n\n### Before you upgrade\n\n- Step.\n\n",
+            "Summary.\n\n### Before you upgrade\n\n- Step.\n\n### Changed\n\n- New.\n\n",
+            id="summary-and-steps-stay-first",
+        ),
+    ],
+)
+def test_changelog_line_goes_under_unreleased(before: str, after: str) -> None:
+    intro = "# Changelog\n\nIntro.\n\n"
+    released = "## [0.2.0] - 2026-12-24\n\n### Changed\n\n- Old.\n\n## [0.1.0] - 2026-11-21\n\nFirst.\n"
+    assert with_line(intro + before + released, "New.") == f"{intro}## [Unreleased]\n\n{after}{released}"
 
 
 def test_imports_shown_in_released_documents_still_work() -> None:
