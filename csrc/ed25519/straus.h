@@ -28,16 +28,19 @@ static int sparse_digits(int8_t digits[DIGITS], const uint64_t *x, int count, in
 
     memset(digits, 0, DIGITS);
     for (int at = 0; at < bits + 1;) {
-        const int bit = at < bits ? (int)(x[at / 64] >> at % 64 & 1) : 0;
-
-        if (bit == carry) { /* the digit is even, hence 0 */
-            at++;
-            continue;
-        }
         uint64_t window = at < bits ? x[at / 64] >> at % 64 : 0;
         if (at % 64 != 0 && at / 64 + 1 < count)
             window |= x[at / 64 + 1] << (64 - at % 64);
-        int digit = (int)(window & ((1u << width) - 1)) + carry;
+
+        /* A digit is 0 where the bit equals the carry. Those are skipped together, because the CPU cannot predict a
+         * branch on each bit. Only the window's low half is searched, so that it holds all bits of the next digit. */
+        const uint32_t differing = (uint32_t)(carry ? ~window : window);
+        const int zeros = differing != 0 ? __builtin_ctz(differing) : 32;
+        at += zeros;
+        if (differing == 0)
+            continue;
+
+        int digit = (int)(window >> zeros & ((1u << width) - 1)) + carry;
         carry = digit >> (width - 1) & 1;
         digit -= carry << width;
         digits[at] = (int8_t)digit;
