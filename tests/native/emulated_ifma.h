@@ -1,4 +1,4 @@
-/* Replaces the two instructions of AVX-512 IFMA by plain C, so that a CPU with only AVX-512 F can test that kernel. Pass
+/* Replaces the two instructions of AVX-512 IFMA by plain C, so that a CPU without them can test that kernel. Pass
  * this file to the compiler with -include. The emulation follows Intel's definition of vpmadd52luq and vpmadd52huq. */
 #include <immintrin.h>
 #include <stdint.h>

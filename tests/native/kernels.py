@@ -17,13 +17,16 @@ KERNELS_IN_DOUBLES = ("ed25519:avx2", "ed25519:avx512")
 
 _HERE = Path(__file__).resolve().parent
 _FEATURES = native.cpu().features
+_EMULATED_AVX512 = ("-include", str(_HERE / "emulated_avx512.h"), "-mavx2", "-mfma", "-Wno-psabi")
+_EMULATED_IFMA = ("-include", str(_HERE / "emulated_ifma.h"))
 EMULATION_FLAGS: dict[str, tuple[str, ...]] = {}
 """The compiler's flags for each kernel that this CPU lacks, but can run if a test builds it with emulation."""
 if "avx512f" in _FEATURES:
     if "avx512ifma" not in _FEATURES:
-        EMULATION_FLAGS["ed25519:ifma"] = ("-include", str(_HERE / "emulated_ifma.h"))
+        EMULATION_FLAGS["ed25519:ifma"] = _EMULATED_IFMA
 elif "ed25519:avx2" in ED25519_KERNELS and Path("/usr/include/simde").is_dir():  # Debian's libsimde-dev
-    EMULATION_FLAGS["ed25519:avx512"] = ("-include", str(_HERE / "emulated_avx512.h"), "-mavx2", "-mfma", "-Wno-psabi")
+    EMULATION_FLAGS["ed25519:avx512"] = _EMULATED_AVX512
+    EMULATION_FLAGS["ed25519:ifma"] = _EMULATED_AVX512 + _EMULATED_IFMA
 BUILDABLE_ED25519_KERNELS = [*ED25519_KERNELS, *EMULATION_FLAGS]
 
 ALWAYS_EIGHT_LANES = "-DFEWEST_POINTS=1"
