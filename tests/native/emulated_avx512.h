@@ -12,6 +12,7 @@
 #define CPU_AVX512F 0
 #define target(features) target("avx2,fma")
 #define __asm__(...) /* no register holds eight lanes */
+#define always_inline unused /* with every field operation inlined, the emulation takes a minute to compile */
 
 /* SIMDe 0.7 lacks the next two instructions, so they follow Intel's definitions of vpermq and vshufi64x2. */
 static inline __m512i emulated_permutex(__m512i a, int order)
