@@ -1,13 +1,6 @@
 """The mempool, and the states of a transfer on its way into it and out of it.
 
-                                   ┌─────── disconnected <────┐
-                                   v                          │
-    arrived ──> unverified ──> in the mempool ───────────> mined
-       │            ^            │    ^    │
-       │            │  not local │    │    v
-       └───────> orphan <────────┤    │  dropped
-                           local v    │    ^
-                                deferred ──┘
+docs/internals/architecture.md has the diagram of these states. Each state has its file:
 
     arrived          raw bytes from a peer, the API or the disk, which wait for a turn       arrivals.py
     unverified       has passed the policy checks, and waits for its signature check         signature_checks.py
