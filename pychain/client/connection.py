@@ -12,7 +12,14 @@ import h11
 
 from pychain import __version__
 from pychain.client.endpoint import Endpoint
-from pychain.client.errors import ClientError, NotConnectedError, UnauthorizedError, UnreachableError
+from pychain.client.errors import (
+    ClientError,
+    HandshakeClosedError,
+    NodeFullError,
+    NotConnectedError,
+    UnauthorizedError,
+    UnreachableError,
+)
 from pychain.client.transport import Connector, Transport
 
 CONNECT_TIMEOUT_S = 10.0
@@ -20,6 +27,8 @@ MAX_ANSWER_BYTES = 1 << 30
 """Stops an endless response from filling memory. It is ten times a verbose mempool of 400,000 transfers."""
 MAX_LINE_BYTES = 1 << 24
 """Stops an endless line of an event stream from filling memory. An event has under a kilobyte."""
+_NO_SLOT = b"too many connections\n"
+"""The body of a full node's 503. Any other 503 may come from a proxy that has passed the request on."""
 
 
 class Response(NamedTuple):
@@ -50,6 +59,9 @@ class Connection:
         except TimeoutError:
             raise NotConnectedError(f"the node at {endpoint.host_port} does not answer") from None
         except OSError as error:
+            if endpoint.tls and isinstance(error, ConnectionResetError | BrokenPipeError):
+                why = "it closed the connection during the TLS handshake, perhaps because it has too many connections"
+                raise HandshakeClosedError(f"cannot connect to the node at {endpoint.host_port}: {why}") from None
             why = error.strerror or str(error)
             if endpoint.tls:
                 from pychain.system.authorities import explain_refusal  # `ssl` is slow to import
@@ -120,7 +132,7 @@ class Connection:
     async def _read_body(self, status: int) -> Response:
         """Read the rest of a response, and prepare the connection for reuse if possible.
 
-        Raises ClientError if it exceeds `MAX_ANSWER_BYTES`.
+        Raises ClientError if it exceeds `MAX_ANSWER_BYTES`, and NodeFullError if it refuses the connection.
         """
         body = bytearray()
         while isinstance(event := await self._next_event(), h11.Data):
@@ -130,6 +142,8 @@ class Connection:
         if self._http.our_state is h11.DONE and self._http.their_state is h11.DONE:
             self._http.start_next_cycle()
         self._check_login(status)
+        if status == HTTPStatus.SERVICE_UNAVAILABLE and bytes(body) == _NO_SLOT:
+            raise NodeFullError(f"the node at {self._endpoint.host_port} has too many connections (HTTP status 503)")
         path = self._endpoint.path
         if path and status in (HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED):
             advice = f". Remove the path {path} from the node's URL, unless a proxy serves the node there"

@@ -1,0 +1,143 @@
+"""Gathered calls succeed on a node that has few connections for them, and the node executes each call once."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+
+import pytest
+
+from pychain.api.http.message import Request, Response, Route
+from pychain.api.http.server import HttpServer
+from pychain.client import Client, ClientError, UnreachableError, slots
+from pychain.client.errors import is_transient
+from pychain.daemon.net.listeners import bind_listeners
+from pychain.daemon.web.tls import own_certificate
+from tests.support.waiting import async_wait_until
+
+
+class Node:
+    """The node's HTTP server, with one method that records and returns its first parameter."""
+
+    def __init__(self, max_connections: int) -> None:
+        self.server = HttpServer(self, max_connections)
+        self.executed: list[object] = []
+
+    @property
+    def refusals(self) -> int:
+        return self.server.responses.get(503, 0)
+
+    def route(self, request: Request) -> Route:
+        return Route(self.serve, 1 << 24)
+
+    def serve(self, request: Request) -> Response:
+        value = json.loads(request.body)["params"][0] if request.body else "subscription"
+        self.executed.append(value)
+        if value == "reset":
+            next(iter(self.server.connections)).abort()
+        if value == "unavailable":
+            return Response(503, b"the upstream server has failed\n", ())
+        return Response(200, json.dumps({"id": 0, "result": value}).encode(), ())
+
+    @asynccontextmanager
+    async def connect(self, tls_directory: Path | None = None) -> AsyncIterator[Client]:
+        async with AsyncExitStack() as stack:
+            listener, certificate = stack.enter_context(bind_listeners(["127.0.0.1"], 0)[0]), None
+            if tls_directory is None:
+                await self.server.start(listener)
+            else:
+                context, certificate = own_certificate(tls_directory, []).context, tls_directory / "api.crt"
+                self.server.start_tls(listener, lambda: context)
+            stack.push_async_callback(self.server.close)
+            url = f"{'https' if certificate else 'http'}://127.0.0.1:{listener.getsockname()[1]}"
+            yield await stack.enter_async_context(Client.connect(url=url, login="a:b", certificate=certificate))
+
+
+@pytest.fixture(autouse=True)
+def patient_client(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slots, "STALL_S", 0.02)
+    monkeypatch.setattr("pychain.client.client.FULL_NODE_S", 60)
+    monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 1024))
+
+
+@pytest.mark.parametrize(
+    ("connections", "calls", "padding", "has_tls"),
+    [(16, 50, 0, False), (4, 8, 0, True), (1, 2, 8_000_000, False)],
+    ids=["plain", "tls", "refused while sending"],
+)
+def test_calls_beyond_the_limit_are_executed_once(
+    tmp_path: Path, connections: int, calls: int, padding: int, has_tls: bool
+) -> None:
+    node = Node(connections)
+
+    async def main() -> list[object]:
+        async with node.connect(tmp_path if has_tls else None) as client:
+            return await asyncio.gather(*[client.call("pay", number, "x" * padding) for number in range(calls)])
+
+    assert asyncio.run(main()) == sorted(node.executed) == list(range(calls))
+
+
+def test_client_leaves_connections_to_others_after_a_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slots, "SPARE_S", 0)
+
+    async def main() -> None:
+        node = Node(24)
+        async with node.connect() as client:
+            await asyncio.gather(*[client.call("read", number) for number in range(40)])
+            await async_wait_until(lambda: len(node.server.connections) == 16)
+            monkeypatch.setattr(slots, "STALL_S", 1_000)
+            await asyncio.sleep(0.02)  # the last short stall ends
+            refusals = node.refusals
+
+            await asyncio.gather(*[client.call("read", number) for number in range(40)])
+
+            assert node.refusals == refusals > 0
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("request_name", ["call", "subscription"])
+def test_request_waits_until_another_client_frees_a_connection(request_name: str) -> None:
+    node = Node(1)
+
+    async def main() -> None:
+        async with node.connect() as first, Client(first.endpoint) as second, AsyncExitStack() as stack:
+            await first.call("read", "first")
+            is_call = request_name == "call"
+            request = second.call("read", "call") if is_call else stack.enter_async_context(second.events())
+            task = asyncio.create_task(request)
+            await async_wait_until(lambda: node.refusals)
+            await first.close()
+            await task
+
+    asyncio.run(main())
+    assert node.executed == ["first", request_name]
+
+
+def test_node_that_stays_full_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.client.client.FULL_NODE_S", 0.05)
+
+    async def main() -> None:
+        async with Node(0).connect() as client:
+            calls = [client.call("read", number) for number in range(20)]
+            for error in await asyncio.gather(*calls, anext(client.events()), return_exceptions=True):
+                assert "too many connections" in str(error)
+                assert is_transient(error)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(("fault", "error"), [("reset", UnreachableError), ("unavailable", ClientError)])
+def test_call_that_may_have_been_executed_is_not_repeated(fault: str, error: type[Exception]) -> None:
+    node = Node(1)
+
+    async def main() -> None:
+        async with node.connect() as client:
+            await client.call("pay", fault)
+
+    with pytest.raises(error):
+        asyncio.run(main())
+    assert node.executed == [fault]
