@@ -150,6 +150,15 @@ def test_import_reports_a_title_and_a_possible_total(shell: Shell, client: Block
     assert "line 3 may be a total" in failure["error"]["message"]
 
 
+@pytest.mark.usefixtures("client")
+def test_json_error_of_import_has_a_line_for_each_mistake(shell: Shell) -> None:
+    _, result = import_visits(shell, 'name,parts\na,x\nb,"y\n\x1bz"\n', "--dev-key=0")
+
+    lines = result["error"]["message"].split("\n")
+    assert [line.split()[0] for line in lines] == ["visits.csv:2:", "visits.csv:3:", "nothing"]
+    assert all(line.isprintable() for line in lines)
+
+
 def test_import_sends_nothing_if_a_row_has_a_mistake(shell: Shell, client: BlockingClient) -> None:
     code, result = import_visits(shell, "name,parts\n" + "a,1\n" * 999 + "b,1.5", "--dev-key=0")
     assert (code, result["error"]["message"].partition(" ")[0]) == (2, "visits.csv:1001:")
