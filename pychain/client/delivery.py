@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from pychain.base.text import counted
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import Transfer
@@ -141,7 +142,7 @@ class Delivery:
         self.txids, self._dropped = self.txids[:kept], self.txids[kept:]
         txid, count = self._dropped[0], len(self._dropped)
         status = await fetch_status(self._deadline, txid)
-        text = f"the node has accepted {kept:,} transfers of the list, but has not kept the next {count:,}"
+        text = f"the node has accepted {counted(kept, 'transfer')} of the list, but has not kept the next {count:,}"
         text += f", so the rest was not sent. The first of these, {txid}, {status.describe()}"
         raise DroppedError(text, txid, status.reason or "", status.conflict_txid, status.sequence)
 

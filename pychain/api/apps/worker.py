@@ -32,6 +32,7 @@ from pychain.apps.jobs import (
 from pychain.apps.keys import table_of
 from pychain.apps.storage import Head, Receipt
 from pychain.apps.versions import LoadedList, VersionedExecutor
+from pychain.base.text import counted
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import decode_transfer
@@ -110,7 +111,7 @@ class Worker:
             failed_hooks += [each for each in changes.receipts if each.action is None and each.status == "failed"]
         warnings = [f"the hook failed for payment {hash_hex(each.txid)}: {each.reason}" for each in failed_hooks]
         if len(warnings) > MAX_WARNINGS:
-            warnings[MAX_WARNINGS:] = [f"the hook failed for {len(warnings) - MAX_WARNINGS:,} more payments"]
+            warnings[MAX_WARNINGS:] = [f"the hook failed for {counted(len(warnings) - MAX_WARNINGS, 'more payment')}"]
         return Moved(self._executor.head, heads, tuple(warnings), stall)
 
     def _read(self, job: Read) -> AppViewResult | AppRows | AppReceipt | AppReceipts:
