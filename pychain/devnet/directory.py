@@ -65,16 +65,24 @@ async def stop_devnet(directory: Path) -> int:
 
 
 async def stop_leftovers(directory: Path) -> None:
-    """Stop the processes that a killed owner has left in `directory`. The caller must hold the `exclusive` lock.
+    """Stop what a killed owner has left in `directory`, or the relay of a detached devnet whose nodes have all ended.
 
-    Raises DevnetError if a devnet is running there that is detached or whose owner is alive.
+    The caller must hold the `exclusive` lock. Raises DevnetError if the devnet is still in use.
     """
     record = read_record(directory)
     if record is None or not is_up(directory):
         return
-    if record.owner is None or record.owner.is_running:
+    here = f"--dir {shell_path(str(directory))}"
+    is_detached = record.owner is None
+    has_live_owner = record.owner is not None and record.owner.is_running
+    if has_live_owner or (is_detached and running_nodes(directory)):
+        raise DevnetError(f"a devnet runs in {directory}; `pychain devnet down {here}` stops it")
+    # A node that a command has killed is part of an experiment, which a new devnet would replace.
+    if is_detached and any(node.killed for node in record.nodes):
+        nodes = " ".join(map(str, range(len(record.nodes))))
         raise DevnetError(
-            f"a devnet runs in {directory}; `pychain devnet down --dir {shell_path(str(directory))}` stops it"
+            f"the nodes of the devnet in {directory} were killed; `pychain devnet restart {nodes} {here}` starts them, "
+            f"and `pychain devnet down {here}` ends the devnet"
         )
     await _stop_all(directory)
 

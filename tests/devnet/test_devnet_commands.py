@@ -260,3 +260,22 @@ def test_devnet_runs_with_a_closed_output_pipe(tmp_path: Path) -> None:
         command = [sys.executable, "-m", "pychain", *arguments]
         result = subprocess.run(command, stdout=closed_pipe, stderr=subprocess.PIPE, text=True, check=False)
     assert (result.returncode, result.stderr) == (0, "")
+
+
+@pytest.mark.wide
+def test_up_continues_a_devnet_whose_nodes_died_unless_a_command_killed_them(tmp_path: Path) -> None:
+    shell = Shell(tmp_path / "devnet")
+    up = ("up", "-n", "1", "--network", "dev", "--no-mine", "--detach")
+    shell.run(*up)
+    try:
+        running_nodes(shell.directory)[0].kill()
+        wait_until(lambda: not running_nodes(shell.directory))
+        assert [node["state"] for node in shell.json("status")] == ["ended"]
+        shell.run(*up)
+
+        shell.run("kill", "0")
+        assert f"`pychain devnet restart 0 --dir {shell.directory}`" in shell.run(*up, code=1)
+        shell.run("restart", "0")
+    finally:
+        stopped = shell.run("down")
+    assert stopped == "1 node stopped\n"
