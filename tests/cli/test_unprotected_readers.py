@@ -77,6 +77,21 @@ def test_every_read_of_an_unprotected_reader_fails_after_a_commit() -> None:
                 read()
 
 
+@pytest.mark.usefixtures("shell", "no_lock_file")
+def test_read_that_a_commit_breaks_names_the_commit_as_its_cause() -> None:
+    with closing(Environment(Path("node/state"), read_only=True, map_bytes=SMALL_MAP_BYTES)) as environment:
+        table = environment.open_table("headers")
+        environment.advance()
+
+        def read_reused_page() -> None:
+            with environment.pinned.cursor(table):
+                commit()
+                raise lmdb.Error("mdb_cursor_get: an unexpected page")
+
+        with pytest.raises(StoreError, match=WAY_THAT_WORKS):
+            read_reused_page()
+
+
 @pytest.mark.usefixtures("no_lock_file")
 def test_backup_that_a_commit_overtakes_keeps_the_earlier_archive(
     shell: Shell, monkeypatch: pytest.MonkeyPatch

@@ -116,3 +116,11 @@ def test_block_of_another_network_does_not_connect() -> None:
     other = replace(NETWORK, genesis_message="another chain")
     block = forge(other, "b", genesis(other))
     assert new_chain().submit(block.raw) == pending("prev-blk-not-found")
+
+
+def test_invalid_block_keeps_its_verdict_whatever_body_follows_its_header() -> None:
+    chain = new_chain()
+    greedy = forge(NETWORK, "greedy", genesis(NETWORK), claim=NETWORK.subsidy(1) + 1)
+    verdict = chain.submit(greedy.raw)
+
+    assert chain.submit(greedy.raw[:-1]) == verdict != ACCEPTED

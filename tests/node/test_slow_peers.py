@@ -249,3 +249,15 @@ def test_block_that_cannot_serve_as_a_sample_is_still_requested_in_its_turn() ->
     for block in chain[:16]:
         slow.serve(block.hash)
     assert slow.wanted(BLOCK) == [block.hash for block in chain]
+
+
+def test_peers_that_lack_the_blocks_do_not_use_up_the_samples() -> None:
+    network = replace(NETWORK, max_block_bytes=4_000_000)
+    node, chain = NodeWithChain(network), Blocks("genesis - a1..a30", network).up_to("a30")
+    slow = node.connect_chain_peer(chain, ignores={"want"})
+    for _ in range(5):
+        node.connect_chain_peer([], ignores={"want"})
+    idle = node.connect_chain_peer(chain[:10], ignores={"want"})
+
+    node.wait(1)
+    assert idle.wanted(BLOCK) == slow.wanted(BLOCK)[1:2]

@@ -98,3 +98,19 @@ def test_row_of_another_table_does_not_match_its_checksum(tmp_path):
         assert one.value(key, stored) == b"value"
         with pytest.raises(DamagedStoreError, match="table 'b' does not match its checksum"):
             other.value(key, stored)
+
+
+def test_slice_that_ends_before_its_start_is_damage(tmp_path):
+    """Rows in the wrong order have right checksums, and a scan that continues after the last one would never end."""
+    write_rows(tmp_path, dict.fromkeys([b"key%d" % number for number in range(1, 10)], b"value"))
+    with closing(Environment(tmp_path, read_only=True, map_bytes=1 << 20)) as environment:
+        rows = environment.open_table("t").add_checksums([(b"key8", b"value"), (b"key0", b"value")])
+    original, misplaced = (key + stored for key, stored in rows)
+    file = tmp_path / "data.mdb"
+    file.write_bytes(file.read_bytes().replace(original, misplaced))
+
+    with closing(Environment(tmp_path, read_only=True, map_bytes=1 << 20)) as environment:
+        table = environment.open_table("t")
+        environment.advance()
+        with pytest.raises(DamagedStoreError, match="out of order"):
+            environment.pinned.rows(table, b"key2", 7)

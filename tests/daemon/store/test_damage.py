@@ -367,6 +367,19 @@ def test_check_does_not_take_a_lost_block_file_for_a_pruned_one(node: Path) -> N
     assert SPEC.genesis_hash in check_store(node / "state", node / "blocks").damaged_hashes
 
 
+def test_check_finds_damage_in_a_kept_block_below_the_pruned_height(tmp_path: Path) -> None:
+    old = blocks()[1]
+    with closing(LmdbStore(tmp_path, SPEC.genesis_hash, roll_bytes=20_000)) as store:
+        connect(store, blocks()[1 : HEIGHT + 1])
+        store.commit(Batch(bodies={old.hash: old.raw}))  # a repair stores the block again, in the newest file
+        store.prune(below=HEIGHT, keep_bytes=0)
+        assert store.pruned_below > 1
+    file = max((tmp_path / "blocks").glob("blk*.dat"))
+    file.write_bytes(file.read_bytes().replace(old.raw, bytes(len(old.raw))))
+
+    assert check_store(tmp_path / "state", tmp_path / "blocks").damaged_hashes == [old.hash]
+
+
 class ReportThenCrash:
     """Unpickles as a function. The child is isolated, so it could not import a function of this file."""
 
