@@ -73,4 +73,4 @@ def _draw_panel(axes: Axes, unit: str, lines: list[Row | str]) -> None:
     heading = {"transform": axes.get_yaxis_transform(), "va": "center", "weight": "bold", "fontsize": 9.5, "color": INK}
     for position, line in enumerate(lines):
         if not isinstance(line, Row):
-            axes.text(0, position, labels.benchmark_label(line), heading)
+            axes.text(0, position, labels.benchmark_label(line).replace("\n", " "), heading)

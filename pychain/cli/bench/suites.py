@@ -18,7 +18,6 @@ from pychain import native
 from pychain.cli.bench import python_sha256
 from pychain.cli.bench.blocks import Sample, one_by_one, verify_as_batch
 from pychain.native import reference
-from pychain.native.mining import hashing_kernel
 from pychain.system.cpus import usable_cpus
 from pychain.wallet.keys import PrivateKey
 
@@ -39,7 +38,7 @@ HASHLIB, REFERENCE, PYTHON, LIBSODIUM, OPENSSL = "hashlib", "reference", "python
 VERSION_ROLLING = f"mining, {native.MAX_VERSIONS} versions"
 """The benchmark that tries many header versions for each nonce, as the node's miner does."""
 ALL_CORES = "mining, all cores"
-"""The benchmark that runs a search in one Python thread for each core. Only the C core releases the GIL."""
+"""The benchmark that rolls versions in one Python thread for each core. Only the C core releases the GIL."""
 
 Work = Callable[[int], object]
 
@@ -93,24 +92,29 @@ def _mining() -> Iterator[Case]:
 
         return work
 
-    def search_rolling_versions(count: int) -> None:
-        for start in range(0, count, HASHES_PER_SEARCH // native.MAX_VERSIONS):
-            nonces = min(HASHES_PER_SEARCH // native.MAX_VERSIONS, count - start)
-            native.search_rolling(HEADER, range(native.MAX_VERSIONS), 0, 0, nonces)
+    def rolling_workload(backend: ModuleType) -> Work:
+        def work(count: int) -> None:
+            for start in range(0, count, HASHES_PER_SEARCH // native.MAX_VERSIONS):
+                nonces = min(HASHES_PER_SEARCH // native.MAX_VERSIONS, count - start)
+                backend.search_rolling(HEADER, range(native.MAX_VERSIONS), 0, 0, nonces)
+
+        return work
 
     yield Case("mining", HASHLIB, "hashes/s", loop(_hashlib_double))
     yield Case("mining", REFERENCE, "hashes/s", search_workload(reference.search))
     yield Case("mining", PYTHON, "hashes/s", loop(_python_double))
-    for case in (
-        *_kernel_cases("sha256:", "mining", "hashes/s", search_workload(native.search)),
-        *_kernel_cases("sha256:", VERSION_ROLLING, "hashes/s", search_rolling_versions, native.MAX_VERSIONS),
-    ):
+    for case in _kernel_cases("sha256:", "mining", "hashes/s", search_workload(native.search)):
         yield case._replace(searches=True)
+    rolling = [
+        Case(VERSION_ROLLING, REFERENCE, "hashes/s", rolling_workload(reference), native.MAX_VERSIONS),
+        *_kernel_cases("sha256:", VERSION_ROLLING, "hashes/s", rolling_workload(native), native.MAX_VERSIONS),
+    ]
+    for case in rolling:
+        yield case._replace(searches=case.kernel)
     if (cores := usable_cpus()) > 1:
-        yield Case(ALL_CORES, REFERENCE, "hashes/s", search_workload(reference.search), threads=cores)
-        for case in _kernel_cases("sha256:", ALL_CORES, "hashes/s", search_workload(native.search)):
-            if case.name == hashing_kernel():
-                yield case._replace(threads=cores)
+        # These are the fallback and one kernel. `run_suites` replaces that kernel with the miner's, once it is known.
+        for case in rolling[:2]:
+            yield case._replace(benchmark=ALL_CORES, threads=cores)
 
 
 def _hashing() -> Iterator[Case]:
