@@ -7,8 +7,9 @@ Ratios come from one run. One thread is measured by its own CPU time, alternatin
 median of the rounds' ratios is shown, since a shared machine's speed drifts. Two threads can only be measured by wall
 time, the fastest of many runs; a busy neighbour halves them, so the load is shown too.
 
-The other libraries run in native loops, while pychain's times include its Python arguments. curve25519-voi needs Go,
-which downloads the version that support/voi/go.mod pins. Its garbage collector's threads are not counted.
+libsodium and curve25519-voi run in native loops, while pychain's times include its Python arguments. OpenSSL is the
+copy in the package `cryptography`, and is called from Python. curve25519-voi needs Go, which downloads the version that
+support/voi/go.mod pins. Its garbage collector's threads are not counted.
 
 --against compares the C core with that of another interpreter, in the kernel that PYCHAIN_KERNEL or the CPU selects.
 """
