@@ -4,14 +4,14 @@
 
 This project's miner, and each of minerd (cpuminer), cpuminer (cpuminer-opt) and bfgminer that is found on PATH, mines
 on one thread for a fresh node of each network. Install them as their own documentation says. The node counts the
-shares; the hash rate is the last one that the program printed.
+shares, and the hash rate comes from the program's output. For pychain and bfgminer it covers the whole run. For minerd
+and cpuminer it covers only the time in which they hash, so `cores` must be near 1 for the rates to be comparable.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -21,6 +21,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from support import miner_output
 from support.daemons import run_node
 from support.processes import cpu_seconds
 
@@ -29,29 +30,21 @@ from pychain.chain.spec import packaged_spec
 from pychain.wallet.keys import dev_key
 
 PYCHAIN = (sys.executable, "-m", "pychain")
+COMMON_OPTIONS = ("-t", "1", "-o", "stratum+tcp://{pool}", "-u", "{user}", "-p", "x")
 MINERS = {
     "pychain": (*PYCHAIN, "miner", "stratum+tcp://{pool}", "--user", "{user}", "--threads", "1", "--no-live"),
-    "minerd": ("minerd", "-a", "sha256d", "-o", "stratum+tcp://{pool}", "-u", "{user}", "-p", "x", "-t", "1"),
-    "cpuminer": ("cpuminer", "-a", "sha256d", "-o", "stratum+tcp://{pool}", "-u", "{user}", "-p", "x", "-t", "1"),
-    "bfgminer": (
-        "bfgminer",
-        "-T",
-        "-S",
-        "cpu:auto",
-        "-t",
-        "1",
-        "-o",
-        "stratum+tcp://{pool}",
-        "-u",
-        "{user}",
-        "-p",
-        "x",
-    ),
+    "minerd": ("minerd", "-a", "sha256d", *COMMON_OPTIONS),
+    "cpuminer": ("cpuminer", "-a", "sha256d", *miner_output.CPUMINER_OPTIONS, *COMMON_OPTIONS),
+    "bfgminer": ("bfgminer", "-T", "-S", "cpu:auto", *COMMON_OPTIONS),
 }
 """The command line of each miner."""
+RATE_READERS = {
+    "pychain": miner_output.read_pychain_rate,
+    "minerd": miner_output.read_minerd_rate,
+    "cpuminer": miner_output.read_cpuminer_rate,
+    "bfgminer": miner_output.read_bfgminer_rate,
+}
 STOP_TIMEOUT_S = 20.0
-RATE = re.compile(r"([\d.]+)\s*([kMG]?)(?:H|h|hash(?:es)?)/s")
-MHS_BY_PREFIX = {"": 1e-6, "k": 1e-3, "M": 1.0, "G": 1e3}
 
 
 def stop(process: subprocess.Popen[Any]) -> None:
@@ -79,9 +72,11 @@ def measure(name: str, network: str, seconds: float) -> dict[str, Any]:
             output = log.read().decode("utf-8", "replace")
     if worker is None:
         raise SystemExit(f"{name} did not log in:\n{output[-2000:]}")
-    rates = RATE.findall(output)
+    rate = RATE_READERS[name](output)
+    if rate is None:
+        raise SystemExit(f"{name} printed no hash rate; give more --seconds:\n{output[-2000:]}")
     return {
-        "mhs": float(rates[-1][0]) * MHS_BY_PREFIX[rates[-1][1]] if rates else 0.0,
+        "mhs": rate / 1e6,
         "cores": cpu_s / seconds,
         **{key: worker["shares"][key] for key in ("accepted", "rejected", "blocks")},
     }

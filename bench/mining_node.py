@@ -23,10 +23,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from statistics import mean, median
+from statistics import median
 from tempfile import TemporaryDirectory
 
 from support.daemons import Daemon, run_node
+from support.miner_output import CPUMINER_OPTIONS, mean_rate, read_cpuminer_scans
 from support.processes import cpu_seconds
 from support.rounds import Results, compare
 
@@ -129,21 +130,36 @@ def count_hashes(node: Daemon) -> float:
 
 
 def measure_cpuminer_rate(side: Side, seconds: float) -> Results:
-    """Run cpuminer-opt's own benchmark, which needs no server, and return the mean of the rates that it prints."""
-    command = [side.program, "-a", "sha256d", "--benchmark", "-t", "1", "--no-color", f"--cpu-affinity={1 << CORE:#x}"]
+    """Run cpuminer-opt's own benchmark, which needs no server. Like a node, it is measured over whole scans."""
+    command = [side.program, "-a", "sha256d", "--benchmark", "-t", "1", f"--cpu-affinity={1 << CORE:#x}"]
     with on_one_core():
         miner = subprocess.Popen(
-            [*command, "--scantime=1"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+            [*command, *CPUMINER_OPTIONS], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
         )
-    began = time.perf_counter()
-    time.sleep(seconds + 1)
-    cores = cpu_seconds(miner.pid) / (time.perf_counter() - began)
-    miner.terminate()
-    output = miner.communicate()[0]
-    rates = [float(rate) / (1000 if prefix == "k" else 1) for rate, prefix in re.findall(r"([\d.]+) ([kM])H/s", output)]
-    if not rates:
-        raise SystemExit(f"cpuminer-opt printed no hash rate; give more --seconds:\n{output[-2000:]}")
-    return {"hash rate, MH/s": mean(rates), PER_CPU_SECOND: mean(rates) / cores}
+    with miner, ExitStack() as stack:
+        stack.callback(miner.kill)
+        output = await_scan(miner, "")
+        warm_up_scans = len(read_cpuminer_scans(output))
+        began_cpu_s = cpu_seconds(miner.pid)
+        end = time.perf_counter() + seconds
+        output = await_scan(miner, output)
+        while time.perf_counter() < end:
+            output = await_scan(miner, output)
+        cpu_s = cpu_seconds(miner.pid) - began_cpu_s
+    scans = read_cpuminer_scans(output)[warm_up_scans:]
+    hashes = sum(scan.hashes for scan in scans)
+    return {"hash rate, MH/s": mean_rate(scans) / 1e6, PER_CPU_SECOND: hashes / cpu_s / 1e6}
+
+
+def await_scan(miner: subprocess.Popen[str], output: str) -> str:
+    """Wait until cpuminer-opt ends a scan. Returns `output` with the lines that it has printed since."""
+    assert miner.stdout is not None
+    before = len(read_cpuminer_scans(output))
+    for line in miner.stdout:
+        output += line
+        if len(read_cpuminer_scans(output)) > before:
+            return output
+    raise SystemExit(f"cpuminer-opt has ended early; check that --cpuminer names version 26.1:\n{output[-2000:]}")
 
 
 def measure_crowded(side: Side, directory: Path, seconds: float) -> Results:
