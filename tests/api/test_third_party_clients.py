@@ -75,16 +75,22 @@ def test_every_operation_answers_as_described(node: ApiNode, path: str, method: 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("path_option", "examples"), [("--exclude-path", LONG_EXAMPLES), ("--include-path", 3)], ids=["answers", "events"]
+    ("path_option", "examples", "timeout_s"),
+    [
+        pytest.param("--exclude-path", LONG_EXAMPLES, TIMEOUT_S, id="answers"),
+        pytest.param("--include-path", 3, 1, id="events"),  # only the timeout ends a stream
+    ],
 )
-def test_schemathesis_finds_no_failure(node: ApiNode, tmp_path: Path, path_option: str, examples: int) -> None:
+def test_schemathesis_finds_no_failure(
+    node: ApiNode, tmp_path: Path, path_option: str, examples: int, timeout_s: float
+) -> None:
     command = [
         str(Path(sys.executable).with_name("st")),
         "run",
         f"{node.base}/openapi.json",
         f"--max-examples={examples}",
         f"{path_option}={EVENTS}",
-        "--request-timeout=1",
+        f"--request-timeout={timeout_s}",
         "--no-color",
     ]
     # It stores its findings in `.schemathesis` of its working directory.
