@@ -58,6 +58,7 @@ class Slots:
         """The waiting calls whose connection the node has refused, in order."""
         self._full_since_s: float | None = None
         """The time of the first refusal since a call was last answered."""
+        self._last_refusal_s = 0.0
         self._max_quick = MAX_QUICK
         self._running: dict[asyncio.Event, Hashable] = {}
         self._slow: set[asyncio.Event] = set()
@@ -77,7 +78,7 @@ class Slots:
         try:
             await call.wait()
             self.starting.discard(call)
-            yield partial(self._requeue, call)
+            yield partial(self._requeue, call, self.loop.time())
             self._full_since_s = None
         finally:
             self._waiting.pop(call, None)
@@ -87,15 +88,20 @@ class Slots:
             if self._running.pop(call, None) is not None:
                 self._start_calls()
 
-    async def _requeue(self, call: asyncio.Event, limit_s: float) -> bool:
+    async def _requeue(self, call: asyncio.Event, started_s: float, limit_s: float) -> bool:
         """Give up the slot of a call whose connection the node has refused, and wait for another slot.
+
+        started_s: the time of the call's first attempt.
 
         Returns False at once if the node has been full for `limit_s`, without answering any call.
         """
         self._max_quick = MIN_QUICK
-        if self._full_since_s is None:
-            self._full_since_s = self.loop.time()
-        if self.loop.time() - self._full_since_s >= limit_s:
+        now_s = self.loop.time()
+        # A refusal long before this call does not show that the node has been full ever since.
+        if self._full_since_s is None or started_s - self._last_refusal_s >= limit_s:
+            self._full_since_s = now_s
+        self._last_refusal_s = now_s
+        if now_s - self._full_since_s >= limit_s:
             return False
         for calls in (self._slow, self._extra, _ALL_RUNNING):
             calls.discard(call)

@@ -14,6 +14,7 @@ from pychain.api.http.message import Request, Response, Route
 from pychain.api.http.server import HttpServer
 from pychain.client import Client, ClientError, UnreachableError, slots
 from pychain.client.errors import is_transient
+from pychain.client.transport import Connector
 from pychain.daemon.net.listeners import bind_listeners
 from pychain.daemon.web.tls import own_certificate
 from tests.support.waiting import async_wait_until
@@ -141,3 +142,44 @@ def test_call_that_may_have_been_executed_is_not_repeated(fault: str, error: typ
     with pytest.raises(error):
         asyncio.run(main())
     assert node.executed == [fault]
+
+
+@pytest.mark.parametrize("has_tls", [False, True])
+def test_timeout_of_a_refused_call_reports_the_refusal(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, has_tls: bool
+) -> None:
+    timeouts: list[asyncio.Timeout] = []
+
+    def record_timeout(_: Connector, timeout_s: float | None) -> asyncio.Timeout:
+        timeouts.append(asyncio.timeout(timeout_s))
+        return timeouts[-1]
+
+    # The call's time ends while it waits for its second attempt.
+    monkeypatch.setattr(Connector, "timeout", record_timeout)
+    monkeypatch.setattr(slots.Slots, "_on_stall", lambda _: timeouts[0].reschedule(0))
+
+    async def main() -> None:
+        async with Node(0).connect(tmp_path if has_tls else None) as client:
+            await client.call("read", 0)
+
+    with pytest.raises(UnreachableError if has_tls else ClientError, match="too many connections"):
+        asyncio.run(main())
+
+
+def test_call_waits_for_a_node_that_was_also_full_long_ago(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.client.client.FULL_NODE_S", 0.05)
+
+    async def count_attempts(node: Node, client: Client) -> int:
+        before = node.refusals
+        with pytest.raises(ClientError, match="too many connections"):
+            await client.call("read", 0)
+        return node.refusals - before
+
+    async def main() -> None:
+        node = Node(0)
+        async with node.connect() as client:
+            assert await count_attempts(node, client) > 1
+            await asyncio.sleep(0.1)
+            assert await count_attempts(node, client) > 1
+
+    asyncio.run(main())
