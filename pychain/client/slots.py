@@ -74,7 +74,8 @@ class Slots:
         """Wait until a call of this method may start, and count it as running inside the context."""
         call = asyncio.Event()
         self._waiting[call] = method
-        self._start_calls()
+        if not self._refused:  # otherwise each new call would send the refused ones to the full node again
+            self._start_calls()
         try:
             await call.wait()
             self.starting.discard(call)

@@ -183,3 +183,24 @@ def test_call_waits_for_a_node_that_was_also_full_long_ago(monkeypatch: pytest.M
             assert await count_attempts(node, client) > 1
 
     asyncio.run(main())
+
+
+def test_new_call_does_not_repeat_the_refused_calls(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slots, "STALL_S", 1_000)
+    attempts: list[int] = []
+
+    async def call_full_node(queue: slots.Slots, number: int) -> None:
+        async with queue.hold("read") as requeue:
+            attempts.append(number)
+            while await requeue(1_000):
+                attempts.append(number)
+
+    async def main() -> None:
+        queue = slots.Slots(0.4)
+        calls = []
+        for number in range(10):
+            calls.append(asyncio.create_task(call_full_node(queue, number)))
+            await asyncio.sleep(0)
+
+    asyncio.run(main())
+    assert attempts == [0]
