@@ -64,8 +64,10 @@ async def stop_devnet(directory: Path) -> int:
         return await _stop_all(directory)
 
 
-async def stop_leftovers(directory: Path) -> None:
+async def stop_leftovers(directory: Path, *, fresh: bool = False) -> None:
     """Stop what a killed owner has left in `directory`, or the relay of a detached devnet whose nodes have all ended.
+
+    fresh: the caller will delete the chain, so a detached devnet must have been stopped by a command.
 
     The caller must hold the `exclusive` lock. Raises DevnetError if the devnet is still in use.
     """
@@ -78,10 +80,10 @@ async def stop_leftovers(directory: Path) -> None:
     if has_live_owner or (is_detached and running_nodes(directory)):
         raise DevnetError(f"a devnet runs in {directory}; `pychain devnet down {here}` stops it")
     # A node that a command has killed is part of an experiment, which a new devnet would replace.
-    if is_detached and any(node.killed for node in record.nodes):
+    if is_detached and (fresh or any(node.killed for node in record.nodes)):
         nodes = " ".join(map(str, range(len(record.nodes))))
         raise DevnetError(
-            f"the nodes of the devnet in {directory} were killed; `pychain devnet restart {nodes} {here}` starts them, "
+            f"the nodes of the devnet in {directory} have ended; `pychain devnet restart {nodes} {here}` starts them, "
             f"and `pychain devnet down {here}` ends the devnet"
         )
     await _stop_all(directory)

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from pychain.cli.devnet.common import directory_of
 from pychain.cli.devnet.life import absolute_network
 from pychain.devnet.directory import is_up, running_nodes
 from pychain.devnet.identity import identify
@@ -279,3 +280,27 @@ def test_up_continues_a_devnet_whose_nodes_died_unless_a_command_killed_them(tmp
     finally:
         stopped = shell.run("down")
     assert stopped == "1 node stopped\n"
+
+
+@pytest.mark.wide
+def test_up_does_not_replace_a_detached_devnet_whose_nodes_died(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for variable in ("HOME", "XDG_DATA_HOME"):
+        monkeypatch.setenv(variable, str(tmp_path))
+    shell = Shell(directory_of(None))
+    up = ("up", "-n", "1", "--network", "dev", "--no-mine", "--detach")
+    shell.run(*up)
+    try:
+        running_nodes(shell.directory)[0].kill()
+        wait_until(lambda: not running_nodes(shell.directory))
+
+        # Without --dir, `up` would delete the chain.
+        command = [sys.executable, "-m", "pychain", "devnet", *up]
+        result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
+
+        assert result.returncode == 1
+        assert "`pychain devnet restart 0 " in result.stderr
+        shell.run("restart", "0")
+    finally:
+        shell.run("down")
