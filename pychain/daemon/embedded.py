@@ -220,6 +220,8 @@ class RunningNode:
         assert isinstance(task, GuestTask)
         if task.is_inherited:  # the fork came before the task's first step
             return
+        if task is not self._task:  # an interrupt has cut the task's creation short, so nobody could stop the node
+            return
         is_temporary = keywords.get("datadir") is None
         if is_temporary:
             # A `TemporaryDirectory` would also be deleted when a forked child exits.

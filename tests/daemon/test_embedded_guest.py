@@ -21,6 +21,7 @@ import pytest
 
 from pychain import NodeError, RunningNode, open_node
 from pychain.daemon.datadir import is_in_use
+from pychain.daemon.guest_task import GuestTask
 from pychain.daemon.keywords import name_keywords
 from pychain.daemon.stopping import CleanupStack
 from pychain.node import Subprotocol
@@ -95,6 +96,26 @@ def test_interrupt_at_the_start_of_a_read_reaches_the_program(flavour: str, list
                 await asyncio.sleep(30)
 
     with pytest.raises(SystemExit), asyncio.Runner(loop_factory=LOOPS[flavour]) as runner:
+        runner.run(scenario())
+
+
+@pytest.mark.parametrize("call", ["add", "add_done_callback"])
+@pytest.mark.parametrize("flavour", sorted(LOOPS))
+def test_node_does_not_start_if_the_creation_of_its_task_is_interrupted(flavour, call, tmp_path) -> None:
+    def interrupt(frame, event, function):
+        if event == "c_return" and frame.f_code is GuestTask.__init__.__code__ and function.__name__ == call:
+            raise KeyboardInterrupt  # this also removes the profiler
+
+    async def scenario() -> None:
+        sys.setprofile(interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            await open_node(datadir=tmp_path)
+
+        # As in a notebook, the loop outlives the interrupt, and the user tries again.
+        async with open_node(datadir=tmp_path) as node:
+            assert await node.client.call("getblockcount") == 0
+
+    with asyncio.Runner(loop_factory=LOOPS[flavour]) as runner:
         runner.run(scenario())
 
 
