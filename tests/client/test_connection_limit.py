@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -144,18 +144,24 @@ def test_call_that_may_have_been_executed_is_not_repeated(fault: str, error: typ
     assert node.executed == [fault]
 
 
-@pytest.mark.parametrize("has_tls", [False, True])
-def test_timeout_of_a_refused_call_reports_the_refusal(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, has_tls: bool
-) -> None:
+def record_timeouts(monkeypatch: pytest.MonkeyPatch) -> list[asyncio.Timeout]:
+    """Returns a list that receives each timeout of a client, so that a test can end it."""
     timeouts: list[asyncio.Timeout] = []
 
     def record_timeout(_: Connector, timeout_s: float | None) -> asyncio.Timeout:
         timeouts.append(asyncio.timeout(timeout_s))
         return timeouts[-1]
 
-    # The call's time ends while it waits for its second attempt.
     monkeypatch.setattr(Connector, "timeout", record_timeout)
+    return timeouts
+
+
+@pytest.mark.parametrize("has_tls", [False, True])
+def test_timeout_of_a_refused_call_reports_the_refusal(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, has_tls: bool
+) -> None:
+    # The call's time ends while it waits for its second attempt.
+    timeouts = record_timeouts(monkeypatch)
     monkeypatch.setattr(slots.Slots, "_on_stall", lambda _: timeouts[0].reschedule(0))
 
     async def main() -> None:
@@ -164,6 +170,30 @@ def test_timeout_of_a_refused_call_reports_the_refusal(
 
     with pytest.raises(UnreachableError if has_tls else ClientError, match="too many connections"):
         asyncio.run(main())
+
+
+def test_timeout_of_a_call_behind_refused_ones_reports_the_refusal(monkeypatch, tmp_path) -> None:
+    monkeypatch.setattr(slots, "STALL_S", 1_000)
+
+    async def main() -> None:
+        async with Node(0).connect(tmp_path) as client:
+            calls = [client.call("read", number) for number in range(2)]
+            errors = await asyncio.gather(*calls, return_exceptions=True)
+            assert [isinstance(error, UnreachableError) for error in errors] == [True, True]
+
+    timeouts = record_timeouts(monkeypatch)
+    requeue = slots.Slots._requeue
+
+    def end_the_time_and_requeue(*arguments):
+        for timeout in timeouts:
+            with suppress(RuntimeError):  # that of the connection attempt is over
+                timeout.reschedule(0)
+        return requeue(*arguments)
+
+    # Only the first call gets a slot, and the time of both ends when the node refuses it.
+    monkeypatch.setattr(slots, "MAX_QUICK", 1)
+    monkeypatch.setattr(slots.Slots, "_requeue", end_the_time_and_requeue)
+    asyncio.run(main())
 
 
 def test_call_waits_for_a_node_that_was_also_full_long_ago(monkeypatch: pytest.MonkeyPatch) -> None:
