@@ -221,6 +221,7 @@ class RunningNode:
         if task.is_inherited:  # the fork came before the task's first step
             return
         if task is not self._task:  # an interrupt has cut the task's creation short, so nobody could stop the node
+            task.add_done_callback(lambda _: task.finish())
             return
         is_temporary = keywords.get("datadir") is None
         if is_temporary:

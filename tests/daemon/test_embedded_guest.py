@@ -21,7 +21,7 @@ import pytest
 
 from pychain import NodeError, RunningNode, open_node
 from pychain.daemon.datadir import is_in_use
-from pychain.daemon.guest_task import GuestTask
+from pychain.daemon.guest_task import GuestTask, _running
 from pychain.daemon.keywords import name_keywords
 from pychain.daemon.stopping import CleanupStack
 from pychain.node import Subprotocol
@@ -114,6 +114,8 @@ def test_node_does_not_start_if_the_creation_of_its_task_is_interrupted(flavour,
         # As in a notebook, the loop outlives the interrupt, and the user tries again.
         async with open_node(datadir=tmp_path) as node:
             assert await node.client.call("getblockcount") == 0
+        # The exit of the process would wait for such a task.
+        assert [task for task in _running if task.get_loop() is asyncio.get_running_loop()] == []
 
     with asyncio.Runner(loop_factory=LOOPS[flavour]) as runner:
         runner.run(scenario())
