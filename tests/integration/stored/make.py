@@ -25,6 +25,7 @@ from shutil import copy, copytree, ignore_patterns, rmtree
 from typing import Any
 
 import mnemonic
+from packaging.version import Version
 
 from tests.daemon.process import TIMEOUT_S, DaemonApi, DaemonProcess
 from tests.support.environment import isolated_environment
@@ -591,6 +592,28 @@ def run_client_script(package: Path, script: str, *arguments: str) -> Any:
         return json.loads(subprocess.check_output(command, cwd=client))
 
 
+def write_notify_backlog(release: Release) -> list[str]:
+    """Stop a node whose `walletnotify` commands are still running, so that it writes the backlog that came with 0.12.
+
+    Returns the txids of those commands.
+    """
+    (release.home / "node").mkdir(mode=0o700, parents=True)
+    (release.home / "node" / "pychain.toml").write_text(NOTIFY_SETTINGS)
+    with release.node("node") as node:
+        hashes = node.rpc("generatetoaddress", 3, DEV_ADDRESS)
+        return [node.rpc("getblock", block_hash)["tx"][0] for block_hash in hashes]
+
+
+NOTIFY_SETTINGS = f"""\
+network = "dev"
+listen = ["127.0.0.1"]
+p2p_port = 0
+api_port = 0
+watch = ["{DEV_ADDRESS}"]
+walletnotify = "sleep 60"
+"""
+
+
 def make(program: Path, target: Path) -> None:
     """Run the release `program`, and store its files and answers in the directory `target`."""
     with tempfile.TemporaryDirectory() as name:
@@ -626,6 +649,8 @@ def make(program: Path, target: Path) -> None:
             answers["backup"] = write_backup(Release(program, release.home / "backup"))
         if "--public-url" in (release.try_run("node", "--help") or ""):
             answers["url"] = write_network_with_url(Release(program, release.home / "url"))
+        if Version(answers["version"].split()[1]) >= Version("0.12"):
+            answers["notify"] = write_notify_backlog(Release(program, release.home / "notify"))
         pack(release.home, target, answers)
 
 

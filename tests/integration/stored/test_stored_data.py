@@ -20,16 +20,18 @@ from pychain.chain.spec import packaged_spec, parse_spec
 from pychain.daemon.store.lmdb_store import LmdbStore
 from pychain.devnet.archive import export_devnet, import_devnet
 from pychain.sim.record import decode_record
+from pychain.system.layout import NOTIFY_FILE
 from pychain.testing import network, run_schedule
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
-from tests.integration.stored.make import PASSWORD
+from tests.integration.stored.make import DEV_ADDRESS, PASSWORD
 from tests.support.examples import cases
 
 RELEASES = sorted(
     (path.parent for path in Path(__file__).parent.glob("*/answers.json")), key=lambda folder: Version(folder.name)
 )
 SINCE_0_3 = [release for release in RELEASES if (release / "answers.json").read_text().count('"multisig": {')]
+SINCE_0_12 = [release for release in RELEASES if Version(release.name) >= Version("0.12")]
 
 
 class ReleaseData:
@@ -223,3 +225,15 @@ def test_stored_tool_files_are_read(stored_since_0_3: ReleaseData, tmp_path: Pat
     report = run_schedule(stored_since_0_3.folder / "quake-small.toml", world="virtual")
     assert len(report.tips) == 2
     assert report.failures, "the schedule must still fail, because its partition never ends"
+
+
+@pytest.mark.parametrize("release", cases(SINCE_0_12, quick=RELEASES[-1:]), ids=lambda release: release.name)
+def test_stored_backlog_of_walletnotify_is_run(release: Path, tmp_path: Path) -> None:
+    stored = ReleaseData(release, tmp_path / "stored")
+    datadir = stored.folder / "notify" / "node"
+    notified = tmp_path / "notified"
+
+    with Daemon(datadir, network="dev", watch=[DEV_ADDRESS], walletnotify=f"echo %s >> '{notified}'") as node:
+        node.wait_ready().wait_until(lambda: not (datadir / NOTIFY_FILE).exists())
+
+    assert sorted(notified.read_text().split()) == sorted(stored.answers["notify"])
