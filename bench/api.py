@@ -201,11 +201,13 @@ def measure(arguments: argparse.Namespace) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description="Calls per second, and how fast listeners receive a new tip.")
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=int, default=3)  # wrk refuses fractions
+    parser.add_argument("--seconds", type=float, default=3)
     parser.add_argument("--listeners", type=int, default=5_000)
     parser.add_argument("--only", choices=["calls", "events"])
     parser.add_argument("--respond", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
+    if arguments.only != "events" and arguments.seconds % 1:
+        parser.error(f"--seconds is {arguments.seconds:g}, but wrk needs a whole number")
     if arguments.respond:
         uvloop.run(respond())
         return
