@@ -32,6 +32,7 @@ from pychain.apps.versions import Version
 from pychain.chain.hashes import HASH_BYTES
 from pychain.system.files import make_directory, sync_directory
 from pychain.system.guards import require_own
+from pychain.system.owners import create_for_owner
 
 FORMAT_VERSION: Final = 2
 """Stored as SQLite's `user_version`. Version 1 has the same tables, with a head for every block."""
@@ -321,6 +322,7 @@ def _create(path: Path, genesis_hash: bytes, origin: str, discarded: Discarded |
 
 def _connect(path: Path) -> sqlite3.Connection:
     require_own(path)
+    create_for_owner(path)  # SQLite gives its journals the owner of this file
     database = sqlite3.connect(path, isolation_level=None)
     try:
         # An exclusive lock saves system calls in each read. NORMAL may lose the last blocks in a power cut, which are

@@ -30,7 +30,6 @@ from pychain.system.descriptors import hold, release
 from pychain.system.files import atomic_replace, make_directory, open_internal
 from pychain.system.guards import describe_loss, guard_directory
 from pychain.system.layout import COOKIE_FILE, LOCK_FILE, READY_FILE, RESTORE_MARKER, SPEC_FILE
-from pychain.system.owners import create_for_owner
 from pychain.system.reading import read_text
 
 _COOKIE_USER = "__cookie__"
@@ -237,7 +236,6 @@ def _acquire_lock(path: Path) -> io.FileIO:
 
     Raises DirectoryInUseError if another process holds it. Child processes do not inherit the descriptor.
     """
-    create_for_owner(path / LOCK_FILE, path)
     descriptor = open_internal(path / LOCK_FILE, os.O_RDWR)
     file = io.FileIO(descriptor, "r+")
     hold(file)

@@ -24,6 +24,7 @@ from pychain.base.text import printable
 from pychain.system.changes import commit_rename
 from pychain.system.guards import require_own
 from pychain.system.irreplaceable import refuse_irreplaceable
+from pychain.system.owners import create_for_owner, give_to_owner, keep_owner
 
 STANDARD = Path("-")
 """The path that stands for standard input or output."""
@@ -104,7 +105,10 @@ def atomic_replace(path: Path, *, private: bool = True, mode: int | None = None)
         try:
             descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600 if private else 0o666)
             with os.fdopen(descriptor, "wb") as out:
-                _keep_owner(descriptor, path)
+                if os.path.exists(path):
+                    keep_owner(descriptor, path)
+                else:
+                    give_to_owner(part)
                 if mode is not None and not private:
                     os.fchmod(descriptor, mode)
                 yield out
@@ -149,6 +153,7 @@ def open_internal(path: Path, flags: int) -> int:
     Raises OSError if the path is a symlink or not a regular file.
     """
     require_own(path)
+    create_for_owner(path)
     try:
         with _explain_errors(path, path):
             # O_NONBLOCK keeps the call from hanging if the path is a named pipe, which is refused below.
@@ -181,6 +186,7 @@ def make_directory(path: Path) -> None:
         make_directory(path.parent)
     with _explain_errors(path, path):
         path.mkdir(mode=0o700, exist_ok=True)
+        give_to_owner(path)
         sync_directory(path.parent)
 
 
@@ -248,14 +254,6 @@ def _stat_or_none(path: Path) -> os.stat_result | None:
         return path.stat()
     except FileNotFoundError:
         return None
-
-
-def _keep_owner(descriptor: int, path: Path) -> None:
-    """If we are root, give the new file `descriptor` the owner of the file at `path` that it will replace."""
-    before = _stat_or_none(path) if os.geteuid() == 0 else None
-    if before is not None:
-        with suppress(PermissionError):  # a container's root may lack the right
-            os.fchown(descriptor, before.st_uid, before.st_gid)
 
 
 def _is_at(descriptor: int, path: Path) -> bool:

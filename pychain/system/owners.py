@@ -1,31 +1,123 @@
-"""Gives new files to the owner of a directory, so that a command run with `sudo` does not lock a service out."""
+"""Gives what root creates in a data directory to that directory's user, so that `sudo` does not lock a service out.
+
+The functions of `files` call `give_to_owner` for all that they create, so a writer need not think of it. They also
+write elsewhere, such as a backup into somebody's home, and those files must stay root's. So `give_to_owner` acts only
+in the data directories that this process has registered.
+"""
 
 from __future__ import annotations
 
+import errno
 import os
-from contextlib import suppress
+import pwd
+import stat
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from pychain.base.text import shell_path
+from pychain.system.layout import LOCK_FILE
 
-def give_to_owner(path: Path | int, directory: Path) -> None:
-    """If we are root, give a file, a directory or an open descriptor to the owner of `directory`."""
-    if os.geteuid() != 0:
-        return
-    owner = directory.stat()
-    with suppress(PermissionError):  # a container's root may lack the right
-        if isinstance(path, int):
-            os.fchown(path, owner.st_uid, owner.st_gid)
-        else:
-            os.lchown(path, owner.st_uid, owner.st_gid)
+_data_directories: set[str] = set()
 
 
-def create_for_owner(path: Path, directory: Path) -> None:
-    """If we are root, create a missing file, empty and private, for the owner of `directory`.
+def register_data_directory(datadir: Path) -> None:
+    """Let `give_to_owner` act in a data directory, which need not exist yet."""
+    if os.geteuid() == 0:
+        with suppress(OSError, ValueError):  # whoever uses an invalid path reports it
+            _data_directories.update((os.path.abspath(datadir), os.path.realpath(datadir)))
 
-    Call this before code that would create the file for root, such as LMDB with its lock file.
+
+def find_other_owner(datadir: Path) -> os.stat_result | None:
+    """Returns a status with the user and group of a directory's node. Returns None if that is root or this user."""
+    try:
+        status = datadir.stat()
+        # A mounted volume often belongs to root, and its service writes through the group. A sticky directory, such
+        # as /tmp, is shared with strangers.
+        if status.st_uid == 0 and status.st_mode & stat.S_IWGRP and not status.st_mode & stat.S_ISVTX:
+            status = (datadir / LOCK_FILE).lstat()
+    except OSError:
+        return None
+    return None if status.st_uid in (0, os.geteuid()) else status
+
+
+def _find_foreign_directory(path: Path) -> tuple[Path, os.stat_result] | None:
+    """Returns the data directory that contains `path`, with its owner, if we are root and it is another user's."""
+    if os.geteuid() == 0:
+        for parent in Path(os.path.abspath(path)).parents:
+            if str(parent) in _data_directories and (owner := find_other_owner(parent)):
+                return parent, owner
+    return None
+
+
+def give_to_owner(path: Path) -> None:
+    """If root has just created this file or folder in another user's data directory, give it to that user.
+
+    A file must still be empty.
     """
-    if os.geteuid() != 0:
+    found = _find_foreign_directory(path)
+    if found is None:
         return
-    # The code that needs the file reports why it cannot be created.
-    with suppress(OSError), os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-        give_to_owner(file.fileno(), directory)
+    datadir, owner = found
+    # The user can put links into the directory at any time. So all checks are made on descriptors, and nothing is
+    # given away in a folder where the user could not have created it.
+    with _opened(path.parent, os.O_DIRECTORY) as folder, _opened(path.name, os.O_NOFOLLOW, folder) as created:
+        around, status = os.fstat(folder), os.fstat(created)
+        is_users_folder = around.st_uid == owner.st_uid or os.path.samestat(around, datadir.stat())
+        is_new = stat.S_ISDIR(status.st_mode) or (status.st_size == 0 and status.st_nlink == 1)
+        if is_users_folder and is_new:
+            _change_owner(created, owner)
+
+
+def create_for_owner(path: Path) -> None:
+    """Create a missing file, empty and private, if `give_to_owner` applies to it.
+
+    Call this before code that would create the file for root, such as LMDB or SQLite.
+    """
+    if _find_foreign_directory(path) is not None:
+        with suppress(OSError):  # the code that needs the file reports why it cannot be created
+            os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
+            give_to_owner(path)
+
+
+def keep_owner(descriptor: int, replaced: Path) -> None:
+    """If we are root, give the new file `descriptor` the owner of the file that it will replace, if there is one."""
+    if os.geteuid() == 0:
+        with suppress(FileNotFoundError):
+            _change_owner(descriptor, replaced.stat())
+
+
+def _change_owner(descriptor: int, owner: os.stat_result) -> None:
+    try:
+        os.fchown(descriptor, owner.st_uid, owner.st_gid)
+    except OSError as error:
+        # A container's root may lack the right, and its user namespace may lack that user.
+        if error.errno not in (errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOTSUP):
+            raise
+
+
+@contextmanager
+def _opened(path: Path | str, flags: int, folder: int | None = None) -> Iterator[int]:
+    descriptor = os.open(path, flags | os.O_RDONLY | os.O_NONBLOCK, dir_fd=folder)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def name_user(uid: int) -> str:
+    """Returns a user's name, or the number if it has none, as in many containers."""
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:
+        return str(uid)
+
+
+def format_chown(datadir: Path, uid: int) -> str:
+    """Returns the command that gives all files of a data directory to the user `uid`."""
+    directory = shell_path(f"{datadir}/")  # without the slash, chown would change only a link to the directory
+    # systemd's dynamic users have another number outside of their service. macOS has no --reference.
+    can_refer = sys.platform == "linux" and datadir.stat().st_uid == uid
+    user = f"--reference={directory}" if can_refer else name_user(uid)
+    return f"sudo chown -R {user} {directory}"

@@ -1,7 +1,8 @@
-"""The layout's table has a row for every file that a busy node and its commands make."""
+"""The layout's table has a row for every file that a busy node and its commands make, and root keeps none of them."""
 
 from __future__ import annotations
 
+import os
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -23,6 +24,11 @@ def list_paths(datadir: Path) -> set[str]:
     return {path.relative_to(datadir).as_posix().removesuffix(".part") for path in datadir.rglob("*")}
 
 
+def list_foreign(datadir: Path, owner: int) -> set[str]:
+    """Returns the names in a data directory that do not belong to `owner`."""
+    return {path.name for path in datadir.rglob("*") if path.suffix != ".part" and path.stat().st_uid != owner}
+
+
 def use_wallet(shell: Shell, node: Daemon) -> None:
     """Create a wallet and a contact, and pay through the agent. The wallet stays unlocked."""
     address = shell.ok("wallet", "create", "--kdf", "interactive", "--json").json["address"]
@@ -40,6 +46,10 @@ def test_layout_has_every_file_of_a_busy_node(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
+    owner = os.geteuid() or 4321  # root works in the directories of a service
+    for name in ("admin", "anna", "restored"):
+        Path(name).mkdir(mode=0o700)
+        os.chown(name, owner, -1)
     with ExitStack() as stack:
         office = Office(capsys, stack)
         admin, shell = office.admin, office.shell()
@@ -55,11 +65,14 @@ def test_layout_has_every_file_of_a_busy_node(
         admin.rpc("setban", "192.0.2.9", "add")
         shell.ok("backup", "admin.tar")
         paths = list_paths(admin.datadir) | list_paths(anna.datadir)
+        # The service must not sign with a wallet that root has unlocked.
+        assert list_foreign(admin.datadir, owner) | list_foreign(anna.datadir, owner) <= {"default.agent"}
         assert (anna.stop(), admin.stop()) == (0, 0)
         assert shell("chain", "reindex").code == 0
         office.shell("restored").ok("restore", "admin.tar")
         for datadir in (admin.datadir, anna.datadir, Path("restored")):
             paths |= list_paths(datadir)
+            assert list_foreign(datadir, owner) <= {"default.agent"}
 
     unknown = sorted(path for path in paths if kind_of(path) is None)
     assert unknown == [], "add a row for each of these paths to LAYOUT in pychain/system/layout.py"

@@ -49,6 +49,7 @@ from pychain.daemon.apps.link import (
 )
 from pychain.system.guards import guard_directory
 from pychain.system.layout import APPS_DIRECTORY
+from pychain.system.owners import register_data_directory
 from pychain.system.processes import limit_memory
 
 MEMORY_BYTES = 2**30
@@ -145,6 +146,7 @@ class _Child:
         loaded, source, genesis_hash = self._loaded, self._request.source, self._request.genesis_hash
         datadir = Path(os.fsdecode(request.datadir))
         guard_directory(datadir, datadir)  # the node has just checked it, but checking the tables can take long
+        register_data_directory(datadir)
 
         def before_discard(discarded: Discarded) -> None:
             if request.keeps_previous:

@@ -6,7 +6,6 @@ The files are JSON documents with a format name and a version. Some hold secrets
 from __future__ import annotations
 
 import os
-import pwd
 from collections.abc import Iterable, Mapping
 from contextlib import ExitStack, suppress
 from os.path import lexists
@@ -38,6 +37,7 @@ from pychain.p2p.messages import U16, Hash, Manifest, Signature
 from pychain.p2p.netaddress import AddressError, NetAddress
 from pychain.system.files import atomic_replace
 from pychain.system.layout import INVITED_FILE, MANIFEST_FILE, MEMBER_FILE, NETWORK_KEY_FILE, SPEC_FILE
+from pychain.system.owners import format_chown, name_user
 from pychain.system.reading import NoFileError, read_bytes
 
 _log = get_logger(__name__)
@@ -265,18 +265,11 @@ def _read(path: Path, kind: type[D]) -> D:
 
 def _describe_unreadable(path: Path) -> str:
     """Returns the error for a file that this user may not read, usually because `sudo` has created it."""
-    owner, user = _name_user(path.stat().st_uid), _name_user(os.getuid())
+    owner, user = name_user(path.stat().st_uid), name_user(os.getuid())
     remedy = f"chmod u+r {shell_path(str(path))}"
     if owner != user:
-        remedy = f"sudo chown -R {user} {shell_path(str(path.parent))}"
+        remedy = format_chown(path.parent, os.getuid())
     return f"{path} belongs to {owner}, and the user {user} may not read it. Correct that with `{remedy}`"
-
-
-def _name_user(uid: int) -> str:
-    try:
-        return pwd.getpwuid(uid).pw_name
-    except KeyError:  # for example in a container
-        return str(uid)
 
 
 # --- writing: most of these functions return files for `write_files`

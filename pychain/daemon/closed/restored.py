@@ -21,7 +21,6 @@ from pychain.p2p.membership.roster import Backup
 from pychain.system.files import atomic_replace
 from pychain.system.guards import require_own
 from pychain.system.layout import CATCH_UP_MARKER, INVITED_FILE
-from pychain.system.owners import give_to_owner
 from pychain.system.reading import read_bytes
 
 _log = get_logger(__name__)
@@ -64,7 +63,6 @@ def _read_marker(datadir: Path) -> Backup:
 
 def _write_marker(directory: Path, backup: Backup) -> None:
     with atomic_replace(directory / CATCH_UP_MARKER) as marker:
-        give_to_owner(marker.fileno(), directory)
         marker.write(msgspec.json.encode(backup) + b"\n")
 
 

@@ -49,7 +49,6 @@ from pychain.system.layout import (
     REINDEX_DIRECTORY,
     STATE_DIRECTORY,
 )
-from pychain.system.owners import give_to_owner
 
 _LOSS_ADVICE: Final = (
     "Unless a peer has the lost blocks, their payments are undone. An order that is repeated under its idempotency key "
@@ -92,7 +91,7 @@ def reindex(settings: Settings, report: Callable[[int, int], None], *, allow_los
         work = _work_directory(datadir)
         try:
             for directory in (work, datadir / BLOCKS_DIRECTORY):
-                _make_for_owner(directory, datadir)
+                make_directory(directory)
             BATCH_TUNING.apply()
             with asyncio.Runner(loop_factory=loop_factory()) as runner:
                 result = runner.run(_build(settings, old, work, report, allow_loss=allow_loss))
@@ -152,8 +151,6 @@ async def _build(
             cache_bytes=disk_limits(settings.options).cache_bytes,
         )
         stack.callback(store.close)
-        for name in (LMDB_DATA_FILE, LMDB_LOCK_FILE):
-            give_to_owner(work / name, datadir)
         loader = Loader(settings, stack, store)
         engine, driver, chain = loader.engine, loader.engine.driver, loader.engine.node.queries
         # The blocks were not too new when they were stored, whatever this machine's clock says now.
@@ -189,17 +186,11 @@ async def _build(
         return Reindexed(chain.tip.height, chain.tip.hash, lost)
 
 
-def _make_for_owner(directory: Path, datadir: Path) -> None:
-    if not directory.exists():
-        make_directory(directory)
-        give_to_owner(directory, datadir)
-
-
 def _replace_state(work: Path, datadir: Path) -> None:
     """Put the new index, which is closed and synced, in the place of the old one."""
     state = datadir / STATE_DIRECTORY
     require_own(state)
-    _make_for_owner(state, datadir)
+    make_directory(state)
     # A reader that still has the old index open must not share its transaction ids with the new one.
     (state / LMDB_LOCK_FILE).unlink(missing_ok=True)
     commit_rename(work / LMDB_DATA_FILE, state / LMDB_DATA_FILE)

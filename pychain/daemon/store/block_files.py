@@ -22,6 +22,7 @@ from pychain.daemon.store.errors import NO_ROOM
 from pychain.ledger.store import DamagedBlockError, StoreError, StoreFullError
 from pychain.system.files import sync_directory, sync_file
 from pychain.system.guards import require_own
+from pychain.system.owners import create_for_owner
 
 ROLL_BYTES = 128 << 20
 """The default size limit of a block file. It keeps the number of files low, and the steps of pruning small."""
@@ -227,6 +228,8 @@ class BlockFiles:
         if not records:
             return
         require_own(self._directory)
+        if start == 0:
+            create_for_owner(self.path(file))
         descriptor = os.open(self.path(file), os.O_WRONLY | os.O_CREAT, 0o600)
         with open(descriptor, "wb", buffering=_WRITE_BUFFER_BYTES) as out:
             out.seek(start)

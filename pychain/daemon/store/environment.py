@@ -38,7 +38,8 @@ from pychain.daemon.store.deferred import DeferredRows, TableRows
 from pychain.daemon.store.errors import NO_ROOM
 from pychain.daemon.store.header_pages import has_wrong_page_size, has_wrong_transaction_id
 from pychain.ledger.store import DamagedStoreError, StoreError, StoreFullError
-from pychain.system.layout import LMDB_DATA_FILE
+from pychain.system.layout import LMDB_DATA_FILE, LMDB_LOCK_FILE
+from pychain.system.owners import create_for_owner
 
 MAP_BYTES = 64 << 30
 """The initial map size. It holds a billion transactions, and 1,000 such maps still fit in a 47-bit address space."""
@@ -323,6 +324,10 @@ class Environment:
 
     def _open(self, map_bytes: int) -> lmdb.Environment:
         """Open LMDB. A reader that cannot register in the lock file opens without it."""
+        if not self._read_only:
+            create_for_owner(self.directory / LMDB_DATA_FILE)
+        if self._locks:
+            create_for_owner(self.directory / LMDB_LOCK_FILE)
         open_lmdb = partial(
             lmdb.open,
             os.fspath(self.directory),
