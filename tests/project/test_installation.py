@@ -77,13 +77,33 @@ def test_every_dependency_is_pinned_to_its_lower_bound() -> None:
         assert pins[requirement.name].replace("==", ">=") in map(str, requirement.specifier)
 
 
-@pytest.mark.wide
-def test_wheel_holds_no_file_of_an_earlier_build(tmp_path: Path) -> None:
-    shutil.copytree(ROOT / "csrc", tmp_path / "csrc")
-    (tmp_path / "pychain" / "system").mkdir(parents=True)
+def copy_smallest_clone(clone: Path) -> list[str]:
+    """Copy what a build needs. Returns the files of the package."""
+    shutil.copytree(ROOT / "csrc", clone / "csrc", ignore=shutil.ignore_patterns("__pycache__"))
+    (clone / "pychain" / "system").mkdir(parents=True)
     sources = ["pychain/__init__.py", "pychain/system/core_sources.py"]  # the build itself reads these
     for name in ("pyproject.toml", "setup.py", "README.md", "LICENSE", *sources):
-        shutil.copy(ROOT / name, tmp_path / name)
+        shutil.copy(ROOT / name, clone / name)
+    return sources
+
+
+@pytest.mark.wide
+def test_installation_writes_nothing_into_the_clone(tmp_path: Path) -> None:
+    clone = tmp_path / "clone"
+    copy_smallest_clone(clone)
+    before = set(clone.rglob("*"))
+
+    # These are pip's steps. `-I` ignores the variables that would keep bytecode out of the clone.
+    for hook in ("get_requires_for_build_wheel()", "prepare_metadata_for_build_wheel('..')", "build_wheel('..')"):
+        program = f"from setuptools import build_meta; build_meta.{hook}"
+        subprocess.check_call([sys.executable, "-I", "-c", program], cwd=clone, env=os.environ | {"CC": "false"})
+
+    assert set(clone.rglob("*")) == before
+
+
+@pytest.mark.wide
+def test_wheel_holds_no_file_of_an_earlier_build(tmp_path: Path) -> None:
+    sources = copy_smallest_clone(tmp_path)
     without_compiler = {"cwd": tmp_path, "env": os.environ | {"CC": "false"}}
     (tmp_path / "pychain" / "removed.py").touch()
     subprocess.check_call([sys.executable, "setup.py", "-q", "build_py"], **without_compiler)
