@@ -286,6 +286,8 @@ def _read(datadir: Path, name: str) -> bytes:
         with (datadir / name).open("rb") as file:
             return file.read(MAX_FILE_BYTES)
     except FileNotFoundError:
-        raise NotConnectedError(f"no node runs in {datadir}; `pychain node` starts one") from None
+        from pychain.system.starting import advise_start  # imported late, to keep commands quick to start
+
+        raise NotConnectedError(f"no node runs in {datadir}; {advise_start(datadir)} starts one") from None
     except OSError as error:
         raise ClientError(f"cannot read {error.filename}: {error.strerror}") from None

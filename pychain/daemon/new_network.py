@@ -73,7 +73,7 @@ free_transfers = true
 max_pending_per_account = 10000
 """
 _WEB_CONFIG = """\
-# The settings of this node. It reads them when it starts, with `pychain node --network {name}`.
+# The settings of this node. It reads them when it starts.
 
 # Phones with a card may read and send, by HTTPS on port {tls_port}.
 web = true
@@ -147,7 +147,7 @@ def new_network(
         mine_load=MINE_LOAD,
         closed_settings=_CLOSED_SETTINGS if closed else "",
     )
-    config = _WEB_CONFIG.format(name=name, faucet=encode_address(hrp, faucet.public_key), tls_port=port + 2)
+    config = _WEB_CONFIG.format(faucet=encode_address(hrp, faucet.public_key), tls_port=port + 2)
     return NewNetwork(text, encode_faucet_key(faucet), config)
 
 

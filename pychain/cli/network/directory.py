@@ -41,6 +41,7 @@ from pychain.system.layout import (
 )
 from pychain.system.networks import chosen_datadir, data_directory
 from pychain.system.reading import prefix_errors, read_text
+from pychain.system.starting import advise_start
 
 
 def parse_host(text: str) -> NetAddress:
@@ -200,7 +201,7 @@ def restore_administrator(
     lines = [
         *kept,
         f"Restored the administrator of the network '{spec.name}' in {datadir}. Next:",
-        f"  `pychain node --network {spec.name}`",
+        "  " + advise_start(datadir, f" --network {spec.name}"),
         f"  `pychain wallet restore --network {spec.name}`, when the node has caught up",
         "The node's options are not restored. If the old node was the only miner, restart the new one with --mine",
         "when it has caught up.",

@@ -1,0 +1,75 @@
+"""Advice on how to start the node of a data directory.
+
+A plain `pychain node` would take a devnet's node out of its devnet, and would run a service's node as root, without
+its settings and its sandbox. So every message that advises a start gets its command from here.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from pychain.base.text import shell_path
+from pychain.system.layout import CONFIG_FILE
+from pychain.system.owners import find_other_owner, name_user
+
+DEVNET_RECORD_FILE = "devnet.json"
+SERVICE_DIRECTORY = "/var/lib/pychain"
+"""The data directory of `pychain.service`. It belongs to root until the service's first start."""
+
+
+def advise_start(datadir: Path, options: str = "") -> str:
+    """Returns the command that starts a directory's node, in backticks.
+
+    options: what follows a plain `pychain node`, with a leading space.
+    """
+    return _advise_devnet(datadir) or _advise_service(datadir, "start") or f"`pychain node{options}`"
+
+
+def advise_restart(datadir: Path) -> str:
+    """Returns the commands that restart a directory's running node, in backticks."""
+    return _advise_devnet(datadir) or _advise_service(datadir, "restart") or "`pychain stop`, then `pychain node`"
+
+
+def advise_mining(datadir: Path, options: str = "") -> str:
+    """Like `advise_start`, for a node that should mine."""
+    if _advise_devnet(datadir):
+        return "`pychain rpc setmining ADDRESS`"
+    if service := _advise_service(datadir, "restart"):
+        return f'{service}, after you have added `mine = "ADDRESS"` to {datadir / CONFIG_FILE}'
+    return f"`pychain node{options} --mine`"
+
+
+def _advise_service(datadir: Path, verb: str) -> str | None:
+    """Returns the command for the directory of our service or of another user, and None for any other."""
+    command = f"`sudo systemctl {verb} pychain`"
+    if os.path.realpath(datadir) == os.path.realpath(SERVICE_DIRECTORY):
+        return command
+    if owner := find_other_owner(datadir):
+        return f"{command} (or the command for your own service of the user {name_user(owner.st_uid)})"
+    return None
+
+
+def _advise_devnet(datadir: Path) -> str | None:
+    """Returns the command for a directory that a devnet's record lists, and None for any other."""
+    for node in map(Path, (os.path.abspath(datadir), os.path.realpath(datadir))):
+        # The record is read without its types, because the client needs this advice, and `devnet` imports the client.
+        with suppress(OSError, ValueError, KeyError, TypeError, RecursionError):
+            record = json.loads((node.parent / DEVNET_RECORD_FILE).read_bytes())
+            if node.name in [each["directory"] for each in record["nodes"]]:
+                processes = filter(None, [record.get("relay"), *(each.get("process") for each in record["nodes"])])
+                # If another program has got such an id meanwhile, `restart` advises `up`.
+                is_up = any(_is_process(process["pid"]) for process in processes)
+                action = f"restart {shell_path(node.name)}" if is_up else "up --detach"
+                return f"`pychain devnet {action} --dir {shell_path(str(node.parent))}`"
+    return None
+
+
+def _is_process(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except (OSError, OverflowError):
+        return False
+    return True
