@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from pychain.chain.spec import packaged_spec
+from pychain.cli.devnet.life import up as up_command
 from pychain.devnet.directory import clear, is_up, running_nodes
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.network import Devnet, Plan
@@ -166,3 +167,11 @@ def test_owner_of_a_deleted_devnet_leaves_its_successor_alone(tmp_path):
         assert not is_up(tmp_path / "net")
 
     asyncio.run(run())
+
+
+def test_help_says_of_each_option_whether_it_is_kept():
+    paragraph = up_command.help.rpartition("\n\n")[2]
+    names = [(option.secondary_opts or option.opts)[-1].removeprefix("--") for option in up_command.params]
+
+    # These three have no effect on the nodes of a continued devnet.
+    assert [name for name in names if name not in paragraph] == ["no-demo", "datadir", "json"]
