@@ -68,6 +68,8 @@ async def set_links(directory: Path, links: Iterable[Link] = ()) -> list[Link]:
     try:
         async with asyncio.timeout(ANSWER_TIMEOUT_S):
             line = await _request(directory, msgspec.json.encode(list(links)))
+        if not line:
+            raise ConnectionError("it has closed the connection")
         answer = msgspec.json.decode(line, type=Answer)
     except (OSError, ValueError, msgspec.MsgspecError) as error:
         raise DevnetError(f"the relay of {directory} does not answer: {error}") from None
