@@ -4,9 +4,12 @@
                           [--accounts N] [--keep DIR]
 
 `import` loads a million transfers, each to a new account, in four runs of `pychain chain import`. `idle` adds an empty
-block every 10 s to a chain of 20,000 blocks. `running` gives a node with 200,000 accounts 24 blocks of 500 transfers,
-6 s apart, and stops it. All count the bytes that a process passes to system calls, and the bytes that the kernel
-accounts to it. The second number includes writes through a mapped file, and counts whole pages of the page cache.
+block every 10 s to a chain of 20,000 blocks. `running` gives a node with 200,000 accounts 800 blocks of 500 transfers.
+It measures whole cycles, from the end of the journal's first sweep to the end of its last, and what a history costs
+when the journal is longest. The node sweeps as if it were idle after each block, which saves an hour of pauses.
+
+All count the bytes that a process passes to system calls, and the bytes that the kernel accounts to it. The second
+number includes writes through a mapped file, and counts whole pages of the page cache.
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from itertools import cycle
 from pathlib import Path
+from statistics import median
 
 import chains
 from support.chain_sides import Pychain
@@ -37,9 +41,38 @@ PAYERS = 10_000
 BLOCK_TRANSFERS = 2_000
 IDLE_HEIGHT = 20_000
 IDLE_SPACING_S = 10
-RUNNING_BLOCKS, RUNNING_TRANSFERS = 24, 500
-RUNNING_SPACING_S = 6
-"""Longer than the pause after which a node counts as idle, and considers a sweep."""
+RUNNING_BLOCKS, RUNNING_TRANSFERS = 800, 500
+HISTORIES = 5
+"""The number of histories that are measured after each block."""
+SWEEP_MARKER = "a sweep has ended"
+
+_SWEEP_AS_IF_IDLE = f"""
+from pychain.daemon.store.lmdb_store import LmdbStore
+from pychain.daemon.store.state import State
+tend, finish_sweep = LmdbStore.tend, State.finish_sweep
+
+def tend_until_done(store, quiet):
+    while tend(store, True):
+        pass
+    return False
+
+def report_sweep(state):
+    finish_sweep(state)
+    print({SWEEP_MARKER!r}, flush=True)
+
+LmdbStore.tend, State.finish_sweep = tend_until_done, report_sweep
+from pychain.cli.main import main
+main()
+"""
+
+
+class IdleBetweenBlocks(Pychain):
+    """A pychain whose node finishes an idle node's maintenance before its next commit, and logs each sweep."""
+
+    def node_command(self, node: Daemon) -> list[str]:
+        command = super().node_command(node)
+        command[1:3] = ["-Pc", _SWEEP_AS_IF_IDLE]  # instead of `-Pm pychain`
+        return command
 
 
 def written_bytes(pid: int) -> tuple[int, int]:
@@ -141,32 +174,50 @@ def write_running_chain(directory: Path, accounts: int) -> list[bytes]:
     return [block(rng.sample(keys, RUNNING_TRANSFERS)) for _ in range(RUNNING_BLOCKS)]
 
 
-def compare_running_nodes(programs: dict[str, str], directory: Path, accounts: int) -> None:
-    """Print how many bytes a node of each program writes for a transfer, including the sweep at its stop."""
-    blocks = write_running_chain(directory, accounts)
-    sides = [Pychain(name, program, directory, str(directory / "network.toml")) for name, program in programs.items()]
-    with ExitStack() as stack:
-        nodes = [stack.enter_context(start_with_chain(side, directory / "chain.dat")) for side in sides]
-        time.sleep(2 * RUNNING_SPACING_S)  # for the merges that the import has left
-        before = [written_bytes(node.process.pid) for node in nodes]
-        for raw in blocks:
-            for node in nodes:
-                refusal = node.call("submitblock", raw.hex())
-                assert refusal is None, refusal
-            time.sleep(RUNNING_SPACING_S)
-        for node in nodes:
-            node.process.terminate()
-            os.waitid(os.P_PID, node.process.pid, os.WEXITED | os.WNOWAIT)
-        after = [written_bytes(node.process.pid) for node in nodes]
-    names, transfers = ("passed to system calls", "accounted by the kernel"), len(blocks) * RUNNING_TRANSFERS
-    results = {
-        side.name: {
-            f"{name}, bytes a transfer": (end - start) / transfers
-            for name, start, end in zip(names, first, last, strict=True)
-        }
-        for side, first, last in zip(sides, before, after, strict=True)
+def measure_history(node: Daemon, hrp: str) -> float:
+    """Returns the main thread's CPU ms for the history of an unused account, which searches the whole journal."""
+    schedstat = Path(f"/proc/{node.process.pid}/schedstat")
+    before_ns = int(schedstat.read_text().split()[0])
+    for _ in range(HISTORIES):
+        node.call("getaccounthistory", encode_address(hrp, random.randbytes(32)))
+    return (int(schedstat.read_text().split()[0]) - before_ns) / HISTORIES / 1e6
+
+
+def measure_sweep_cycles(side: Pychain, directory: Path, blocks: list[bytes]) -> Results:
+    """Submit blocks to a node that has the chain in `directory`. Returns the results of its whole sweep cycles."""
+    hrp = parse_spec((directory / "network.toml").read_text(encoding="utf-8")).hrp
+    written: list[tuple[int, int]] = []
+    history_ms: list[float] = []
+    cycle_starts: list[int] = []
+    with start_with_chain(side, directory / "chain.dat") as node, node.log.open(encoding="utf-8") as log:
+        for number, raw in enumerate(blocks):
+            # The answer comes after the block's commit, and so after the sweep and the merges before it.
+            refusal = node.call("submitblock", raw.hex())
+            assert refusal is None, refusal
+            written.append(written_bytes(node.process.pid))
+            if SWEEP_MARKER in log.read():
+                cycle_starts.append(number)
+            history_ms.append(measure_history(node, hrp))
+    if len(cycle_starts) < 2:
+        raise SystemExit(f"{side.name} has finished no whole sweep cycle in {len(blocks)} blocks. Lower --accounts")
+    first, last = cycle_starts[0], cycle_starts[-1]
+    transfers = (last - first) * RUNNING_TRANSFERS
+    syscall_bytes, kernel_bytes = [end - start for start, end in zip(written[first], written[last], strict=True)]
+    return {
+        "blocks in a sweep cycle": (last - first) / (len(cycle_starts) - 1),
+        "passed to system calls, bytes a transfer": syscall_bytes / transfers,
+        "accounted by the kernel, bytes a transfer": kernel_bytes / transfers,
+        # The sweep already runs during the histories after a cycle's last block, so these are from the block before.
+        "a history before a sweep, CPU ms": median(history_ms[start - 2] for start in cycle_starts[1:]),
     }
-    compare(sides, lambda side, _: results[side.name], rounds=1)  # only prints the table
+
+
+def compare_running_nodes(programs: dict[str, str], directory: Path, accounts: int) -> None:
+    """Print how many bytes a node of each program writes for a transfer, and what a history costs it."""
+    blocks = write_running_chain(directory, accounts)
+    network = str(directory / "network.toml")
+    sides = [IdleBetweenBlocks(name, program, directory, network) for name, program in programs.items()]
+    compare(sides, lambda side, _: measure_sweep_cycles(side, directory, blocks), rounds=1)
 
 
 def start_with_chain(side: Pychain, chain_file: Path) -> AbstractContextManager[Daemon]:
