@@ -45,6 +45,7 @@ class StoredChain:
             store=self.driver.store,
             process=SimpleNamespace(prune_height=lambda: None),
             run_in_thread=asyncio.to_thread,
+            run_verification=lambda work: asyncio.to_thread(work, 1),
             clock=Clock(),
         )
         self.verifier = ChainVerifier(cast(Backend, self._backend))

@@ -27,7 +27,7 @@ async def check_proposal(backend: Backend, raw: bytes) -> str | None:
     known block, or `NOT_ON_TIP`.
     """
     try:
-        block = await backend.run_in_thread(lambda: _verify_stateless(backend, raw))
+        block = await backend.run_verification(lambda threads: _verify_stateless(backend, raw, threads))
         known = backend.queries.entry(block.hash)
         return await _check_on_tip(backend, block) if known is None else _duplicate_reason(known)
     except RuleError as error:
@@ -41,7 +41,7 @@ def _duplicate_reason(entry: Entry) -> str:
     return "duplicate" if Status.CONNECTED in entry.status else "duplicate-inconclusive"
 
 
-def _verify_stateless(backend: Backend, raw: bytes) -> Block:
+def _verify_stateless(backend: Backend, raw: bytes, threads: int) -> Block:
     """Parse a block for the next height, and check its signatures and other stateless rules, but not its work.
 
     Runs on a worker thread. Raises RuleError if the block is invalid.
@@ -50,7 +50,7 @@ def _verify_stateless(backend: Backend, raw: bytes) -> Block:
     block = parse_block(spec, raw, height)
     check_body(block)
     check_transactions(spec, block, height)
-    (error,) = check_signatures(spec, [block])
+    (error,) = check_signatures(spec, [block], known=None, threads=threads)
     if error is not None:
         raise error
     return block

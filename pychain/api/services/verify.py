@@ -128,7 +128,9 @@ class ChainCheck:
             raise OSError("its body is missing")
         if self._level == 0:
             return
-        block = await self._backend.run_in_thread(lambda: verify_block(self._spec, raw, entry.height))
+        block = await self._backend.run_verification(
+            lambda threads: verify_block(self._spec, raw, entry.height, threads)
+        )
         if block.hash != entry.hash:
             raise DamageError(f"it is another block: {hash_hex(block.hash)}")
         if self._level == 1:

@@ -12,6 +12,7 @@ from pychain import native
 from pychain.chain.header import HEADER_BYTES
 from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import verify_blocks
+from pychain.daemon.engine.workers import Workers
 from pychain.ledger.entry import Entry
 from pychain.ledger.store import Batch, DamagedBlockError, WritableStore
 from pychain.node.queries import Queries
@@ -20,9 +21,10 @@ from pychain.node.queries import Queries
 class Mender:
     """Mends the blocks of one store. `count` is the number of blocks that it has mended."""
 
-    def __init__(self, chain: Queries, store: WritableStore) -> None:
+    def __init__(self, chain: Queries, store: WritableStore, workers: Workers) -> None:
         self._chain = chain
         self._store = store
+        self._workers = workers
         self.count = 0
 
     def mend_genesis(self) -> None:
@@ -31,7 +33,7 @@ class Mender:
         if self._is_damaged(genesis.hash):
             self._write({genesis.hash: genesis.raw})
 
-    def mend(self, raws: Sequence[bytes]) -> tuple[Entry, RuleError] | None:
+    async def mend(self, raws: Sequence[bytes]) -> tuple[Entry, RuleError] | None:
         """Store those of the raw blocks whose stored copy is damaged. Each block must be the parent of the next.
 
         Returns the first block whose new copy is invalid too, with the reason, or None. The others are still mended.
@@ -45,8 +47,12 @@ class Mender:
                 damaged[entry] = raw
         if not damaged:
             return None
+        spec = self._chain.spec
+        heights = [entry.height for entry in damaged]
         # The hash covers only the header. The checks prove that the rest is what the header commits to.
-        results = verify_blocks(self._chain.spec, list(damaged.values()), heights=[each.height for each in damaged])
+        results = await self._workers.run_verification(
+            lambda threads: verify_blocks(spec, list(damaged.values()), heights=heights, threads=threads)
+        )
         checked = list(zip(damaged, results, strict=True))
         self._write({entry.hash: damaged[entry] for entry, result in checked if not isinstance(result, RuleError)})
         return next(((entry, result) for entry, result in checked if isinstance(result, RuleError)), None)
