@@ -151,6 +151,14 @@ class PoolMiner:
         self._job: PoolJob | None = None
         self._roll_versions = True
         self._pause_s = FIRST_PAUSE_S
+        self._searching_since_ns: int | None = None
+        self._searched_ns = 0
+        """The duration of the searches that have ended."""
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the miner has no work, because it has no job or has found its job's block."""
+        return self._searching_since_ns is None
 
     @property
     def threads(self) -> int:
@@ -168,6 +176,12 @@ class PoolMiner:
     def average_rate(self) -> float:
         """Returns the average hash rate since the start, including pauses."""
         return self.hashes * NS / max(time.monotonic_ns() - self.tally.begun_ns, 1)
+
+    def waiting_fraction(self) -> float:
+        """Returns the fraction of the time since the start in which the miner had no work."""
+        now_ns = time.monotonic_ns()
+        current_ns = 0 if self._searching_since_ns is None else now_ns - self._searching_since_ns
+        return 1 - (self._searched_ns + current_ns) / max(now_ns - self.tally.begun_ns, 1)
 
     async def run(self, *, patient: bool) -> None:
         """Mine until cancelled.
@@ -223,6 +237,7 @@ class PoolMiner:
             self._roll_versions = session.state is not ClientState.CONFIGURING
             self._session = self._job = None
             self._search.stop()
+            self._begin_waiting()
             self.tally.connected = False
             self._writer.close()
 
@@ -293,6 +308,14 @@ class PoolMiner:
         """Start the search threads on a job, replacing the previous job."""
         self._job = PoolJob(assignment, self._extranonce2_counter, self._share_permits, self._found)
         self._search.start(self._job)
+        if self._searching_since_ns is None:
+            self._searching_since_ns = time.monotonic_ns()
+
+    def _begin_waiting(self) -> None:
+        """Record that the search has stopped until the next job."""
+        if self._searching_since_ns is not None:
+            self._searched_ns += time.monotonic_ns() - self._searching_since_ns
+            self._searching_since_ns = None
 
     def _found(self, share: Share) -> None:
         """Hand a share from a mining thread over to the event loop."""
@@ -309,6 +332,8 @@ class PoolMiner:
         # Finding a block stopped the search. Resume it if the server does not send a new job soon.
         if share.is_block:
             self._loop.call_later(SOLVED_WAIT_S, self._resume, job)
+        if job.stop.is_set():
+            self._begin_waiting()
 
     def _resume(self, job: PoolJob) -> None:
         """Restart the search on `job` if the server has sent no new job since we found a block."""

@@ -13,7 +13,7 @@ from typing import Protocol
 import msgspec
 from rich.text import Text
 
-from pychain.base.text import format_hash_rate, format_span, printable
+from pychain.base.text import counted, format_hash_rate, format_span, printable
 from pychain.base.time import NS
 from pychain.mining.formatting import rate_text, wait_text
 from pychain.mining.pool import Fields, PoolMiner
@@ -27,6 +27,8 @@ RATE_PERIOD_S = 30.0
 """The interval between two log lines with the hash rate."""
 REDRAW_S = 0.5
 RECENT_LINES = 6
+WAITING = "waiting for work"
+"""Replaces the hash rate of a miner without work, because that rate says nothing about its speed."""
 
 
 class Reporter(Protocol):
@@ -59,8 +61,13 @@ def summary(miner: PoolMiner, hash_rate: float) -> Fields:
 
 
 def summary_line(miner: PoolMiner, hash_rate: float) -> str:
-    """Returns a miner's hash rate, share counts and block count as one human-readable line."""
-    return f"{format_hash_rate(hash_rate)}, {_shares(miner)}, {miner.tally.blocks} blocks"
+    """Returns a miner's whole run as one human-readable line, given its average hash rate."""
+    return f"{format_hash_rate(hash_rate)}, {_counts(miner)}; {WAITING} {miner.waiting_fraction():.0%} of the time"
+
+
+def _counts(miner: PoolMiner) -> str:
+    """Format the counts of shares and blocks."""
+    return f"{_shares(miner)}, {counted(miner.tally.blocks, 'block')}"
 
 
 def _shares(miner: PoolMiner) -> str:
@@ -83,7 +90,8 @@ class LineReporter:
         while True:
             await sleep(RATE_PERIOD_S)
             rate = miner.hash_rate()
-            self._write("rate", summary_line(miner, rate), summary(miner, rate))
+            state = WAITING if miner.is_waiting else format_hash_rate(rate)
+            self._write("rate", f"{state}, {_counts(miner)}", summary(miner, rate))
 
 
 def write_log(event: str, text: str, fields: Fields) -> None:
@@ -133,7 +141,7 @@ def _sections(miner: PoolMiner, recent: Iterable[str], columns: int) -> list[Sec
     """Build the live view: a title, the hash rate and shares, the server, and the recent events."""
     tally = miner.tally
     rate = miner.hash_rate()
-    wait = wait_text(tally.block_hashes, rate)
+    wait = "" if miner.is_waiting else wait_text(tally.block_hashes, rate)
     up = format_span((time.monotonic_ns() - tally.begun_ns) // NS)
     return [
         title(f"pychain miner · up {up}", "Ctrl-C stops", columns),
@@ -141,7 +149,7 @@ def _sections(miner: PoolMiner, recent: Iterable[str], columns: int) -> list[Sec
             0,
             facts(
                 [
-                    ("hash rate", rate_text(rate, miner.threads)),
+                    ("hash rate", WAITING if miner.is_waiting else rate_text(rate, miner.threads)),
                     ("shares", _shares(miner)),
                     ("blocks", f"{tally.blocks}, {wait}" if wait else f"{tally.blocks}"),
                 ]

@@ -27,7 +27,7 @@ from pychain.mining.pool import (
     Tally,
     UnreachableServerError,
 )
-from pychain.mining.report import LiveReporter, summary
+from pychain.mining.report import LineReporter, LiveReporter, summary, summary_line
 from pychain.system.proxy import Proxy, ProxyClient
 from pychain.system.terminal.layout import fit_sections
 from pychain.wallet.keys import dev_key
@@ -36,6 +36,7 @@ from tests.cli.run import EXIT_FAILURE, EXIT_UNREACHABLE, EXIT_USAGE, Shell
 from tests.daemon.process import TIMEOUT_S
 from tests.support.socks import SocksServer
 from tests.support.stratum_pool import Pool
+from tests.support.waiting import async_wait_until
 
 MINER = address(dev_key(5))
 
@@ -264,6 +265,44 @@ def test_live_view_shows_the_server_rejections_and_escaped_events(monkeypatch: p
         assert "closed on Fridays (code 20))" in shown
         assert "on average" in shown, "the view must show the expected time per block"
         assert "\\x1b[2Jaccepted" in shown
+
+    run_with_miner(pool, check)
+
+
+def test_miner_shows_that_it_waits_for_work_instead_of_a_hash_rate(monkeypatch: pytest.MonkeyPatch) -> None:
+    pool = Pool(difficulty=2.0**-31, bits=0x207FFFFF)  # every second hash is a block
+    monkeypatch.setattr(pool_module, "SOLVED_WAIT_S", TIMEOUT_S)
+    monkeypatch.setattr(pool_module, "FIRST_PAUSE_S", TIMEOUT_S)
+    monkeypatch.setattr("pychain.mining.report.RATE_PERIOD_S", 0.01)
+    monkeypatch.setattr("pychain.system.terminal.screen.Screen.draw", lambda screen: None)
+
+    async def assert_shown(miner: PoolMiner, *, is_waiting: bool) -> None:
+        live, log = LiveReporter(), EventRecorder()
+        tasks = [asyncio.create_task(each.display(miner)) for each in (live, LineReporter(log.record))]
+        await log.wait("rate")
+        for task in tasks:
+            task.cancel()
+        for text in (log.recorded[0][1], "".join(fit_sections(Console(width=120), live.sections(120, 24), 24))):
+            assert ("waiting for work" in text, "H/s" in text) == (is_waiting, not is_waiting)
+
+    async def check(miner: PoolMiner, events: EventRecorder) -> None:
+        assert "waiting for work 100% of the time" in summary_line(miner, 0)
+
+        await async_wait_until(lambda: miner.tally.blocks)
+        await assert_shown(miner, is_waiting=True)
+
+        pool.difficulty, pool.bits = 2.0**20, 0x1800FFFF
+        pool.notify(b"\x22" * 32)
+        await async_wait_until(lambda: miner.tally.jobs == 2)
+        before = miner.waiting_fraction()
+        await assert_shown(miner, is_waiting=False)
+        assert miner.waiting_fraction() < before
+
+        pool.hang_up()
+        await events.wait("disconnected")
+        before = miner.waiting_fraction()
+        await assert_shown(miner, is_waiting=True)
+        assert miner.waiting_fraction() > before
 
     run_with_miner(pool, check)
 
