@@ -27,7 +27,7 @@ def search_unconfirmed(node: NodeWithChain, key: bytes | None) -> list[Transfer]
     found = [each for block in ledger.overlay.unwritten_blocks() for each in block.transactions[1:]]
     found += [each.transfer for each in (*intake.pending.queue(key), *ledger.mempool.entries())]
     returning = [each for block in intake.undone_blocks() for each in block.transactions[1:]]
-    returning += intake.own_orphans() if intake.has_undone_blocks else []
+    returning += intake.orphans_without_peer() if intake.has_undone_blocks else []
     returning += [each for queue in local.deferred.values() for each in queue if each.sender not in local.obstacles]
     found += [each for each in returning if each.txid not in local.dropped]
     by_sequence: dict[tuple[bytes, int], Transfer] = {}
