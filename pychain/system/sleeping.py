@@ -7,7 +7,7 @@ does not help, because pychain loads modules on first use, when the mock may alr
 
 from __future__ import annotations
 
-import threading
+from selectors import SelectSelector
 
 
 async def sleep(seconds: float) -> None:
@@ -19,4 +19,7 @@ async def sleep(seconds: float) -> None:
 
 def sleep_blocking(seconds: float) -> None:
     """Block the current thread."""
-    threading.Event().wait(seconds)
+    # The timeout of a lock or an event never ends under libfaketime. This class has its own reference to
+    # `select.select`, which tests also mock.
+    with SelectSelector() as selector:
+        selector.select(seconds)
