@@ -33,6 +33,7 @@ PROGRAMS = {
     "chromium": ("Debian's chromium", _BROWSER),
     "curl": ("Debian's curl", "the commands of the page about HTTP"),
     "dpkg-deb": _DEBIAN,
+    "faketime": ("Debian's faketime", "test networks at another date"),
     "firefox-esr": ("Debian's firefox-esr", "a participant's pages in Firefox"),
     "go": _GO,
     "ip": ("Debian's iproute2", _NAMESPACES),

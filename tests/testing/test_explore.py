@@ -437,3 +437,59 @@ def test_wider_fixture_that_starts_only_once_is_noted_and_fails_nothing(tmp_path
 def test_error_in_a_wider_teardown_is_reported_for_a_single_test(tmp_path: Path) -> None:
     output = explore(tmp_path, STARTS_ONCE + "    raise OSError('cannot stop')" + CORRECT, count=3)
     assert all(part in output for part in ("OSError: cannot stop", "1 passed, 1 error in"))
+
+
+RETRYING_PLUGIN = """
+import pytest
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item, call):
+    report = yield
+    if call.when == "call" and report.failed and pytest.CallInfo.from_call(item.runtest, "call").excinfo is None:
+        report.outcome, report.longrepr = "passed", None
+    return report
+"""
+"""Repeats a failed test while its report is made, as pytest-retry does."""
+RACE_THAT_A_FIXTURE_HIDES = """
+@pytest.fixture(scope="session")
+def heights():
+    return set()
+
+def test_race(pychain_network, heights):
+    net = pychain_network(2)
+    net[0].mine()
+    net.sleep(0.02)
+    heights.add(net[1].tip.height)
+    assert 1 in heights
+"""
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("race", [RACE, RACE_THAT_A_FIXTURE_HIDES], ids=["first search", "renewed fixtures"])
+def test_race_that_passes_in_a_retry_is_named_and_not_counted_as_passed(tmp_path: Path, race: str) -> None:
+    (tmp_path / "conftest.py").write_text(RETRYING_PLUGIN)
+    output = explore(tmp_path, race)
+    assert "pychain explore: 1 not explored (another plugin turned a failure into a pass)\n" in output
+    assert re.search(r"::test_race: Timing \d+ of 10 failed with `.*assert .*`: .* ms", output)
+
+
+FIXTURE_FOR_ALL = """
+@pytest.fixture(scope="session", autouse=True)
+def unused(): ...
+
+@pytest.fixture(scope="session")
+def database(): ...
+
+@pytest.mark.parametrize("number", range(8))
+def test_many(pychain_node, number): pychain_node.mine()
+
+def test_last(pychain_node, database): pychain_node.mine()
+"""
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("options", [[], ["-p", "xdist", "-n", "1"]])
+def test_fixture_of_all_tests_neither_floods_the_summary_nor_hides_another(tmp_path: Path, options: list[str]) -> None:
+    output = explore(tmp_path, FIXTURE_FOR_ALL, *options, count=1)
+    assert re.findall(r"to renew (.*) for each run", output) == [*["unused"] * 3, "database, unused"]
+    assert "5 more tests would renew unused only" in output

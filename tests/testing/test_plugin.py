@@ -63,7 +63,7 @@ def pytest_output(pytester: pytest.Pytester, *arguments: str) -> str:
 def test_failure_prints_the_command_that_reproduces_it(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(FAILING_TEST)
     output = pytest_output(pytester, "--pychain-world=virtual")
-    assert re.search(r"node 0: height 1, [0-9a-f]{16}, 1 peers\n(.*\n)*?.*new tip at height 1", output)
+    assert re.search(r"node 0: height 1, [0-9a-f]{16}, 1 peer\n(.*\n)*?.*new tip at height 1", output)
     (arguments,) = re.findall(r"repeat it: pytest '(.*) --pychain-world=virtual (--pychain-seed=\d+)", output)
     name, seed = arguments
     again = pytest_output(pytester, name.rstrip("'"), "--pychain-world=virtual", seed)
@@ -176,7 +176,8 @@ def test_unused_plugin_imports_no_other_modules(tmp_path: Path) -> None:
         check=True,
         timeout=TIMEOUT_S,
     )
-    assert result.stdout.splitlines()[-1] == "['pychain.testing', 'pychain.testing.plugin']"
+    modules = [f"pychain.testing{name}" for name in ("", ".current_test", ".failure_report", ".plugin")]
+    assert result.stdout.splitlines()[-1] == str(modules)
 
 
 MISCONFIGURED_TESTS = """

@@ -1,0 +1,86 @@
+"""What the report of a failed test shows of its networks.
+
+pytest makes that report while the test's mocks are still active, and an exception in its hook ends the whole run. So
+the plugin imports this module at its start, and nothing here passes an exception on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NamedTuple
+
+from pychain.testing.current_test import CURRENT_TEST, name_on_command_line
+
+if TYPE_CHECKING:
+    import pytest
+
+    from pychain.testing.networks import Network
+
+NETWORK_SECTION = "pychain network"
+EXPLORE_SECTION = "pychain explore"
+LOGS_SECTION = "pychain logs"
+
+
+class Description(NamedTuple):
+    """A network at the time of a failure.
+
+    state: each node's tip, mempool and last log lines.
+    logs: all log lines of the test with `-vv`, and otherwise an empty string.
+    """
+
+    state: str
+    logs: str
+
+
+def describe_before_closing(net: Network) -> None:
+    """Keep the description of a network that an exception is about to close, in case the test fails."""
+    CURRENT_TEST.last_states[net] = Description(_read_state(net), _read_logs(net))
+
+
+def add_sections(report: pytest.TestReport, item: pytest.Item, net: Network, error: BaseException | None) -> None:
+    """Add a network's description to a report, and for simulated nodes the command that repeats the failure."""
+    kept = CURRENT_TEST.last_states.get(net)
+    lines = []
+    if error is None or vars(error).get("network") is not net:  # a WaitError already includes the state
+        lines.append(kept.state if kept else _read_state(net))
+    if net.world == "virtual":
+        lines.append(_text_or_error("the command that repeats the test", lambda: _repeat_line(item, net)))
+    if lines:
+        report.sections.append((NETWORK_SECTION, "\n".join(lines)))
+    if logs := kept.logs if kept else _read_logs(net):
+        report.sections.append((LOGS_SECTION, logs))
+
+
+def move_sections_into_failure(report: pytest.TestReport) -> None:
+    """Make the short sections a part of the failure's text, because JUnit and similar reports leave sections out.
+
+    The logs remain a section, so that `--show-capture=no` hides them.
+    """
+    # pytest does not document this method, and some failures lack it, such as that of a doctest.
+    if add_section := getattr(report.longrepr, "addsection", None):
+        for section in [each for each in report.sections if each[0] in (NETWORK_SECTION, EXPLORE_SECTION)]:
+            report.sections.remove(section)
+            add_section(*section)
+
+
+def _read_state(net: Network) -> str:
+    return _text_or_error("the state of the nodes", net.describe)
+
+
+def _read_logs(net: Network) -> str:
+    return _text_or_error("the logs of the nodes", net._format_logs) if CURRENT_TEST.shows_logs else ""
+
+
+def _repeat_line(item: pytest.Item, net: Network) -> str:
+    name = name_on_command_line(item).replace("'", "'\\''")
+    return f"repeat it: pytest '{name}' --pychain-world=virtual --pychain-seed={net.seed}"
+
+
+def _text_or_error(what: str, get_text: Callable[[], str]) -> str:
+    """Returns the result of `get_text`, or a line with its exception."""
+    try:
+        return get_text()
+    except KeyboardInterrupt:
+        raise
+    except BaseException as error:  # a mock may call `pytest.fail`, which does not raise an Exception
+        return f"cannot show {what}, perhaps because of a mock: {error!r}"
