@@ -17,6 +17,7 @@ from pychain.client.errors import (
     HandshakeClosedError,
     NodeFullError,
     NotConnectedError,
+    RateLimitError,
     UnauthorizedError,
     UnreachableError,
 )
@@ -29,6 +30,8 @@ MAX_LINE_BYTES = 1 << 24
 """Stops an endless line of an event stream from filling memory. An event has under a kilobyte."""
 _NO_SLOT = b"too many connections\n"
 """The body of a full node's 503. Any other 503 may come from a proxy that has passed the request on."""
+_RATE_LIMITED = b"too many requests; api_rate_limit sets the limit\n"
+"""The body of the node's own 429. A proxy's 429 does not prove that the request was not executed either."""
 
 
 class Response(NamedTuple):
@@ -132,7 +135,7 @@ class Connection:
     async def _read_body(self, status: int) -> Response:
         """Read the rest of a response, and prepare the connection for reuse if possible.
 
-        Raises ClientError if it exceeds `MAX_ANSWER_BYTES`, and NodeFullError if it refuses the connection.
+        Raises ClientError if it exceeds `MAX_ANSWER_BYTES`, and NodeFullError if it is the node's own refusal.
         """
         body = bytearray()
         while isinstance(event := await self._next_event(), h11.Data):
@@ -144,6 +147,9 @@ class Connection:
         self._check_login(status)
         if status == HTTPStatus.SERVICE_UNAVAILABLE and bytes(body) == _NO_SLOT:
             raise NodeFullError(f"the node at {self._endpoint.host_port} has too many connections (HTTP status 503)")
+        if status == HTTPStatus.TOO_MANY_REQUESTS and bytes(body) == _RATE_LIMITED:
+            problem = f"the node at {self._endpoint.host_port} gets too many requests from this host (HTTP status 429)"
+            raise RateLimitError(f"{problem}; send fewer, for example in a batch, or raise its api_rate_limit")
         path = self._endpoint.path
         if path and status in (HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED):
             advice = f". Remove the path {path} from the node's URL, unless a proxy serves the node there"

@@ -12,7 +12,7 @@ import shutil
 import tempfile
 import threading
 import time
-from collections.abc import Awaitable, Callable, Generator, Hashable, Mapping
+from collections.abc import Awaitable, Callable, Generator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple, Self
@@ -24,6 +24,7 @@ from pychain.client.client import Client
 from pychain.client.connection import Connection, Response
 from pychain.client.endpoint import Endpoint, endpoint_of
 from pychain.client.errors import UnreachableError
+from pychain.client.lanes import Lane
 from pychain.daemon.closed import is_closed
 from pychain.daemon.daemon import Controls, running_daemon
 from pychain.daemon.datadir import DataDirectory, DirectoryInUseError
@@ -269,7 +270,7 @@ class _OwnClient(Client):
 
     def __init__(self, endpoint: Endpoint, ended: asyncio.Future[str | None], task: GuestTask) -> None:
         super().__init__(endpoint)
-        self._connector.descriptor_share = 0.3  # both ends of each connection are in this process
+        self._file_share = 0.3  # both ends of each connection are in this process
         self._ended, self._task = ended, task
         self.stop_text = "the node has stopped"
         self._connections: WeakSet[Connection] = WeakSet()
@@ -301,11 +302,11 @@ class _OwnClient(Client):
         return connection
 
     async def _request(
-        self, ask: Callable[[Connection], Awaitable[Response]], timeout_s: float | None, method: Hashable
+        self, ask: Callable[[Connection], Awaitable[Response]], timeout_s: float | None, lane: Lane
     ) -> Response:
         await self._require_running()
         try:
-            response = await super()._request(ask, timeout_s, method)
+            response = await super()._request(ask, timeout_s, lane)
         except UnreachableError:
             self._raise_if_ended()
             raise

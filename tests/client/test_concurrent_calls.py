@@ -3,16 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import subprocess
 import sys
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from unittest.mock import AsyncMock, Mock
+from threading import Barrier
+from unittest.mock import Mock
+from weakref import WeakSet
 
 import pytest
 
-from pychain.client import Client, slots
+from pychain.client import BlockingClient, Client, idle, slots
 from pychain.client.connection import Response
+from pychain.client.transport import _tls_context
+from tests.support.waiting import async_wait_until
 
+POLL = "waitfornewblock"
+ANSWER = Response(200, b'{"id": 0, "result": null}')
 PROGRAM = """
 import asyncio, resource
 import pychain
@@ -40,177 +49,267 @@ def test_embedded_node_serves_2000_gathered_calls_with_256_open_files(tmp_path: 
     assert output == "2000 300 100\n"
 
 
-@pytest.mark.parametrize(
-    ("polls", "last_method", "peak"), [(90, "plugin.take", 91), (90, "plugin.put", 91), (500, "plugin.put", 101)]
-)
-def test_long_polls_of_any_name_let_a_later_call_start(
-    monkeypatch: pytest.MonkeyPatch, polls: int, last_method: str, peak: int
-) -> None:
-    monkeypatch.setattr(slots, "STALL_S", 0.001)
-    monkeypatch.setattr("resource.getrlimit", lambda _: (200, 200))
-    running: list[None] = []
-    counts: list[int] = []
-
-    async def main() -> None:
-        limiter, ended = slots.Slots(0.5), asyncio.Event()
-
-        async def call(method: str, *, is_last: bool) -> None:
-            async with limiter.hold(method):
-                running.append(None)
-                counts.append(len(running))
-                if is_last:
-                    ended.set()
-                await ended.wait()
-                running.pop()
-
-        calls = [call("plugin.take", is_last=False) for _ in range(polls)]
-        await asyncio.wait_for(asyncio.gather(*calls, call(last_method, is_last=True)), 60)
-
-    asyncio.run(main())
-    assert (max(counts), len(counts)) == (peak, polls + 1)
-
-
-def test_cancelled_calls_give_up_their_slots(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(slots, "STALL_S", 1_000)
-
-    async def main() -> None:
-        limiter = slots.Slots(0.5)
-
-        async def call(seconds: float) -> None:
-            async with limiter.hold("method"):
-                await asyncio.sleep(seconds)
-
-        with pytest.raises(TimeoutError):
-            await asyncio.wait_for(asyncio.gather(*[call(1_000) for _ in range(300)]), 0.01)
-        await asyncio.wait_for(call(0), 60)
-
-    asyncio.run(main())
-
-
-def test_long_polls_that_keep_timing_out_let_a_later_call_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One poll ends every few milliseconds, so there is never a pause in which no call ends."""
-    monkeypatch.setattr(slots, "STALL_S", 0.02)
-    monkeypatch.setattr("resource.getrlimit", lambda _: (200, 200))
-
-    async def main() -> int:
-        limiter, timeouts = slots.Slots(0.5), asyncio.Semaphore(0)
-
-        async def call(method: str) -> None:
-            async with limiter.hold(method):
-                if method == "plugin.take":
-                    await timeouts.acquire()
-
-        polls = [asyncio.create_task(call("plugin.take")) for _ in range(500)]
-        later = asyncio.create_task(call("plugin.put"))
-        while not later.done():
-            await asyncio.sleep(0.005)
-            timeouts.release()
-        return sum(poll.done() for poll in polls)
-
-    assert asyncio.run(main()) < 200
-
-
-async def count_started(clients: int, polls: int, *, share: float = 0.4, stalls: int = 0) -> list[int]:
-    """Returns how many endless polls of each client have started. Checks that another method still gets a slot."""
-    limiters = [slots.Slots(share) for _ in range(clients)]
-    started = [0] * clients
-
-    async def poll(index: int) -> None:
-        async with limiters[index].hold("poll"):
-            started[index] += 1
-            await asyncio.Event().wait()
-
-    tasks = [asyncio.create_task(poll(index)) for index in range(clients) for _ in range(polls)]
-    await asyncio.sleep(0)
-    for limiter in limiters * stalls:
-        limiter._on_stall()
-    await asyncio.sleep(0)
-    counts = [*started]
-    for limiter in limiters:
-        async with asyncio.timeout(60), limiter.hold("other"):
-            assert not any(task.done() for task in tasks)
-    return counts
-
-
-@pytest.mark.parametrize(("clients", "share"), [(1, 0.4), (2, 0.4), (1, 0.3)], ids=["one", "two", "embedded"])
-def test_hundred_polls_start_at_once(monkeypatch: pytest.MonkeyPatch, clients: int, share: float) -> None:
-    monkeypatch.setattr(slots, "STALL_S", 1_000)
+@pytest.fixture(autouse=True)
+def usual_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Gives the test 1,024 files for itself, and timers that never fire."""
+    monkeypatch.setattr(slots, "RETRY_S", 1_000)
+    monkeypatch.setattr(idle, "SPARE_S", 1_000)
+    monkeypatch.setattr(slots, "_ALL_RUNNING", WeakSet())
+    monkeypatch.setattr(slots, "_ALL_POLLS", WeakSet())
+    monkeypatch.setattr(idle, "_ALL_SPARES", WeakSet())
     monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 1024))
 
-    assert asyncio.run(count_started(clients, 100, share=share)) == [100] * clients
+
+class FakeNode:
+    """A node without sockets, and its client. It answers `quick` at once, and others when `may_answer` is set."""
+
+    def __init__(self, scheme: str = "http") -> None:
+        self.client = Client.connect(url=f"{scheme}://127.0.0.1:1", login="user:password")
+        self.client._open_connection = self.accept
+        self.connections: list[FakeConnection] = []
+        self.received: list[str] = []
+        self.running: Counter[str] = Counter()
+        self.tasks: list[asyncio.Task[object]] = []
+        self.may_answer = asyncio.Event()
+        self.may_connect = asyncio.Event()
+        self.may_connect.set()
+
+    async def accept(self) -> FakeConnection:
+        connection = FakeConnection(self)
+        self.connections.append(connection)
+        await self.may_connect.wait()
+        return connection
+
+    async def start(self, count: int, method: str, *params: object) -> int:
+        """Make calls in the background. Returns how many further calls of this method the node then runs."""
+        before = self.running[method]
+        self.tasks += [asyncio.create_task(self.client.call(method, *params)) for _ in range(count)]
+        await settle()
+        return self.running[method] - before
+
+    async def finish(self) -> None:
+        self.may_answer.set()
+        await asyncio.gather(*self.tasks)
+
+    async def gather_quick(self, count: int) -> None:
+        await asyncio.gather(*[self.client.call("quick") for _ in range(count)])
+
+    def count_open(self) -> int:
+        return sum(each.is_reusable for each in self.connections)
 
 
-@pytest.mark.parametrize(("clients", "files"), [(3, 256), (10, 1024), (50, 1024)])
-def test_clients_of_a_slow_node_share_the_files(monkeypatch: pytest.MonkeyPatch, clients: int, files: int) -> None:
+class FakeConnection:
+    def __init__(self, node: FakeNode) -> None:
+        self.node = node
+        self.is_reusable = True
+
+    async def post(self, _: str, body: bytes) -> Response:
+        method = json.loads(body)["method"]
+        self.node.received.append(method)
+        self.node.running[method] += 1
+        try:
+            await (asyncio.sleep(0) if method == "quick" else self.node.may_answer.wait())
+        finally:
+            self.node.running[method] -= 1
+        return ANSWER
+
+    async def close(self) -> None:
+        self.is_reusable = False
+
+
+async def settle() -> None:
+    for _ in range(20):
+        await asyncio.sleep(0)
+
+
+def test_slow_calls_have_a_fixed_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slots, "RETRY_S", 0)  # the timer fires in each turn of the loop
+
+    async def main() -> None:
+        node = FakeNode()
+        assert await node.start(500, "slow") == 128
+
+        await node.finish()
+        assert (len(node.received), len(node.connections)) == (500, 128)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "started"),
+    [
+        (["slow"], ["other"], 16),
+        (["viewapp", "reports"], ["viewapp", "shop"], 16),
+        (["viewapp", "reports", "total"], ["viewapp", "reports", "mean"], 0),
+        (["slow"], [POLL], 200),
+        ([POLL], ["slow"], 128),
+    ],
+)
+def test_calls_wait_only_for_their_own_method_and_application(
+    first: list[str], second: list[str], started: int
+) -> None:
+    async def main() -> int:
+        node = FakeNode()
+        await node.start(200, *first)
+        return await node.start(200, *second)
+
+    assert asyncio.run(main()) == started
+
+
+def test_free_slots_go_to_the_method_that_runs_the_fewest_calls() -> None:
+    async def main() -> None:
+        node = FakeNode()
+        await node.start(300, "slow")
+        await node.start(300, "other")
+
+        for task in node.tasks[:128]:
+            task.cancel()
+        await settle()
+
+        assert node.running == {"slow": 64, "other": 64}
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(("method", "started"), [("slow", [128, 76, 16]), (POLL, [409, 306, 1])])
+def test_three_clients_start_the_documented_numbers_of_calls(method: str, started: list[int]) -> None:
+    async def main() -> list[int]:
+        nodes = [FakeNode() for _ in range(3)]
+        return [await node.start(420, method) for node in nodes]
+
+    assert asyncio.run(main()) == started
+
+
+@pytest.mark.parametrize("method", ["slow", POLL])
+@pytest.mark.parametrize(
+    ("clients", "files"), [(1, 256), (3, 256), (10, 1024), pytest.param(50, 1024, marks=pytest.mark.wide)]
+)
+def test_clients_of_a_slow_node_share_the_files(
+    monkeypatch: pytest.MonkeyPatch, clients: int, files: int, method: str
+) -> None:
     monkeypatch.setattr("resource.getrlimit", lambda _: (files, files))
 
-    counts = asyncio.run(count_started(clients, 150, stalls=6))
-
-    assert all(counts)
-    assert sum(counts) < 0.8 * files
-
-
-def fake_connections(opened: list[Mock]) -> Client:
-    """Returns a client that adds each new connection to `opened`."""
-
-    async def open_connection() -> Mock:
-        opened.append(Mock(close=AsyncMock()))
-        return opened[-1]
-
-    client = Client.connect(url="http://127.0.0.1:1", login="user:password")
-    client._open_connection = open_connection
-    return client
-
-
-async def gather_reads(client: Client, count: int) -> None:
-    async def ask(_: object) -> Response:
-        await asyncio.sleep(0)  # all answers arrive in the same turn of the loop
-        return Response(200, b"")
-
-    await asyncio.gather(*[client._request(ask, None, "read") for _ in range(count)])
-
-
-def count_open(opened: list[Mock]) -> int:
-    return sum(not each.close.called for each in opened)
-
-
-@pytest.fixture
-def usual_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(slots, "STALL_S", 1_000)
-    monkeypatch.setattr(slots, "SPARE_S", 1_000)
-    monkeypatch.setattr(slots, "_ALL_SPARE", set())
-    monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 1024))
-
-
-@pytest.mark.usefixtures("usual_limit")
-def test_gathered_calls_reuse_connections_and_leave_few_open(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(slots, "SPARE_S", 0)
-    opened: list[Mock] = []
-
     async def main() -> None:
-        client = fake_connections(opened)
-        for _ in range(2):
-            await gather_reads(client, 1_000)
-            for _ in range(10):
-                await asyncio.sleep(0)
-            assert count_open(opened) == 16
+        nodes = [FakeNode() for _ in range(clients)]
+        counts = [await node.start(150, method) for node in nodes]
+        assert all(counts)
+        assert sum(counts) < 0.8 * files
+
+        # Each client can still make the call that would end its polls.
+        for node in nodes:
+            await node.gather_quick(2)
 
     asyncio.run(main())
-    assert len(opened) == 2 * 128 - 16
 
 
-@pytest.mark.usefixtures("usual_limit")
+def test_calls_of_many_methods_stay_within_the_files() -> None:
+    async def main() -> int:
+        node = FakeNode()
+        await node.start(409, POLL)
+        return sum([await node.start(1, f"method{number}") for number in range(30)])
+
+    assert asyncio.run(main()) == 15
+
+
+def test_polls_start_when_another_client_frees_its_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slots, "RETRY_S", 0.001)
+    monkeypatch.setattr("resource.getrlimit", lambda _: (100, 100))
+
+    async def main() -> None:
+        first, second = FakeNode(), FakeNode()
+        assert [await node.start(40, POLL) for node in (first, second)] == [40, 30]
+
+        await first.finish()
+        await async_wait_until(lambda: second.running[POLL] == 40)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+@pytest.mark.parametrize("step", [1, -1], ids=["oldest first", "newest first"])
+def test_cancelled_calls_give_up_their_slots(scheme: str, step: int) -> None:
+    async def main() -> None:
+        node = FakeNode(scheme)
+        node.may_connect.clear()
+        await node.start(300, "slow")
+
+        for task in node.tasks[::step]:
+            task.cancel()
+        await settle()
+
+        node.may_connect.set()
+        assert await node.start(300, "slow") == 128
+
+    asyncio.run(main())
+
+
+def test_tls_handshakes_are_limited_and_keep_the_order_of_the_calls() -> None:
+    async def main() -> None:
+        node = FakeNode("https")
+        node.may_connect.clear()
+        await node.start(100, POLL)
+        await node.start(1, "generatetoaddress")
+        assert len(node.connections) == 16
+
+        node.may_connect.set()
+        await node.finish()
+
+        assert node.received == [POLL] * 100 + ["generatetoaddress"]
+        assert len(node.connections) == 16  # the waiting calls have found idle connections
+
+    asyncio.run(main())
+
+
+def test_connections_with_a_pinned_certificate_share_their_tls_context() -> None:
+    endpoint = Mock(certificate=b"any certificate")
+    assert _tls_context(endpoint) is _tls_context(endpoint)
+
+
+def test_gathered_calls_reuse_connections_and_leave_few_open(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(idle, "SPARE_S", 0)
+    node = FakeNode()
+
+    async def main() -> None:
+        for _ in range(2):
+            await node.gather_quick(1_000)
+            await settle()
+            assert node.count_open() == 16
+
+    asyncio.run(main())
+    assert len(node.connections) == 2 * 128 - 16
+
+
 def test_rounds_of_gathered_calls_reuse_connections_within_one_limit_for_all_clients() -> None:
-    opened: list[Mock] = []
-    first, *others = [fake_connections(opened) for _ in range(3)]
+    first, *others = nodes = [FakeNode() for _ in range(3)]
 
     async def main() -> None:
         for _ in range(5):
-            await gather_reads(first, 100)
-        assert len(opened) == 100
+            await first.gather_quick(100)
+        assert len(first.connections) == 100
 
-        for client in others:
-            await gather_reads(client, 100)
-        assert count_open(opened) == 128 + 2 * 16
+        for node in others:
+            await node.gather_quick(300)
+            assert len(node.connections) == 128
+        assert sum(node.count_open() for node in nodes) == 128 + 2 * 16
 
     asyncio.run(main())
+
+
+def test_blocking_client_keeps_the_connections_of_32_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    threads = 32
+    barrier = Barrier(threads)
+
+    async def answer_together(*_: object) -> Response:
+        barrier.wait(60)
+        return ANSWER
+
+    monkeypatch.setattr(FakeConnection, "post", answer_together)
+    node = FakeNode()
+    client = BlockingClient(node.client.endpoint)
+    client._client._open_connection = node.accept
+
+    with ThreadPoolExecutor(threads) as pool:
+        for _ in range(2):
+            list(pool.map(client.call, ["read"] * threads))
+
+    assert len(node.connections) == threads

@@ -1,9 +1,10 @@
-"""Gathered calls succeed on a node that has few connections for them, and the node executes each call once."""
+"""Gathered calls succeed on a node that limits connections or requests, and the node executes each call once."""
 
 from __future__ import annotations
 
 import asyncio
 import json
+import math
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
@@ -11,9 +12,11 @@ from pathlib import Path
 import pytest
 
 from pychain.api.http.message import Request, Response, Route
+from pychain.api.http.router import _TOO_MANY, _fixed_route
 from pychain.api.http.server import HttpServer
-from pychain.client import Client, ClientError, UnreachableError, slots
-from pychain.client.errors import is_transient
+from pychain.client import BlockingClient, Client, ClientError, UnreachableError, idle, slots
+from pychain.client.errors import NodeFullError, RateLimitError, is_transient
+from pychain.client.lanes import REST_LANE
 from pychain.client.transport import Connector
 from pychain.daemon.net.listeners import bind_listeners
 from pychain.daemon.web.tls import own_certificate
@@ -23,15 +26,20 @@ from tests.support.waiting import async_wait_until
 class Node:
     """The node's HTTP server, with one method that records and returns its first parameter."""
 
-    def __init__(self, max_connections: int) -> None:
+    def __init__(self, max_connections: int, allowance: float = math.inf) -> None:
+        self.allowance = allowance
+        """How many further requests the rate limit allows."""
         self.server = HttpServer(self, max_connections)
         self.executed: list[object] = []
 
     @property
     def refusals(self) -> int:
-        return self.server.responses.get(503, 0)
+        return self.server.responses.get(503, 0) + self.server.responses.get(429, 0)
 
     def route(self, request: Request) -> Route:
+        if not self.allowance:
+            return _fixed_route(_TOO_MANY)
+        self.allowance -= 1
         return Route(self.serve, 1 << 24)
 
     def serve(self, request: Request) -> Response:
@@ -41,6 +49,8 @@ class Node:
             next(iter(self.server.connections)).abort()
         if value == "unavailable":
             return Response(503, b"the upstream server has failed\n", ())
+        if value == "throttled":
+            return Response(429, b"too many requests\n", ((b"retry-after", b"1"),))
         return Response(200, json.dumps({"id": 0, "result": value}).encode(), ())
 
     @asynccontextmanager
@@ -59,7 +69,7 @@ class Node:
 
 @pytest.fixture(autouse=True)
 def patient_client(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(slots, "STALL_S", 0.02)
+    monkeypatch.setattr(slots, "RETRY_S", 0.02)
     monkeypatch.setattr("pychain.client.client.FULL_NODE_S", 60)
     monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 1024))
 
@@ -82,15 +92,15 @@ def test_calls_beyond_the_limit_are_executed_once(
 
 
 def test_client_leaves_connections_to_others_after_a_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(slots, "SPARE_S", 0)
+    monkeypatch.setattr(idle, "SPARE_S", 0)
 
     async def main() -> None:
         node = Node(24)
         async with node.connect() as client:
             await asyncio.gather(*[client.call("read", number) for number in range(40)])
             await async_wait_until(lambda: len(node.server.connections) == 16)
-            monkeypatch.setattr(slots, "STALL_S", 1_000)
-            await asyncio.sleep(0.02)  # the last short stall ends
+            monkeypatch.setattr(slots, "RETRY_S", 1_000)
+            await asyncio.sleep(0.02)  # the last short pause ends
             refusals = node.refusals
 
             await asyncio.gather(*[client.call("read", number) for number in range(40)])
@@ -131,7 +141,9 @@ def test_node_that_stays_full_is_reported(monkeypatch: pytest.MonkeyPatch) -> No
     asyncio.run(main())
 
 
-@pytest.mark.parametrize(("fault", "error"), [("reset", UnreachableError), ("unavailable", ClientError)])
+@pytest.mark.parametrize(
+    ("fault", "error"), [("reset", UnreachableError), ("unavailable", ClientError), ("throttled", ClientError)]
+)
 def test_call_that_may_have_been_executed_is_not_repeated(fault: str, error: type[Exception]) -> None:
     node = Node(1)
 
@@ -162,7 +174,7 @@ def test_timeout_of_a_refused_call_reports_the_refusal(
 ) -> None:
     # The call's time ends while it waits for its second attempt.
     timeouts = record_timeouts(monkeypatch)
-    monkeypatch.setattr(slots.Slots, "_on_stall", lambda _: timeouts[0].reschedule(0))
+    monkeypatch.setattr(slots.Slots, "_on_retry", lambda _: timeouts[0].reschedule(0))
 
     async def main() -> None:
         async with Node(0).connect(tmp_path if has_tls else None) as client:
@@ -173,7 +185,7 @@ def test_timeout_of_a_refused_call_reports_the_refusal(
 
 
 def test_timeout_of_a_call_behind_refused_ones_reports_the_refusal(monkeypatch, tmp_path) -> None:
-    monkeypatch.setattr(slots, "STALL_S", 1_000)
+    monkeypatch.setattr(slots, "RETRY_S", 1_000)
 
     async def main() -> None:
         async with Node(0).connect(tmp_path) as client:
@@ -182,7 +194,7 @@ def test_timeout_of_a_call_behind_refused_ones_reports_the_refusal(monkeypatch, 
             assert [isinstance(error, UnreachableError) for error in errors] == [True, True]
 
     timeouts = record_timeouts(monkeypatch)
-    requeue = slots.Slots._requeue
+    requeue = slots.Slots.requeue
 
     def end_the_time_and_requeue(*arguments):
         for timeout in timeouts:
@@ -191,8 +203,9 @@ def test_timeout_of_a_call_behind_refused_ones_reports_the_refusal(monkeypatch, 
         return requeue(*arguments)
 
     # Only the first call gets a slot, and the time of both ends when the node refuses it.
-    monkeypatch.setattr(slots, "MAX_QUICK", 1)
-    monkeypatch.setattr(slots.Slots, "_requeue", end_the_time_and_requeue)
+    monkeypatch.setattr(slots, "MAX_CALLS", 1)
+    monkeypatch.setattr(slots, "FEW_CALLS", 1)
+    monkeypatch.setattr(slots.Slots, "requeue", end_the_time_and_requeue)
     asyncio.run(main())
 
 
@@ -216,17 +229,17 @@ def test_call_waits_for_a_node_that_was_also_full_long_ago(monkeypatch: pytest.M
 
 
 def test_new_call_does_not_repeat_the_refused_calls(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(slots, "STALL_S", 1_000)
+    monkeypatch.setattr(slots, "RETRY_S", 1_000)
     attempts: list[int] = []
 
     async def call_full_node(queue: slots.Slots, number: int) -> None:
-        async with queue.hold("read") as requeue:
+        async with queue.hold(REST_LANE) as slot:
             attempts.append(number)
-            while await requeue(1_000):
+            while await queue.requeue(slot, NodeFullError(), 1_000):
                 attempts.append(number)
 
     async def main() -> None:
-        queue = slots.Slots(0.4)
+        queue = slots.Slots(idle.IdleConnections(16), 0.4)
         calls = []
         for number in range(10):
             calls.append(asyncio.create_task(call_full_node(queue, number)))
@@ -234,3 +247,64 @@ def test_new_call_does_not_repeat_the_refused_calls(monkeypatch: pytest.MonkeyPa
 
     asyncio.run(main())
     assert attempts == [0]
+
+
+@pytest.mark.parametrize(("calls", "padding"), [(40, 0), (2, 8_000_000)], ids=["small", "refused while sending"])
+def test_calls_beyond_the_rate_limit_wait_and_keep_their_connections(monkeypatch, calls: int, padding: int) -> None:
+    monkeypatch.setattr(idle, "SPARE_S", 1_000)
+    monkeypatch.setattr(idle, "_ALL_SPARES", set())
+    node = Node(100, allowance=1)
+
+    async def main() -> list[object]:
+        async with node.connect() as client:
+            results = asyncio.gather(*[client.call("pay", number, "x" * padding) for number in range(calls)])
+            await async_wait_until(lambda: node.refusals >= calls)
+            connections = set(node.server.connections)
+            node.allowance = math.inf
+            await results
+            assert set(node.server.connections) == connections
+            return results.result()
+
+    assert asyncio.run(main()) == sorted(node.executed) == list(range(calls))
+
+
+def test_rate_limit_that_stays_exceeded_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.client.client.FULL_NODE_S", 0.05)
+
+    async def main() -> None:
+        async with Node(100, allowance=0).connect() as client:
+            with BlockingClient(client.endpoint) as blocking:
+                requests = [client.call("read", 0), client.mempool_page(0, 1), anext(client.events())]
+                requests.append(asyncio.to_thread(blocking.call, "read", 0))
+                for error in await asyncio.gather(*requests, return_exceptions=True):
+                    assert isinstance(error, RateLimitError)
+                    assert "api_rate_limit" in str(error)
+                    assert is_transient(error)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(("refusal", "later_burst"), [(RateLimitError, 40), (NodeFullError, 16)])
+def test_refused_calls_restart_in_order_and_only_a_full_node_limits_later_bursts(refusal, later_burst: int) -> None:
+    started: list[int] = []
+
+    async def call(queue: slots.Slots, number: int, *, is_refused: bool) -> None:
+        async with queue.hold(REST_LANE) as slot:
+            if is_refused:
+                await asyncio.sleep(0)
+                await queue.requeue(slot, refusal(), 1_000)
+            started.append(number)
+            await asyncio.Event().wait()
+
+    async def main() -> None:
+        queue = slots.Slots(idle.IdleConnections(16), 0.4)
+        for count, is_refused, expected in [(200, True, 16), (40, False, later_burst)]:
+            started.clear()
+            tasks = [asyncio.create_task(call(queue, number, is_refused=is_refused)) for number in range(count)]
+            await async_wait_until(lambda: started)
+            assert started == list(range(expected))
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+
+    asyncio.run(main())
