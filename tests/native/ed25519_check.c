@@ -70,6 +70,7 @@ static struct buffer allocate(size_t size)
     buffer.memory = malloc(size + 1);
     if (buffer.memory == NULL)
         abort();
+    memset(buffer.memory, 0xa5, size + 1); /* gcc -O2 would take the buffers of an empty batch for uninitialised */
     buffer.bytes = buffer.memory + 1;
     return buffer;
 }
