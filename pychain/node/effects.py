@@ -14,17 +14,19 @@ from pychain.ledger.jobs import (
     VerifyBlocks,
     VerifyTransfers,
 )
-from pychain.p2p.connections.streams import Dial, HangUp, Resolve, SaveManifest, Send
+from pychain.p2p.connections.streams import Dial, HangUp, PauseReading, Resolve, ResumeReading, SaveManifest, Send
 
 __all__ = [
     "Commit",
     "Dial",
     "Effect",
     "HangUp",
+    "PauseReading",
     "Publish",
     "ReadBlocks",
     "Reply",
     "Resolve",
+    "ResumeReading",
     "SaveManifest",
     "Send",
     "StartMining",
@@ -46,6 +48,8 @@ Effect = (
     | Dial
     | Resolve
     | HangUp
+    | PauseReading
+    | ResumeReading
     | SaveManifest
     | Commit
     | VerifyBlocks

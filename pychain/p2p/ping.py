@@ -122,9 +122,9 @@ class PingManager(Manager):
     def poll(self, now: Now) -> None:
         """Disconnect peers whose pong is overdue, and ping peers that have been silent since the last check."""
         for peer_id in [each for each, due_ns in self._pending.items() if due_ns <= now.mono_ns]:
-            del self._pending[peer_id]
+            began_ns = self._pending.pop(peer_id) - PING_TIMEOUT_NS
             overdue = self._peers[peer_id]
-            if overdue.has_slow_link():
+            if overdue.has_slow_link() or overdue.peer.was_paused_since(began_ns):
                 self._start_timeout(overdue, now)
             elif overdue.proxy_timeouts:
                 overdue.proxy_timeouts -= 1

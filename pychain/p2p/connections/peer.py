@@ -151,6 +151,7 @@ class Peer:
         "manual",
         "member",
         "opened_at",
+        "paused_until_ns",
         "peer_id",
         "received",
         "role",
@@ -222,6 +223,8 @@ class Peer:
         self.last_received_ns: int | None = None
         self.last_sent_ns: int | None = None
         """When bytes were last received from the peer and last sent to it, in monotonic ns."""
+        self.paused_until_ns = 0
+        """When we last resumed reading from the peer, in monotonic ns, or `NEVER` while reading is paused."""
         self.received = Traffic()
         self.sent = Traffic()
         self.buckets = Buckets()
@@ -268,6 +271,15 @@ class Peer:
         """Whether a request for a block is unanswered. With `form`, only a request for that message type counts."""
         forms = self._large_answers.due.get(block_hash, ())
         return bool(forms) if form is None else form in forms
+
+    @property
+    def owes_blocks(self) -> bool:
+        """Whether a request for any block is unanswered."""
+        return bool(self._large_answers.due)
+
+    def was_paused_since(self, mono_ns: int) -> bool:
+        """Whether we did not read from the peer at some time after `mono_ns`, so that a late answer is our fault."""
+        return self.paused_until_ns > mono_ns
 
     def arriving(self, kind: MessageType) -> int:
         """Returns how many bytes of an incomplete message of this type have arrived, or 0 if there is none."""

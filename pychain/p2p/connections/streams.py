@@ -80,6 +80,18 @@ class BytesReceived(Struct, frozen=True, gc=False):
     data: bytes
 
 
+class PauseReading(Struct, frozen=True):
+    """Effect: stop reading from a peer's stream. Bytes that the runtime has read already may still follow."""
+
+    peer: int
+
+
+class ResumeReading(Struct, frozen=True):
+    """Effect: undo `PauseReading`. The connection may have closed meanwhile."""
+
+    peer: int
+
+
 class Send(Struct, frozen=True, gc=False, array_like=True):
     """Effect: write bytes to a peer's stream, in order. The runtime reports its progress with `BytesDrained`."""
 
