@@ -1,6 +1,6 @@
 """The CPU time of syncs and imports, the start of a node with a long chain, and the instructions of short commands.
 
-    python bench/against.py [PYTHON] [--only empty peers full slow latency reindex start commands]
+    python bench/against.py [PYTHON] [--only empty peers distant full latency reindex start commands]
                             [--transports plain libp2p] [--rounds N] [--blocks N] [--transfers N] [--keep DIRECTORY]
 
 PYTHON is the interpreter of another installation to compare with. Each side makes its own data directories from the
@@ -8,7 +8,7 @@ same chain files. --transports adds sides that sync without encryption or over l
 the connection until both nodes have stopped. `peers` syncs the empty blocks from four peers, one of which mines a block
 a second. `reindex` compares this installation's reindex with its import, on both chains. `latency` calls the API often
 during a sync of the full chain. `commands` needs valgrind. --keep keeps the chain files for the next run.
-`slow` syncs both chains from a fast peer alone, and together with a peer that uploads 60 kB/s, in both orders.
+`distant` syncs the empty blocks over a ping of 200 ms. `syncs.py` simulates other links and peers.
 """
 
 from __future__ import annotations
@@ -32,16 +32,17 @@ from support.chain_sides import OverLibp2p, Pychain, Unencrypted, sync
 from support.daemons import TIMEOUT_S, cache_bytecode, wait_for_exit, wait_until
 from support.processes import anonymous_bytes, cpu_seconds, peak_anonymous_bytes, peak_resident_bytes, resident_bytes
 from support.rounds import Results, compare
-from support.slow_link import slow_link
 
 from pychain.chain.address import encode_address
+from tests.support.slow_link import slow_link
 
 POLL_S = 0.1
 """The tip is polled rarely, because each call adds to the CPU time that is measured."""
 TRANSPORTS = {"plain": Unencrypted, "libp2p": OverLibp2p}
 COMMANDS = ("getblockcount", "status")
 PEERS = 4
-SLOW_BYTES_PER_S = 60_000
+DISTANT_BYTES_PER_S = 12_500_000
+DISTANT_PING_MS = 200
 START_BLOCKS = 100_000
 IDLE_S = 10
 """How long a started node idles before its memory is read."""
@@ -111,33 +112,17 @@ def measure_sync_from_peers(side: Pychain, datadir: Path) -> Results:
     return {f"sync from {PEERS} peers, s": took, "received bytes for each block": received / height}
 
 
-def time_sync(side: Pychain, datadir: Path, ports: list[int], height: int) -> tuple[float, int]:
-    """Sync a new node from peers that it connects to in this order. Returns the seconds and the received bytes."""
-    datadir.mkdir()
-    with side.run_node(datadir) as node:
+def measure_distant_sync(side: Pychain, datadir: Path) -> Results:
+    with (
+        side.run_node(side.source) as source,
+        side.run_node(datadir) as node,
+        slow_link(source.p2p, DISTANT_BYTES_PER_S, lag_ms=DISTANT_PING_MS / 2) as port,
+    ):
+        height = source.call("getblockcount")
         begin = time.perf_counter()
-        for port in ports:
-            node.call("addnode", f"127.0.0.1:{port}", "onetry")
-            wait_until(lambda: node.call("getconnectioncount") > 0, "the first peer did not connect", TIMEOUT_S)
+        node.call("addnode", f"127.0.0.1:{port}", "onetry")
         wait_until(lambda: node.call("getblockcount") == height, "the sync did not end", TIMEOUT_S, POLL_S)
-        return time.perf_counter() - begin, node.call("getnettotals")["totalbytesrecv"]
-
-
-def measure_slow_peer(side: Pychain, directory: Path) -> Results:
-    copy = shutil.copytree(side.source, directory / "slow", ignore=shutil.ignore_patterns("node.key", "*.sock"))
-    results = {}
-    with side.run_node(side.source) as fast, side.run_node(copy) as slow, slow_link(slow.p2p, SLOW_BYTES_PER_S) as port:
-        height = fast.call("getblockcount")
-        orders = {
-            "fast peer alone": [fast.p2p],
-            "slow peer first": [port, fast.p2p],
-            "slow peer second": [fast.p2p, port],
-        }
-        for name, ports in orders.items():
-            took, received = time_sync(side, directory / name, ports, height)
-            results[f"{name}, s"] = took
-            results[f"{name}, received bytes for each block"] = received / height
-    return results
+        return {f"sync over a ping of {DISTANT_PING_MS} ms, s": time.perf_counter() - begin}
 
 
 def measure_latency(side: Pychain, datadir: Path) -> Results:
@@ -219,7 +204,7 @@ def compare_starts(sides: list[Pychain], rounds: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("python", nargs="?")
-    parts = ["empty", "peers", "full", "slow", "latency", "reindex", "start", "commands"]
+    parts = ["empty", "peers", "distant", "full", "latency", "reindex", "start", "commands"]
     parser.add_argument("--only", nargs="+", choices=parts, default=parts)
     parser.add_argument("--transports", nargs="+", choices=TRANSPORTS, default=[])
     parser.add_argument("--rounds", type=int, default=5)
@@ -232,7 +217,7 @@ def main() -> None:
         directory = Path(temporary)
         kept = arguments.keep or directory
         cache_bytecode(directory / "bytecode")
-        of_empty_chain = {"empty": measure_sync, "peers": measure_sync_from_peers, "slow": measure_slow_peer}
+        of_empty_chain = {"empty": measure_sync, "peers": measure_sync_from_peers, "distant": measure_distant_sync}
         if measures := [measure for part, measure in of_empty_chain.items() if part in arguments.only]:
             print(f"# {arguments.blocks:,} empty blocks", flush=True)
             sides = prepare(
@@ -243,7 +228,7 @@ def main() -> None:
                 chains.Shape(accounts=0, transfers=0, empty=arguments.blocks),
             )
             compare_syncs(sides, arguments.rounds, *measures)
-        of_full_chain = {"full": measure_sync, "slow": measure_slow_peer, "latency": measure_latency}
+        of_full_chain = {"full": measure_sync, "latency": measure_latency}
         if measures := [measure for part, measure in of_full_chain.items() if part in arguments.only]:
             shape = chains.Shape(transfers=arguments.transfers)
             print(f"# {shape.accounts + shape.transfers:,} transfers in blocks of {shape.per_block:,}", flush=True)
