@@ -605,7 +605,7 @@ WANT_BLOCKS_PACE: Final = Rate(tokens=40_000, period_ns=seconds(1), burst=50_000
 
 WANT_MESSAGES_PACE: Final = Rate(tokens=200, period_ns=seconds(1), burst=400)
 """Rounds of block requests, each at most one `want` to each peer. Beyond it a peer is asked only once it has delivered
-all blocks, so that each message has up to `SYNC_BLOCKS_A_PEER` hashes."""
+all blocks, so that each message has a whole quota of hashes."""
 
 GET_BLOCK_TXS_PACE: Final = Rate(tokens=25, period_ns=seconds(1), burst=100)
 """Our `get_block_txs` messages to one peer. Beyond this rate, the full block is requested instead."""
@@ -660,32 +660,32 @@ LACKS_NS: Final = seconds(60)
 """A peer that did not have a block is asked for it again after this long: its copy may have been damaged, and fetched
 since. One useless request per minute costs nothing."""
 
-SYNC_BYTES_IN_FLIGHT: Final = 32 * KIB * KIB
-"""The most bytes of blocks in flight, estimated from their average size. This fills a fast link with bounded memory."""
+SYNC_QUEUE_NS: Final = seconds(2)
+SYNC_QUEUE_BYTES: Final = 16 * KIB
+"""A peer is asked for the bytes that it sends in this time, and for this many more.
 
-SYNC_BLOCKS_MIN: Final = 16
-SYNC_BLOCKS_MAX: Final = 512
-"""Bounds for the number of blocks in flight, whatever their size."""
+The time is longer than almost any round trip, so a link stays busy even if its ping rises. The bytes let a peer whose
+rate is unknown or too low show a higher one.
+"""
 
-SYNC_BLOCKS_A_PEER: Final = 128
-"""The most blocks in flight from one peer, so that several peers share even a short window."""
+SYNC_BLOCKS_MAX: Final = 2048
+"""The most blocks in flight from all peers together."""
 
-SYNC_SMALL_BLOCKS_A_PEER: Final = 256
+SYNC_BLOCKS_A_PEER: Final = 256
+"""The most blocks in flight from one peer, unless its link needs more to stay busy for two round trips.
+
+The next blocks may be far larger than the last ones, and one peer should not get all of them.
+"""
+
+SYNC_SMALL_BLOCKS_A_PEER: Final = SYNC_BLOCKS_A_PEER
 SMALL_BLOCK_BYTES: Final = KIB
-"""The same limit while a peer delivers runs of blocks whose mean size is at most this. For such blocks, a round trip
-costs more than the bytes do."""
+"""Versions up to 0.12 documented these names, for a separate limit on small blocks. The node does not use them."""
 
 SYNC_BLOCKS_START: Final = 16
 """The initial quota of blocks in flight from a new peer.
 
-Three round trips of timely deliveries raise it to the maximum, and many silent peers still hold up few blocks.
+Each round trip of timely deliveries doubles it, and many silent peers still hold up few blocks.
 """
-
-SYNC_HOLDUP_NS: Final = seconds(0.5)
-"""How long a faster peer waits for a slow peer's blocks before it is asked for them. A lost packet takes less."""
-
-SYNC_REST_NS: Final = seconds(10)
-"""For this long, the slow peer then gets no blocks that the faster peer has. So trying it again costs about 5 %."""
 
 SYNC_STALLS_MAX: Final = 4
 """Consecutive block timeouts, with nothing delivered, at which a peer is disconnected."""

@@ -178,7 +178,7 @@ def test_run_cannot_end_the_requests_to_another_peer() -> None:
     # The liar sends truncated copies of blocks that were requested from the honest peer.
     send_in_one_read(liar, [RAW_BY_HASH[each][:-1] for each in asked[:10]])
     assert liar.farewell is not None
-    assert blocks_in_flight(honest) == asked
+    assert blocks_in_flight(honest) == asked + blocks_in_flight(liar)[:8], "as the only peer, it has a quota of 16"
 
     while serve_requests_in_one_read(honest):
         pass

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from functools import cache
 
 import pytest
@@ -10,7 +9,7 @@ import pytest
 from pychain.consensus.rulebook import Rulebook
 from pychain.node.events import PeerDown
 from pychain.node.requests import LoadBlocks
-from pychain.p2p import messages
+from pychain.p2p import limits, messages
 from pychain.p2p.connections.framing import frame
 from pychain.sim.checkers.oracle import Oracle
 from pychain.sim.host import Host
@@ -28,7 +27,7 @@ from tests.node.test_compact_blocks import (
     push_compact_block,
 )
 from tests.support.puppet import BLOCK
-from tests.support.vocabulary import NETWORK, Blocks, NodeWithChain
+from tests.support.vocabulary import Blocks, NodeWithChain
 
 SPACING_S = 10
 TIMEOUT_S = 20
@@ -91,9 +90,8 @@ def sync(counts: tuple[int, ...], bytes_per_s: list[int], limit_s: int) -> Host:
         (LARGE, [4_000]),
         (MEDIUM, [20_000]),
         (MEDIUM, [10_000, 10_000]),
-        (LARGE, [20_000, 15_000, 18_000]),
     ],
-    ids=["large", "slower than the ping timeout", "medium", "two peers", "three peers"],
+    ids=["large", "slower than the ping timeout", "medium", "two peers"],
 )
 def test_slow_sync_downloads_each_block_once(counts: tuple[int, ...], bytes_per_s: list[int]) -> None:
     new = sync(counts, bytes_per_s, 1_000)
@@ -101,10 +99,16 @@ def test_slow_sync_downloads_each_block_once(counts: tuple[int, ...], bytes_per_
 
 
 @pytest.mark.wide
-def test_idle_peer_that_is_just_as_slow_gets_only_a_sample_of_a_backlog() -> None:
-    # The first peer is asked for most of the larger blocks, while all blocks still seem to be small.
-    new = sync(MEDIUM, [9_000, 6_000, 7_000], 1_000)
-    assert new.node.queries.received().bytes <= 1.15 * sum(map(len, chain(MEDIUM)))
+@pytest.mark.parametrize(
+    ("counts", "bytes_per_s", "most_bytes"),
+    [(LARGE, [20_000, 15_000, 18_000], 1.15), (MEDIUM, [9_000, 6_000, 7_000], 1.5)],
+    ids=["large", "medium"],
+)
+def test_similar_peers_share_a_busy_stretch(counts: tuple[int, ...], bytes_per_s: list[int], most_bytes: float) -> None:
+    # One peer is asked for most of the larger blocks, while all blocks still seem to be small.
+    size = sum(map(len, chain(counts)))
+    new = sync(counts, bytes_per_s, int(1.25 * size / sum(bytes_per_s)))
+    assert new.node.queries.received().bytes <= most_bytes * size
 
 
 @pytest.mark.wide
@@ -115,15 +119,17 @@ def test_trickling_peers_do_not_hold_up_a_fast_one(counts: tuple[int, ...]) -> N
 
 @pytest.mark.wide
 @pytest.mark.parametrize("after_s", [52, 92])
-def test_peer_whose_link_has_recovered_takes_over_within_a_minute(after_s: int) -> None:
-    world, sources, _ = start_sync(MEDIUM, [9_000, 6_000, 7_000])
+def test_peer_whose_link_has_recovered_takes_over_within_a_minute(
+    after_s: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "UNSENT_PAUSE", 20_000)  # because bytes on a simulated link keep their old rate
+    world, sources, new = start_sync(MEDIUM, [4_500, 3_000, 3_500])  # these links need over four minutes
     world.run_for(after_s)
-    sent = sources[1].node.queries.sent().bytes
 
     world.network.set_link(sources[1].name, "new", LinkModel(10_000_000, FAST))
     world.run_for(60)
 
-    assert sources[1].node.queries.sent().bytes - sent > 500_000  # samples have 17 kB each
+    assert new.node.queries.tip.height == len(MEDIUM)
 
 
 def test_peer_that_delivers_all_but_the_oldest_block_loses_it() -> None:
@@ -203,14 +209,13 @@ def test_peer_that_paused_once_still_takes_over_from_a_trickling_one() -> None:
         slow.serve(block.hash)
     backlog = iter(slow.wanted(BLOCK)[30:])
     fast = node.connect_chain_peer(blocks.up_to("a90"), ignores={"want"})
-    first, *rest = fast.wanted(BLOCK)
 
     # During the first timeout both peers deliver one block, so they seem equally slow.
-    fast.serve(first)
+    fast.serve(fast.wanted(BLOCK)[0])
     slow.serve(next(backlog))
     node.wait(TIMEOUT_S + 1)
     fast.silent.clear()
-    for block_hash in rest:
+    for block_hash in fast.wanted(BLOCK)[1:]:
         fast.serve(block_hash)
     for _ in range(4):
         slow.serve(next(backlog))
@@ -237,8 +242,7 @@ def test_pong_may_wait_behind_slow_headers_only_once() -> None:
 
 
 def test_block_that_cannot_serve_as_a_sample_is_still_requested_in_its_turn() -> None:
-    network = replace(NETWORK, max_block_bytes=4_000_000)  # so that only 16 blocks are in flight
-    node, chain = NodeWithChain(network), Blocks("genesis - a1..a30", network).up_to("a30")
+    node, chain = NodeWithChain(), Blocks("genesis - a1..a30").up_to("a30")
     slow = node.connect_chain_peer(chain, ignores={"want"})
     idle = node.connect_chain_peer(chain[:10], ignores={"want"})
 
@@ -252,12 +256,39 @@ def test_block_that_cannot_serve_as_a_sample_is_still_requested_in_its_turn() ->
 
 
 def test_peers_that_lack_the_blocks_do_not_use_up_the_samples() -> None:
-    network = replace(NETWORK, max_block_bytes=4_000_000)
-    node, chain = NodeWithChain(network), Blocks("genesis - a1..a30", network).up_to("a30")
+    node, chain = NodeWithChain(), Blocks("genesis - a1..a30").up_to("a30")
     slow = node.connect_chain_peer(chain, ignores={"want"})
     for _ in range(5):
         node.connect_chain_peer([], ignores={"want"})
     idle = node.connect_chain_peer(chain[:10], ignores={"want"})
 
     node.wait(1)
-    assert idle.wanted(BLOCK) == slow.wanted(BLOCK)[1:2]
+    assert idle.wanted(BLOCK) == slow.wanted(BLOCK)[9:10], "a10 is the last block that both peers have"
+
+
+@pytest.mark.parametrize("sends_copies", [True, False])
+def test_block_is_not_withheld_while_it_waits_behind_copies(sends_copies: bool) -> None:
+    chain = Blocks("genesis - a1..a30").up_to("a30")
+    node = NodeWithChain()
+    slow = node.connect_chain_peer(chain, ignores={"want"})
+    node.connect_chain_peer(chain[:10])
+    node.wait(2)
+    assert node.height == 10
+
+    for block in chain[:5]:
+        node.wait(14)
+        if sends_copies:
+            slow.serve(block.hash)
+    assert (node.queries.sync().behind, bool(node.logged_warnings())) == (sends_copies, not sends_copies)
+
+
+def test_block_that_a_peer_leaves_out_is_requested_from_a_busy_peer() -> None:
+    chain = Blocks("genesis - a1..a600").up_to("a600")
+    node = NodeWithChain()
+    omitting, busy = [node.connect_chain_peer(chain, ignores={"want"}) for _ in range(2)]
+
+    for turn in range(55):
+        node.wait(1)
+        omitting.serve(omitting.wanted(BLOCK)[1 + turn])
+        busy.serve(busy.wanted(BLOCK)[turn])
+    assert chain[0].hash in busy.wanted(BLOCK)

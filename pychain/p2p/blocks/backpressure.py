@@ -26,7 +26,7 @@ class Backpressure:
 
     def pause_if_full(self, sender: Peer) -> None:
         """Stop reading from a peer whose blocks have just been queued, if the ledger has no room for its next ones."""
-        if self._ledger.is_full() and sender.owes_blocks and sender.peer_id not in self._paused:
+        if self._ledger.is_full() and sender.owed_blocks and sender.peer_id not in self._paused:
             self._paused[sender.peer_id] = sender
             sender.paused_until_ns = NEVER
             self._ledger.outbox.emit(PauseReading(sender.peer_id))

@@ -12,7 +12,7 @@ FASTER: Final = 2
 _PROMPT_NS: Final = seconds(0.25)
 """A response is prompt if it takes at most this much longer than a ping."""
 _MEASUREMENT_NS: Final = seconds(30)
-"""How long a measurement of a link counts. With one timeout more, a link that recovers is noticed within a minute."""
+"""How long a measurement of a link counts. An idle peer is then measured again, because its link may recover."""
 
 
 class Reading(NamedTuple):
@@ -52,7 +52,7 @@ class Pace:
     @property
     def patience_ns(self) -> int:
         """The age from which another peer's request is slow in comparison with this peer."""
-        return min(FASTER * self._response_ns, self.long_ns)
+        return min(FASTER * self._response_ns + _PROMPT_NS, self.long_ns)
 
     def is_known(self, mono_ns: int) -> bool:
         """Whether the rate is recent, and more than a lower bound."""

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from pychain.base.rate import TokenBucket
 from pychain.base.rolling import drop_oldest
+from pychain.base.time import NS
 from pychain.p2p import limits
 from pychain.p2p.blocks.header_states import HeaderState
 from pychain.p2p.blocks.pace import Pace, Reading
@@ -21,45 +22,47 @@ Checks are at least half a second apart, so a link of about 0.5 Mbit/s is enough
 """
 MAX_FULL_ONLY = 64
 """How many blocks are remembered as needing a full download."""
-SAMPLE_SHARE = 8
-"""A sample that measures an idle peer is this fraction of what the slow peer delivers during a timeout."""
+MIN_QUOTA = 2
+"""With this many requests, a peer has the next block to send while the request after it is on its way."""
+_BURST_BYTES = 16 * 1024
+"""Data arrives in bursts, so this much more may be about to arrive. Without it, any slow link would seem silent."""
 
 
 class Mark(NamedTuple):
     """The time and the download counters at which a request's timeout began.
 
     peer_bytes, peer_blocks: what the requested peer had delivered by then.
-    all_bytes: what all peers together had delivered.
+    received: the bytes of all messages from that peer.
     """
 
     mono_ns: int
     peer_bytes: int
     peer_blocks: int
-    all_bytes: int
+    received: int
 
 
 class Source:
     """The sync state of one peer, as a source of headers and blocks.
 
-    Its quota of blocks in flight works like a congestion window (RFC 5681). The quota grows by one with each block that
-    arrives in time, and halves at a timeout. So a slow or new peer can hold up only a few blocks.
+    Its `quota` of blocks in flight follows its measured rate, within an `allowance` that works like a congestion window
+    (RFC 5681). The allowance grows by one with each delivered block, and halves at a timeout. So a new or failing peer
+    can hold up only a few blocks.
     """
 
     __slots__ = (
         "_received",
         "_stalled_ns",
+        "allowance",
         "announced",
         "asked_again_ns",
         "best",
         "challenges",
         "claimed_weight",
         "delivered",
-        "duplicated_ns",
         "failures",
         "full_only",
         "full_response_ended_ns",
         "full_response_ns",
-        "gave_way_to",
         "has_delivered",
         "has_light_chain",
         "headers",
@@ -69,7 +72,6 @@ class Source:
         "headers_request",
         "in_flight",
         "is_outdated",
-        "is_outpaced",
         "lacks",
         "late",
         "oldest_renewed",
@@ -78,7 +80,6 @@ class Source:
         "peer",
         "presync_requests",
         "quota",
-        "rests_until_ns",
         "sample_blocks",
         "stalls",
         "stop",
@@ -133,6 +134,7 @@ class Source:
         """The blocks that could not be rebuilt from this peer's compact form."""
         self.failures = 0
         """How often the peer has answered with a wrong body or with `missing` since its last valid block."""
+        self.allowance = limits.SYNC_BLOCKS_START
         self.quota = limits.SYNC_BLOCKS_START
         self.has_delivered = False
         self.delivered = 0
@@ -141,14 +143,6 @@ class Source:
         """The oldest block in flight when the peer's timeouts last started again."""
         self.sample_blocks = 1
         """The size of the next sample that measures the link. It doubles while the responses are too short for that."""
-        self.duplicated_ns: int | None = None
-        """When the peer last got a sample of blocks that another peer was sending too."""
-        self.gave_way_to: int | None = None
-        """The id of the faster peer that last took over this peer's requests."""
-        self.rests_until_ns = 0
-        """Until when this peer is not asked for blocks that the faster peer has."""
-        self.is_outpaced = False
-        """Whether the peer has lost its requests to faster peers, and still has to send some of those blocks."""
         self.stalls = 0
         """The number of consecutive timeouts during which the peer sent nothing of the requested blocks."""
         self._stalled_ns: int | None = None
@@ -174,11 +168,6 @@ class Source:
         return self.best is not None and self.peer.is_open and len(self.in_flight) < self.quota
 
     @property
-    def has_larger_quota(self) -> bool:
-        """Whether runs of small blocks have raised the quota above the limit for other blocks."""
-        return self.quota > limits.SYNC_BLOCKS_A_PEER
-
-    @property
     def is_busy(self) -> bool:
         """Whether requests for headers or blocks are pending."""
         return self.headers_due_ns is not None or bool(self.in_flight)
@@ -195,8 +184,7 @@ class Source:
         It prefers fewer stalls and failures, then outbound peers and peers that have delivered a block, then fewer
         blocks in flight, and then the older connection.
         """
-        setbacks = self.stalls + self.failures + self.is_outpaced
-        return setbacks, self.is_unproven, len(self.in_flight), self.peer.peer_id
+        return self.stalls + self.failures, self.is_unproven, len(self.in_flight), self.peer.peer_id
 
     def answer_bytes(self) -> int:
         """Returns a count that grows while `headers` arrives, or the requested blocks behind which it may wait."""
@@ -210,11 +198,11 @@ class Source:
         is_completing = peer.arriving(MessageType.BLOCK_TXS) > 0 and block_hash not in self.full_only
         return is_completing and peer.owes(block_hash, MessageType.BLOCK_TXS)
 
-    def record_requests(self, hashes: Sequence[bytes], mono_ns: int, all_bytes: int) -> None:
-        """Start the timeout of these blocks at `mono_ns`, when all peers together have delivered `all_bytes`."""
+    def record_requests(self, hashes: Sequence[bytes], mono_ns: int) -> None:
+        """Start the timeout of these blocks at `mono_ns`."""
         if self.pace.timed_block not in self.in_flight:
             self.pace.time_block(hashes[-1], mono_ns)
-        mark = Mark(mono_ns, self.peer.block_bytes(), self.delivered, all_bytes)
+        mark = Mark(mono_ns, self.peer.block_bytes(), self.delivered, self.peer.received.bytes)
         self.in_flight.update(dict.fromkeys(hashes, mark))
         self._received = self.peer.received.bytes
 
@@ -223,12 +211,23 @@ class Source:
         before, self._received = self._received, self.peer.received.bytes
         return self._received - before >= SENDING_BYTES
 
-    def record_delivery(self, blocks: int = 1, *, are_small: bool = False) -> None:
-        """Raise the peer's quota and reset its stall count, because it delivered requested blocks in time."""
+    def update_quota(self, block_bytes: int, peer_count: int) -> None:
+        """Size the quota by the peer's rate, for blocks of about `block_bytes`."""
+        if self.has_delivered:
+            rate = self.pace.bytes_per_s
+            queue_bytes = rate * limits.SYNC_QUEUE_NS // NS + limits.SYNC_QUEUE_BYTES
+            link_bytes = rate * 2 * (self.peer.round_trip.least_ns or 0) // NS
+            wanted = max(min(queue_bytes // block_bytes, limits.SYNC_BLOCKS_A_PEER), link_bytes // block_bytes)
+        else:
+            # The peer may be slow and the blocks large, so it gets only its part of a first request.
+            wanted = limits.SYNC_BLOCKS_START // peer_count
+        self.quota = min(self.allowance, max(MIN_QUOTA, wanted))
+
+    def record_delivery(self, blocks: int = 1) -> None:
+        """Raise the peer's allowance and reset its stall count, because it delivered requested blocks in time."""
         self.has_delivered = True
         self.delivered += blocks
-        most = limits.SYNC_SMALL_BLOCKS_A_PEER if are_small else limits.SYNC_BLOCKS_A_PEER
-        self.quota = min(self.quota + blocks, most)
+        self.allowance = min(self.allowance + blocks, limits.MAX_INV)
         self.stalls = 0
         self._stalled_ns = None
 
@@ -240,7 +239,6 @@ class Source:
             drop_oldest(self.late, keep=limits.SYNC_BLOCKS_MAX)
         elif self.late:
             self.late.pop(block_hash, None)
-            self.is_outpaced = self.is_outpaced and any(map(self.peer.owes, self.late))
 
     def may_have(self, block_hash: bytes) -> bool:
         """Whether the peer can be asked for a block: it is not known to lack it, and was not asked already."""
@@ -261,8 +259,26 @@ class Source:
         return next(iter(self.in_flight.values())).mono_ns + timeout_ns if self.in_flight else None
 
     def request_age_ns(self, mono_ns: int) -> int:
-        """Returns how long the timeout of the oldest block in flight has been running, or 0 if there is none."""
-        return mono_ns - next(iter(self.in_flight.values())).mono_ns if self.in_flight else 0
+        """Returns how long we have read from the peer without getting its oldest block, or 0 if none is in flight."""
+        if not self.in_flight:
+            return 0
+        return max(0, mono_ns - max(next(iter(self.in_flight.values())).mono_ns, self.peer.paused_until_ns))
+
+    def estimate_rate(self, mono_ns: int) -> int:
+        """Returns the bytes a second at which the blocks in flight are arriving.
+
+        This is the measured rate, as far as it agrees with the bytes since the oldest request.
+        """
+        mark = next(iter(self.in_flight.values()))
+        size = self.peer.received.bytes - mark.received
+        age_ns = max(1, mono_ns - mark.mono_ns)
+        least = size * NS // age_ns
+        if not self.has_delivered:
+            return least
+        most = (size + _BURST_BYTES) * NS // age_ns
+        rate = min(max(least, self.pace.bytes_per_s), most)
+        silent_ns = mono_ns - (self.peer.last_received_ns or 0)
+        return min(rate, _BURST_BYTES * NS // silent_ns) if silent_ns > self.pace.patience_ns else rate
 
     def overdue(self, mono_ns: int, timeout_ns: int) -> list[bytes]:
         """Returns the blocks in flight whose timeout has ended, oldest first."""
@@ -279,48 +295,28 @@ class Source:
         return self.delivered > mark.peer_blocks or is_progress(self.peer.block_bytes() - mark.peer_bytes, timeout_ns)
 
     def record_timeout(self, mono_ns: int, timeout_ns: int, *, is_stall: bool) -> None:
-        """Halve the quota, and count a stall or else end the series of stalls."""
+        """Halve the allowance, and count a stall or else end the series of stalls."""
         # Blocks that were requested close together time out close together. They count once per timeout period.
         if self._stalled_ns is None or mono_ns >= self._stalled_ns + timeout_ns:
-            self.quota = max(1, min(self.quota, limits.SYNC_BLOCKS_A_PEER) // 2)
+            self.allowance = max(1, min(self.allowance, limits.SYNC_BLOCKS_A_PEER) // 2)
             self.stalls = self.stalls + 1 if is_stall else 0
             self._stalled_ns = mono_ns
 
     @property
     def is_reliable(self) -> bool:
         """Whether the peer's latest requests have gone well, so that the download may depend on it."""
-        return not (self.stalls or self.failures or self.lacks or self.is_outpaced)
+        return not (self.stalls or self.failures or self.lacks or self.has_backlog)
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether the peer still owes so many blocks of ended requests that a new request would wait for long."""
+        backlog = self.peer.owed_blocks - len(self.in_flight)
+        return backlog > 0 and (self.stalls > 0 or 2 * backlog >= self.quota)
 
     @property
     def is_idle(self) -> bool:
         """Whether the peer has no block left to send."""
-        return not (self.in_flight or self.is_outpaced)
-
-    def needs_sample(self, mono_ns: int) -> bool:
-        """Whether the peer is idle, and its link has not been measured lately."""
-        return self.is_idle and self.pace.timed_block is None and not self.pace.is_known(mono_ns)
-
-    def outpaces(self, slow: Source) -> bool:
-        """Whether the peer is idle, and has shown more than twice the pace of `slow`."""
-        return self.is_idle and self.pace.exceeds(slow.pace.bytes_per_s)
-
-    def record_outpaced(self) -> None:
-        """Rank the peer behind others and give it the smallest quota, because it has a backlog to send."""
-        self.is_outpaced = True
-        self.quota = 1
-
-    def give_way(self, fast: Source, mono_ns: int) -> None:
-        """Leave the blocks that `fast` has to that peer for a while."""
-        self.record_outpaced()
-        self.gave_way_to = fast.peer.peer_id
-        self.rests_until_ns = mono_ns + limits.SYNC_REST_NS
-        # The faster peer never rests, so peers cannot wait for each other in a circle.
-        fast.gave_way_to = None
-        fast.quota = max(fast.quota, limits.SYNC_BLOCKS_START)
-
-    def is_resting(self, mono_ns: int) -> bool:
-        """Whether the peer has given way lately, or is still sending the blocks that it lost."""
-        return self.gave_way_to is not None and (self.is_outpaced or mono_ns < self.rests_until_ns)
+        return not (self.in_flight or any(map(self.peer.owes, self.late)))
 
 
 class Ranking:

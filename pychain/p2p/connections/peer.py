@@ -273,9 +273,9 @@ class Peer:
         return bool(forms) if form is None else form in forms
 
     @property
-    def owes_blocks(self) -> bool:
-        """Whether a request for any block is unanswered."""
-        return bool(self._large_answers.due)
+    def owed_blocks(self) -> int:
+        """The number of blocks for which a request is unanswered."""
+        return len(self._large_answers.due)
 
     def was_paused_since(self, mono_ns: int) -> bool:
         """Whether we did not read from the peer at some time after `mono_ns`, so that a late answer is our fault."""

@@ -374,6 +374,30 @@ def test_dns_names_can_be_dialled_and_resolved(run: Run[None]) -> None:
     run(scenario())
 
 
+def test_end_of_a_congestion_does_not_resume_a_peer_that_the_node_has_paused(
+    run: Run[None], listening: partial
+) -> None:
+    async def scenario() -> None:
+        async with listening() as (transport, inbox, address):
+            client = await connect(address)
+            (peer,) = await inbox.opened()
+            transport.set_congested(True)
+            await client.send(b"a")
+            await inbox.until(lambda: inbox.received(peer) == b"a")
+
+            transport.set_paused(peer, True)
+            transport.set_congested(False)
+            await client.send(b"b")
+            await asyncio.sleep(0.05)
+            assert inbox.received(peer) == b"a"
+
+            transport.set_paused(peer, False)
+            await inbox.until(lambda: inbox.received(peer) == b"ab")
+            client.close()
+
+    run(scenario())
+
+
 def test_reading_pauses_while_the_node_is_congested(run: Run[None], listening: partial) -> None:
     async def scenario() -> None:
         async with listening() as (transport, inbox, address):

@@ -1,12 +1,12 @@
-"""A peer as a source of blocks: its quota, its stalls, its measured pace, and when it holds up a faster peer."""
+"""A peer as a source of blocks: its quota, its stalls, its measured pace, and which requests it takes over."""
 
 from __future__ import annotations
 
 import pytest
 
-from pychain.base.time import seconds
+from pychain.base.time import Now, seconds
 from pychain.p2p import limits
-from pychain.p2p.blocks.holdups import Holdups
+from pychain.p2p.blocks.sharing import Sharing
 from pychain.p2p.blocks.sources import MAX_FULL_ONLY, SENDING_BYTES, Ranking, Source
 from pychain.p2p.messages import Kind, Want
 from tests.p2p.recording import digest, make_hello, make_peer
@@ -22,7 +22,7 @@ def new_source(peer_id: int = 1) -> Source:
 
 
 def request(source: Source, number: int, *, at_s: float = 0) -> None:
-    source.record_requests([digest(number)], seconds(at_s), all_bytes=0)
+    source.record_requests([digest(number)], seconds(at_s))
     source.peer.frame(Want(Kind.BLOCK, (digest(number),)))
 
 
@@ -37,26 +37,58 @@ def answer(source: Source, number: int, *, at_s: float = 0, size: int = 0) -> No
 # --- quota and rank
 
 
+@pytest.mark.parametrize(
+    ("rate", "ping_s", "block_bytes", "quota"),
+    [
+        pytest.param(1_000_000, 0.01, 100_000, 20, id="two seconds of the link"),
+        pytest.param(10_000, 0.01, 4_000_000, 2, id="slow link"),
+        pytest.param(0, 0.01, 160, 102, id="unknown rate"),
+        pytest.param(1_000_000, 0.01, 200, 256, id="near peer"),
+        pytest.param(250_000, 0.25, 200, 625, id="distant peer"),
+        pytest.param(10_000_000, 0.25, 200, 1_000, id="one message at most"),
+    ],
+)
+def test_quota_follows_the_rate(rate: int, ping_s: float, block_bytes: int, quota: int) -> None:
+    source = new_source()
+    source.record_delivery(5_000)
+    source.pace.set_rate(rate, 0)
+    source.peer.round_trip.add_sample(seconds(ping_s))
+
+    source.update_quota(block_bytes, peer_count=4)
+    assert source.quota == quota
+
+
+def test_backlog_counts_from_half_a_quota_until_it_is_answered() -> None:
+    source = new_source()
+    for number in range(8):
+        assert not source.has_backlog
+        request(source, number)
+        source.end_request(digest(number))
+    assert (source.has_backlog, source.is_idle) == (True, False)
+
+    # The node does not end a request a second time when its answer is a compact block.
+    list(source.peer.receive(message("missing", BLOCK, [digest(number) for number in range(8)])))
+    assert (source.has_backlog, source.is_idle) == (False, True)
+
+
 def test_stalls_count_once_in_each_timeout_and_end_with_a_delivery() -> None:
     source = new_source()
 
-    def stalls_and_quota_after_timeout(at_s: int) -> tuple[int, int]:
+    def stalls_and_allowance_after_timeout(at_s: int) -> tuple[int, int]:
         source.record_timeout(seconds(at_s), TIMEOUT_NS, is_stall=True)
-        return source.stalls, source.quota
+        return source.stalls, source.allowance
 
-    assert [stalls_and_quota_after_timeout(at_s) for at_s in (20, 39, 40)] == [(1, 8), (1, 8), (2, 4)]
+    assert [stalls_and_allowance_after_timeout(at_s) for at_s in (20, 39, 40)] == [(1, 8), (1, 8), (2, 4)]
     source.record_delivery(2)
-    assert (source.stalls, source.quota, source.delivered) == (0, 6, 2)
-    assert stalls_and_quota_after_timeout(41) == (1, 3)
+    assert (source.stalls, source.allowance, source.delivered) == (0, 6, 2)
+    assert stalls_and_allowance_after_timeout(41) == (1, 3)
 
 
-@pytest.mark.parametrize("setback", ["stall", "lacks the block", "outpaced"])
+@pytest.mark.parametrize("setback", ["stall", "lacks the block"])
 def test_any_setback_puts_another_peer_first(setback: str) -> None:
     first, second = new_source(1), new_source(2)
     if setback == "stall":
         first.record_timeout(TIMEOUT_NS, TIMEOUT_NS, is_stall=True)
-    elif setback == "outpaced":
-        first.record_outpaced()
     else:
         first.mark_lacking(digest(1))
 
@@ -94,103 +126,76 @@ def test_only_bytes_since_the_last_request_or_check_count_as_sending() -> None:
 def test_short_response_only_raises_the_rate_and_a_long_one_sets_it_for_30_seconds() -> None:
     source = new_source()
     for at_s, took_s, rate in ((0, 0.125, 8_000), (1, 0.25, 8_000), (2, 1, 1_000)):
-        assert source.needs_sample(seconds(at_s))
+        assert not source.pace.is_known(seconds(at_s))
         request(source, 1, at_s=at_s)
         source.pace.update(seconds(at_s))
-        assert not source.needs_sample(seconds(at_s))
         answer(source, 1, at_s=at_s + took_s, size=1_000)
         assert source.pace.bytes_per_s == rate
 
-    assert [source.needs_sample(seconds(at_s)) for at_s in (32, 33)] == [False, True]
+    assert [source.pace.is_known(seconds(at_s)) for at_s in (32, 33)] == [True, False]
 
 
-@pytest.mark.parametrize(("rate", "is_busy", "outpaces"), [(201, False, True), (200, False, False), (201, True, False)])
-def test_only_an_idle_peer_of_over_twice_the_rate_outpaces_another(rate: int, is_busy: bool, outpaces: bool) -> None:
-    slow, fast = new_source(1), new_source(2)
-    slow.pace.set_rate(100, 0)
-    fast.pace.set_rate(rate, 0)
-    if is_busy:
-        request(fast, 1)
-    assert fast.outpaces(slow) == outpaces
+# --- sharing
 
 
-def test_peer_that_gave_way_rests_until_its_time_is_over_and_its_backlog_is_sent() -> None:
-    slow, fast = new_source(1), new_source(2)
-    for number in (1, 2):
-        request(slow, number)
-        slow.end_request(digest(number))
-    slow.give_way(fast, 0)
-    assert slow.quota == 1
+class TwoPeers:
+    """A busy peer that has sent 100 kB a second for five seconds, and an idle helper that has shown `helper_rate`."""
 
-    answer(slow, 1)
-    assert slow.is_resting(limits.SYNC_REST_NS)
-    answer(slow, 2)
-    assert slow.late == {}
-    assert [slow.is_resting(limits.SYNC_REST_NS - 1), slow.is_resting(limits.SYNC_REST_NS)] == [True, False]
+    def __init__(self, queued: int, helper_rate: int, *, is_link_full: bool = False) -> None:
+        self.busy, self.helper = new_source(1), new_source(2)
+        for number in range(queued):
+            request(self.busy, number)
+        self.helper.record_delivery()
+        self.helper.pace.set_rate(helper_rate, 0)
+        self._sharing = Sharing({1: self.busy, 2: self.helper}, self._move)
+        self._now_ns = 0
+        for _ in range(50):
+            assert self.count_moved(is_congested=True) == 0
+            if self._now_ns == seconds(0.1) and not is_link_full:
+                self.helper.peer.received.bytes += 1_000_000
 
-    # Two peers never wait for each other.
-    fast.give_way(slow, 0)
-    assert (slow.is_resting(0), slow.quota) == (False, limits.SYNC_BLOCKS_START)
+    def _move(self, slow: Source, helper: Source, count: int, now: Now) -> None:
+        helper.record_requests([slow.in_flight.popitem()[0] for _ in range(count)], now.mono_ns)
 
-
-# --- holdups
-
-
-class UnequalPeers:
-    """A slow peer that owes a block, a third peer, and an idle peer that has shown a megabyte a second."""
-
-    def __init__(self) -> None:
-        self.slow, self.fast, self.third = new_source(1), new_source(2), new_source(3)
-        request(self.slow, 1)
-        self.fast.record_delivery()
-        self.fast.pace.set_rate(1_000_000, 0)
-        self.holdups = Holdups({1: self.slow, 2: self.fast, 3: self.third}, Source.may_have)
-        self.holdups.start(0)
-        self.now_ns = 0
-
-    def count_takeovers(
-        self, checks: int, *, slow_rate: int = 10_000, third_rate: int = 0, is_awaited: bool = True
-    ) -> int:
-        """Let the peers send at these rates. Five checks are the time after which a holdup is judged."""
-        takeovers = []
-        for _ in range(checks):
-            elapsed_ns, self.now_ns = self.holdups.due_ns - self.now_ns, self.holdups.due_ns
-            self.slow.peer.received.bytes += slow_rate * elapsed_ns // seconds(1)
-            self.third.peer.received.bytes += third_rate * elapsed_ns // seconds(1)
-            takeovers += self.holdups.check([self.slow] if is_awaited else [], self.now_ns, is_all_requested=False)
-        return takeovers.count((self.slow, self.fast))
+    def count_moved(self, *, is_congested: bool = False) -> int:
+        """Run the next check. The helper has delivered its blocks by then, too quickly to be measured."""
+        self.helper.in_flight.clear()
+        self._now_ns += seconds(0.1)
+        self.busy.peer.received.bytes += 10_000
+        self._sharing.poll(Now(self._now_ns, 0), is_congested=is_congested)
+        return len(self.helper.in_flight)
 
 
-def test_slow_peer_gives_way_after_each_whole_holdup() -> None:
-    peers = UnequalPeers()
-    assert [peers.count_takeovers(checks) for checks in (4, 1, 4, 1)] == [0, 1, 0, 1]
-    assert peers.slow.pace.bytes_per_s == 10_000
+@pytest.mark.parametrize(
+    ("queued", "helper_rate", "moved"),
+    [(100, 100_000, 50), (100, 900_000, 90), (100, 25_000, 20), (1, 190_000, 0), (1, 210_000, 1)],
+)
+def test_idle_peer_takes_a_share_in_proportion_to_its_rate(queued: int, helper_rate: int, moved: int) -> None:
+    assert TwoPeers(queued, helper_rate).count_moved() == moved
 
 
-@pytest.mark.parametrize("rates", [{"slow_rate": 680_000}, {"third_rate": 700_000}], ids=["similar peer", "full link"])
-def test_peer_keeps_its_requests_only_while_a_takeover_gains_little(rates: dict[str, int]) -> None:
-    peers = UnequalPeers()
-    assert peers.count_takeovers(200, **rates) == 0
-    assert peers.count_takeovers(5) == 1
+def test_nothing_moves_to_a_measured_peer_while_our_own_link_is_full() -> None:
+    assert TwoPeers(100, 100_000, is_link_full=True).count_moved() == 0
 
 
-@pytest.mark.parametrize("flaw", ["unproven", "failed", "busy"])
-def test_only_an_idle_peer_with_a_good_record_takes_over(flaw: str) -> None:
-    peers = UnequalPeers()
-    peers.fast.has_delivered = flaw != "unproven"
-    peers.fast.failures = int(flaw == "failed")
-    if flaw == "busy":
-        request(peers.fast, 2)
-    assert peers.count_takeovers(10) == 0
+def test_samples_double_while_they_are_too_small_to_measure_a_peer() -> None:
+    peers = TwoPeers(100, 100_000, is_link_full=True)
+    peers.helper.pace.measured_ns = None
+    assert [peers.count_moved() for _ in range(4)] == [1, 2, 4, 8]
 
 
-@pytest.mark.parametrize("pause", ["no waits", "checks stopped"])
-def test_waits_before_a_pause_are_forgotten(pause: str) -> None:
-    peers = UnequalPeers()
-    peers.count_takeovers(4, slow_rate=5_000_000)
-    if pause == "no waits":
-        peers.count_takeovers(100, is_awaited=False)
-    else:
-        peers.holdups.stop()
-        peers.holdups.start(peers.now_ns)
-    assert [peers.count_takeovers(checks) for checks in (4, 1)] == [0, 1]
+@pytest.mark.parametrize(("queued", "moved"), [(7, 0), (8, 1)])
+def test_slow_peer_is_measured_again_only_for_a_long_queue(queued: int, moved: int) -> None:
+    peers = TwoPeers(queued, 1_000)
+    assert peers.count_moved() == 0
+
+    peers.helper.pace.measured_ns -= seconds(30)
+    assert peers.count_moved() == moved
+
+
+def test_inbound_peer_that_has_delivered_nothing_gets_only_a_sample() -> None:
+    peers = TwoPeers(100, 900_000)
+    peers.helper.peer.inbound = True
+    peers.helper.has_delivered = False
+    peers.helper.pace.measured_ns = None
+    assert peers.count_moved() == 1
