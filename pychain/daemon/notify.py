@@ -39,12 +39,14 @@ RETRY_S = 1.0
 """Seconds to wait before retrying a command that could not be started."""
 GRACE_S = 2.0
 """Seconds that `end_commands` gives a command to finish by itself."""
+STOP_SIGNAL_DELAY_S = 2.0
+"""Seconds by which the signal that stops a whole service may reach the node later than its commands."""
 _KILLED_CODES = frozenset(
     code
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGKILL, signal.SIGTERM)
     for code in (-number, 128 + number)
 )
-"""The exit codes of a shell that was stopped from outside, or whose program was."""
+"""The exit codes of a shell that was ended by a signal, or whose program was."""
 
 _log = get_logger(__name__)
 
@@ -62,7 +64,8 @@ class _Command(NamedTuple):
 class Notifier:
     """Runs the notification commands for new tips and for transactions of watched accounts.
 
-    `blocknotify` does not run while the node is syncing. `walletnotify` runs for every block that joins the chain.
+    `blocknotify` does not run while the node is syncing. `walletnotify` runs for every block that joins or leaves the
+    chain.
     """
 
     def __init__(
@@ -153,7 +156,7 @@ class Notifier:
             if not self._backend.queries.sync().behind:
                 self._enqueue(self._block, event.header.hash)
             if self._transaction is not None:
-                self._blocks.extend(event.connected)
+                self._blocks.extend(event.disconnected + event.connected)
                 self._keep_unread(len(self._blocks))
                 self._start_scan()
         elif isinstance(event, TransferAccepted) and not self._watched.isdisjoint(_involved_accounts(event.transfer)):
@@ -192,7 +195,7 @@ class Notifier:
         return []
 
     def _check_caught_up(self) -> None:
-        is_busy = self._blocks or self._waiting or self._running or self._slow
+        is_busy = self._blocks or self._waiting or self._running or self._slow or self._unfinished
         if self._on_caught_up is not None and not is_busy and not self._is_paused:
             self._on_caught_up()
             self._on_caught_up = None
@@ -228,9 +231,11 @@ class Notifier:
         """Run a command for a block hash or txid. The txid leaves the backlog, unless the command was disturbed."""
         code = await self._run(_Command(command.setting, command.line.replace(PLACEHOLDER, hash_hex(name))))
         # systemd signals all processes of a service, so a command may be killed before the node notices the stop.
-        was_killed = code in _KILLED_CODES and len(self._unfinished) < MAX_WAITING
+        # A script that signals itself has the same exit code, so only a stop that follows tells the two apart.
+        if code in _KILLED_CODES:
+            await sleep(STOP_SIGNAL_DELAY_S)
         # During a stop even exit code 0 proves nothing, because a script may ignore that its call of the API failed.
-        if command is self._transaction and not (was_killed or self._is_paused or self._is_stopping()):
+        if command is self._transaction and not (self._is_paused or self._is_stopping()):
             self._unfinished[name] -= 1
             if not self._unfinished[name]:
                 del self._unfinished[name]

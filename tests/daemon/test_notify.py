@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import re
+import shlex
+import sqlite3
+import sys
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
@@ -25,6 +29,7 @@ from pychain.wallet.keys import dev_key
 from pychain.wallet.keystore.accounts import MAX_ACCOUNTS
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.daemon.process import Daemon
+from tests.support.document import Document
 
 SPEC = packaged_spec("dev")
 PAYER, PAYEE, MINER = (encode_address(SPEC.hrp, dev_key(number).public_key) for number in (0, 1, 2))
@@ -52,6 +57,54 @@ def test_commands_run_for_each_tip_and_each_watched_transaction(tmp_path: Path) 
         node.wait_until(lambda: read_words(blocks) == [mined, unwatched_block])
         assert len(read_words(transactions)) == 3
         assert node.stop() == 0
+
+
+def sign(payer: int, payee: int, amount: int, fee: int = 0) -> str:
+    """Returns the first transfer of a development key, in hex."""
+    payment = Payment(dev_key(payee).public_key, amount, fee)
+    return sign_transfer(dev_key(payer), SPEC.genesis_hash, 0, payment).raw.hex()
+
+
+@pytest.mark.wide
+def test_walletnotify_runs_for_an_undone_payment_and_reward_but_not_for_a_cancelled_one(tmp_path: Path) -> None:
+    seen = tmp_path / "seen"
+    with Daemon(tmp_path / "node", network="dev", watch=[PAYEE], walletnotify=f"echo %s >> '{seen}'") as node:
+        node.wait_ready()
+        cancelled = node.rpc("sendrawtransaction", sign(3, 1, 5))
+        node.rpc("sendrawtransaction", sign(3, 3, 0, fee=9_000))
+        paid = node.rpc("sendrawtransaction", sign(0, 1, 5))
+        [block] = node.rpc("generatetoaddress", 1, PAYEE)
+        reward = node.rpc("getblock", block)["tx"][0]
+
+        node.rpc("dev_reorg", 1, 1, [], [sign(0, 0, 1)])
+        node.wait_until(lambda: [read_words(seen).count(each) for each in (cancelled, paid, reward)] == [1, 3, 2])
+
+
+@pytest.mark.wide
+def test_script_of_the_manual_credits_each_payment_once_and_notices_when_it_is_undone(tmp_path: Path) -> None:
+    script = tmp_path / "paid.py"
+    script.write_text(Document("operations/monitor.md").block("Credit each payment once", "python"))
+    database, done = tmp_path / "credits.db", tmp_path / "done"
+    words = [sys.executable, str(script), str(tmp_path / "node"), str(database), PAYEE]
+    command = f"{shlex.join(words)} %s; echo $? >> '{done}'"
+
+    def credits_after(runs: int) -> list[tuple[str, int, str]]:
+        node.wait_until(lambda: len(read_words(done)) >= runs)
+        assert set(read_words(done)) == {"0"}
+        with closing(sqlite3.connect(database, timeout=60)) as db:
+            return db.execute("SELECT * FROM credits ORDER BY amount").fetchall()
+
+    with Daemon(tmp_path / "node", network="dev", watch=[PAYEE], walletnotify=command).wait_ready() as node:
+        undone = node.rpc("sendrawtransaction", sign(0, 1, 5))
+        assert credits_after(1) == []
+
+        kept = node.rpc("decoderawtransaction", sign(3, 1, 7))["txid"]
+        node.rpc("generateblock", MINER, [sign(0, 1, 5), sign(3, 1, 7), sign(1, 0, 9)])
+        assert credits_after(4) == [(undone, 5, "credited"), (kept, 7, "credited")]
+
+        # The new branch has a double spend of the first payment, and the other two again.
+        node.rpc("dev_reorg", 1, 1, [], [sign(0, 0, 1)])
+        assert credits_after(9) == [(undone, 5, "undone"), (kept, 7, "credited")]
 
 
 def test_failing_command_is_logged(tmp_path: Path) -> None:

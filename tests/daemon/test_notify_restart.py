@@ -83,7 +83,8 @@ def test_running_and_waiting_commands_survive_further_stops_and_a_crash(tmp_path
 @pytest.mark.wide
 def test_command_that_gets_the_signal_before_the_node_runs_again(tmp_path: Path) -> None:
     pids = tmp_path / "pids"
-    with start_node(tmp_path, f"echo $$ > '{pids}'; {UNTIL_THE_NODE_ENDS}") as node:
+    for_a_busy_machine = "from pychain.daemon import notify; notify.STOP_SIGNAL_DELAY_S *= 100"
+    with start_node(tmp_path, f"echo $$ > '{pids}'; {UNTIL_THE_NODE_ENDS}", for_a_busy_machine) as node:
         node.rpc("generatetoaddress", 1, MINER)
         node.wait_until(lambda: read_words(pids))
         os.killpg(int(pids.read_text()), signal.SIGTERM)
@@ -91,6 +92,18 @@ def test_command_that_gets_the_signal_before_the_node_runs_again(tmp_path: Path)
         assert node.stop() == 0
 
     assert_next_start_reports_all_blocks(tmp_path, 1)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("command", ["trap 'kill 0' EXIT", "kill -KILL $$", "exit 143"])
+def test_command_that_ends_by_its_own_signal_is_logged_and_not_repeated(tmp_path: Path, command: str) -> None:
+    (tmp_path / "node").mkdir()
+    save_backlog(tmp_path / "node", Backlog([bytes([number]) * 32 for number in range(2 * MAX_RUNNING)]))
+    with start_node(tmp_path, command) as node:
+        node.wait_until(lambda: not (node.datadir / NOTIFY_FILE).exists())
+        assert node.stop() == 0
+    assert node.log.count("failed with exit code") == 2 * MAX_RUNNING
+    assert load_backlog(node.datadir) == Backlog()
 
 
 @pytest.mark.wide
