@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from logging import DEBUG, INFO
+from logging import DEBUG, INFO, WARNING
 from typing import Any
 
 import pytest
 
 from pychain.base.time import NS
 from pychain.chain.hashes import hash_hex
+from pychain.ledger.policy import Policy
 from pychain.node.effects import Effect, Publish
 from pychain.node.events import BlockRefused, Event, Notice, PeerDown, Published
 from pychain.node.inputs import BodyDamaged, DialFailed
@@ -218,18 +219,33 @@ def test_duplicates_are_visible() -> None:
 
 
 @pytest.mark.parametrize("is_debugging", [False, True])
-def test_messages_refusals_and_drops_are_logged_only_when_debugging(is_debugging: bool) -> None:
+def test_messages_refusals_and_drops_of_peers_are_logged_only_when_debugging(is_debugging: bool) -> None:
     node = LoggingNode(is_debugging=is_debugging)
 
     node.connect_peer(inbound=False).send_transfers(with_bad_signature(BOB.pay(ALICE)))
-    node.submit(ALICE.pay(BOB))
-    node.drop(ALICE.pay(BOB))
+    peer = node.connect_peer()
+    peer.send_transfers(ALICE.pay(BOB, fee=1_000))
+    node.submit(ALICE.pay(BOB, fee=9_000))
 
-    for text in ("received txs", f"transfer from {PEER_1} refused, bad-tx-signature", " dropped: "):
+    for text in (f"received txs from {PEER_1}", f"transfer from {PEER_1} refused, bad-tx-signature", " dropped: "):
         assert len(node.texts(text)) == is_debugging, text
 
 
 # --- floods
+
+
+def test_fee_bumps_do_not_hide_the_warning_about_a_lost_payment() -> None:
+    node = LoggingNode()
+    lost = BOB.pay(ALICE)
+    node.submit(lost)
+
+    for number in range(1, node_log.RARE_LINE_RATE.burst + 10):
+        node.submit(ALICE.pay(BOB, fee=number * 1_000))
+    node.node._parts.ledger.transfers.withdraw(txid(lost), Policy.EXPIRED, node.now)
+    node.submit(ALICE.pay(BOB, sequence=1))  # the next turn publishes the drop
+
+    drops = [(line.level, line.fields["reason"]) for line in node.lines if line.event == "TransferDropped"]
+    assert drops == [(INFO, "replaced")] * node_log.RARE_LINE_RATE.burst + [(WARNING, "expired")]
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from logging import DEBUG, INFO, WARNING, getLevelNamesMapping
 from typing import NamedTuple
 
+from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.node.events import BlockRefused, Notice, PeerDown, PeerUp, Published, TransferDropped
 from pychain.node.log.sources import Fields, Source
@@ -66,6 +67,14 @@ def describe_refused_block(event: BlockRefused, source: Source) -> Line:
 def describe_dropped_transfer(event: TransferDropped) -> Line:
     txid, reason = hash_hex(event.transfer.txid), event.reason
     return Line(DEBUG, "TransferDropped", f"transfer {txid} dropped: {reason}", {"txid": txid, "reason": reason})
+
+
+def describe_dropped_local_transfer(event: TransferDropped, hrp: str, level: int) -> Line:
+    line = describe_dropped_transfer(event)
+    sender = encode_address(hrp, event.transfer.sender)
+    sequence = event.transfer.sequence
+    text = f"{line.text} (sequence {sequence} of {sender})"
+    return Line(level, line.event, text, line.fields | {"sender": sender, "sequence": sequence})
 
 
 def describe_published(event: Published) -> Line:
