@@ -276,6 +276,7 @@ def calls(inputs: Inputs) -> dict[str, list[Any]]:
             [payer, 1, unknown],
             [payer, 9, None, True],
         ],
+        "getaccountdropped": [[address(dev_key(3))]],
         "getaccountpending": [[address(dev_key(3))]],
         "listapps": [[]],
         "getapp": [["ballot"]],

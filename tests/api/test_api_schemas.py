@@ -60,6 +60,7 @@ def example_arguments(node: ApiNode) -> dict[str, list[Any]]:
         "getaccount": [address(dev_key(0))],
         "getblockheaders": [0],
         "getkeyedtransfer": ["order-17", address(dev_key(0)), address(dev_key(1)), 5],
+        "getaccountdropped": [address(dev_key(0))],
         "getaccountpending": [address(dev_key(0))],
         "getaccounthistory": [address(dev_key(9))],
         "validateaddress": ["nobody"],

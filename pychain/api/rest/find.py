@@ -81,7 +81,7 @@ def _by_hash(context: Context, wanted: bytes) -> list[Match]:
     entry = queries.entry(wanted)
     if entry is not None:
         return [_block(entry)]
-    is_known = queries.unconfirmed(wanted) or wanted in context.records.dropped or queries.transaction(wanted)
+    is_known = queries.unconfirmed(wanted) or context.records.find_dropped(wanted) or queries.transaction(wanted)
     return [_transaction(wanted)] if is_known else []
 
 

@@ -172,6 +172,23 @@ def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(
     phone.wait_for_text("Not sent: you do not have enough coins.")
 
 
+def test_dropped_payment_links_to_its_cause(phone: Browser, node: ClosedNetworkNode, shell: Shell) -> None:
+    payer = open_link(phone, shell, "tenant")
+    node.call("dev_fund", payer["address"], 5 * 10**8)
+    node.generate(1)
+    phone.one("#wallet").click()
+    phone.until(lambda: phone.texts(".tile .value")[:1] == ["5"] and phone.js("return document.images[0].naturalWidth"))
+    type_into(phone, "[name=amount]", "1")
+    type_into(phone, "[name=to]", "tenant\n")
+    tap(phone, "Confirm and send")
+    phone.wait_for_text("on their way")
+
+    node.call("droptransaction", *node.call("getrawmempool"))
+    phone.wait_for_text("see what happened to this payment")
+    phone.one(".receipt > p > a[href^='#/tx/']").click()
+    phone.wait_for_text("operator removed it")
+
+
 def test_second_link_replaces_the_stored_key_only_after_confirmation(phone: Browser, shell: Shell) -> None:
     first = open_link(phone, shell, "first")
     (second,) = make_links(shell, phone.base, "second")

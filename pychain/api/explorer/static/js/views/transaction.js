@@ -15,6 +15,12 @@ const REASONS = {
   expired: "It waited too long",
   "mempool-full": "The mempool was full, and others paid more",
   "bad-tx-balance": "Its sender no longer has the coins",
+  dropped: "This node's operator removed it",
+};
+const CONFLICT_KINDS = {
+  "same-payment": "The same payment, as after a fee bump. Do not pay again.",
+  "fee-from-amount": "The same payment with another fee, which is taken from its amount.",
+  "other-payment": "A different payment. Only one can be mined.",
 };
 
 export function transaction(page) {
@@ -59,7 +65,8 @@ async function readMempoolEntry(page, txid) {
 }
 
 /** Describes when a pending transfer will probably be mined. */
-function expectation({ projectedblock: block, seconds }) {
+function expectation({ projectedblock: block, seconds, waiting_for: obstacle }) {
+  if (obstacle) return `waiting outside the mempool (${obstacle})`;
   if (block === null) return "not in the next blocks";
   return `${block > 1 ? `probably ${number(block)} blocks away` : "probably in the next block"}, in about ${duration(Math.ceil(seconds))}`;
 }
@@ -73,11 +80,18 @@ function dropped(tx) {
   return card(
     `${REASONS[tx.dropped] ?? `It left the mempool (${tx.dropped})`}, ${date(tx.droppedtime)}`,
     null,
-    tx.replaced_by_txid ? facts([["Replaced by", transactionLink(tx.replaced_by_txid)]]) : empty(),
+    tx.replaced_by_txid ? conflict(tx) : empty(),
   );
 }
 
-const empty = () => h("p", { class: "empty hint" }, "No other transfer has replaced it. It may come back if somebody sends it again.");
+function conflict(tx) {
+  return facts([
+    [tx.dropped === "replaced" ? "Replaced by" : "Its sequence is used by", transactionLink(tx.replaced_by_txid)],
+    ["That transfer is", CONFLICT_KINDS[tx.conflict_kind]],
+  ]);
+}
+
+const empty = () => h("p", { class: "empty hint" }, "This node has no other transfer with its sequence. Unless one is mined, this transfer can still come back, so a new payment could pay twice.");
 
 function payment(tx) {
   return h(

@@ -20,7 +20,7 @@ const KEY_ADVICE = "Your key is a list of secret words, also called the recovery
 const REVOKED_KEY_ADVICE = "This browser still has the words of the old card (its “recovery phrase”). You do not need them for a new card.";
 const ADDRESS_ADVICE = "This is your account address, as a QR code and as text. It is not secret: others use it to send you coins.";
 const MAX_SUGGESTIONS = 5;
-const PAYMENT_WORDS = { pending: "They are on their way.", done: "They have arrived.", unclear: "They may not have arrived. Look at “History” before you pay again." };
+const PAYMENT_WORDS = { pending: "They are on their way.", done: "They have arrived.", unclear: "They may not have arrived." };
 
 export function wallet(page) {
   /** The page that needed a login, if one has led here. It is empty for the first page, and null if none has. */
@@ -180,7 +180,8 @@ function followPayment(page, outcome, { txid, to, amount }) {
   let state = "pending", attempts = 0;
   const show = (warning = null) => {
     const verdict = h("p", { class: `verdict ${state}` }, statusBadge(state), ` Sent ${coins(amount)} coins to `, accountLink(to), `. ${PAYMENT_WORDS[state]}`);
-    patch(element, verdict, warning && h("p", { class: "warning" }, warning), details(h("p", null, transactionLink(txid))));
+    const advice = state === "unclear" && h("p", null, "Before you pay again, ", h("a", { href: `#/tx/${txid}` }, "see what happened to this payment"), ".");
+    patch(element, verdict, advice, warning && h("p", { class: "warning" }, warning), details(h("p", null, transactionLink(txid))));
   };
   const update = async () => {
     if (!element.isConnected) return;

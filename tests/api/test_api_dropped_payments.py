@@ -1,0 +1,114 @@
+"""`getaccountdropped` lists the payments that were not made, and leaves out fee bumps."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from pychain.api.services import records
+from pychain.api.services.dropped_payments import LISTED_S
+from pychain.sim.host import Host
+from pychain.testing import network
+from pychain.wallet.keys import dev_key
+from tests.api.node import address
+from tests.api.simulated import mine, pay, read, simulated
+
+
+@pytest.fixture
+def host() -> Host:
+    return simulated()
+
+
+def listed(host: Host, *params: Any) -> list[str]:
+    return [each["txid"] for each in host.api.call("getaccountdropped", address(dev_key(0)), *params)]
+
+
+@pytest.mark.parametrize(("amount", "kind"), [(100, "same-payment"), (90, "fee-from-amount"), (89, "other-payment")])
+def test_replaced_payment_is_listed_unless_its_fee_was_bumped(host: Host, amount: int, kind: str) -> None:
+    txid = pay(host, 0, fee=0, amount=100)
+    pay(host, 0, fee=10, amount=amount, sequence=0)
+
+    for _ in ("pending", "mined"):
+        assert host.api.call("gettransferstatus", txid)["conflict_kind"] == kind
+        assert read(host, f"/tx/{txid}?include_dropped=true")["conflict_kind"] == kind
+        assert listed(host) == ([txid] if kind == "other-payment" else [])
+        mine(host)
+
+
+def test_dropped_fee_bump_is_listed_once(host: Host) -> None:
+    txids = [pay(host, 0, fee=fee, sequence=0) for fee in (1, 5, 9)]
+    host.api.call("droptransaction", txids[-1])
+    assert listed(host) == txids[-1:]
+
+
+def test_fee_bump_whose_original_is_mined_is_not_listed(host: Host) -> None:
+    original = host.api.call("getrawtransaction", pay(host, 0, fee=1))
+    pay(host, 0, fee=9, sequence=0)
+    host.api.call("generateblock", address(dev_key(9)), [original])
+    assert listed(host) == []
+
+
+def test_free_sequences_come_first_and_never_age(host: Host) -> None:
+    txids = [pay(host, 0, amount=5) for _ in range(4)]
+    host.api.call("droptransaction", txids[0])
+    host.api.call("droptransaction", pay(host, 1))
+    for _ in range(2):
+        pay(host, 0, amount=6)
+    mine(host)
+
+    assert listed(host) == [txids[2], txids[3], txids[1], txids[0]]
+    assert listed(host, 1) == [txids[2]]
+    assert listed(host, 100, 1) == [txids[2], txids[3], txids[1]]
+    host.api.call("dev_shiftclock", LISTED_S + 60)
+    assert listed(host) == txids[2:]
+
+
+def test_repeated_payments_do_not_hide_an_older_one(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(records, "HISTORY_PAGE", 3)
+    txids = [pay(host, 0, amount=5) for _ in range(10)]
+    host.api.call("droptransaction", txids[0])
+    other = pay(host, 0, amount=6)
+    for _ in txids[1:]:
+        pay(host, 0, fee=1, amount=5)
+    mine(host)
+
+    [found] = host.api.call("getaccountdropped", address(dev_key(0)), 2)
+    assert (found["txid"], found["conflict_txid"]) == (txids[0], other)
+
+
+def test_old_fee_bumps_are_not_searched(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    for sequence in range(20):
+        pay(host, 0, fee=1, sequence=sequence)
+        pay(host, 0, fee=9, sequence=sequence)
+    mine(host)
+    reads = Mock(wraps=records.transactions_at)
+    monkeypatch.setattr(records, "transactions_at", reads)
+
+    assert listed(host, 3) == []
+    assert sum(len(call.args[1]) for call in reads.call_args_list) == 3
+
+
+def test_resource_stops_naming_a_conflict_that_was_dropped_too(host: Host) -> None:
+    txid = pay(host, 0, amount=5)
+    host.api.call("droptransaction", txid)
+    other = pay(host, 0, amount=6)
+    assert read(host, f"/tx/{txid}?include_dropped=true")["replaced_by_txid"] == other
+
+    host.api.call("droptransaction", other)
+    assert "replaced_by_txid" not in read(host, f"/tx/{txid}?include_dropped=true")
+
+
+def test_only_the_payers_node_lists_a_payment_and_only_for_the_payer() -> None:
+    with network(2, world="virtual", seed=1) as net:
+        node, peer = net
+        payer, payee = node.wallet(0), node.wallet(1)
+        txid = payer.send(payee, 500)
+        net.wait(lambda: txid in peer.call("getrawmempool"))
+        node.call("sendrawtransaction", payer.sign(payer, 500, fee=50_000, sequence=0))
+        net.wait(lambda: txid not in peer.call("getrawmempool"))
+
+        assert [each["txid"] for each in node.call("getaccountdropped", payer.address)] == [txid]
+        assert node.call("getaccountdropped", payee.address) == []
+        assert peer.call("getaccountdropped", payer.address) == []
