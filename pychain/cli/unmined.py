@@ -1,0 +1,112 @@
+"""Explains payments that are not being mined: those that the node has dropped, and those that wait for something."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pychain.chain.address import encode_address
+from pychain.cli.context import Context
+from pychain.cli.output import coins, format_local_time, memo_text
+from pychain.client import Call, Client, RefusedError
+from pychain.client.confirmations import TransferStatus
+from pychain.client.errors import METHOD_NOT_FOUND
+
+MAX_BEFORE_PAYMENT = 5
+"""The most dropped payments that are shown before a new one, so that they fit on a screen with its question."""
+
+CAUSES: dict[str | None, str] = {
+    "replaced": "a transfer with a higher fee took its place",
+    "conflict": "a block had another transfer with its sequence",
+    "mempool-full": "its fee was too low for the full mempool",
+    "min-relay-fee-not-met": "its fee, or that of an earlier payment, was below the node's minimum",
+    "expired": "it was not mined in time",
+    "dropped": "the node's operator removed it",
+    "bad-tx-balance": "its account no longer had the coins",
+    "invalid-in-block": "it made the node's own block invalid",
+}
+"""Why a transfer was dropped, by the `reason` of its status."""
+OBSTACLES = {
+    "bad-tx-balance": "its account to have enough coins again",
+    "bad-tx-sequence-gap": "a missing payment with an earlier sequence",
+    "too-many-pending": "earlier payments of its account to be mined",
+    "non-final": "the end of a timelock",
+    "needs-newer-version": "the activation height of multisig accounts",
+    "mempool-full": "room in the mempool",
+}
+"""What a pending transfer waits for, by the `waiting_for` of its status."""
+
+_CHECK_FIRST = (
+    "before you pay again, check whether you have repeated the payment already. It stays listed if you have used "
+    "another sequence or account"
+)
+_WAIT_FOR_CONFLICT = "if a different payment has the sequence, wait for its confirmations before you pay again"
+_HOW_TO_REPEAT = (
+    "to pay with the same sequence, add the options above to that payment's `wallet send`, and pass the file to "
+    "`pychain wallet broadcast FILE`. Begin with the lowest sequence. A plain `wallet send` can pay twice"
+)
+
+
+class _DroppedPayment(TransferStatus, frozen=True, kw_only=True):
+    """An entry of `getaccountdropped`."""
+
+    txid: str
+    time: int
+    recipient: str
+    amount: int
+    memo: str
+
+
+def describe_drop(status: TransferStatus) -> str:
+    """Returns the end of a sentence about a dropped transfer, with its cause in words."""
+    cause = f", because {CAUSES[status.reason]}" if status.reason in CAUSES else ""
+    return f"was dropped ({status.reason}){cause}; {status.describe_sequence()}"
+
+
+async def fetch_drop_warnings(node: Client, address: str, limit: int, min_sequence: int = 0) -> list[str]:
+    """Returns a warning for each of up to `limit` dropped payments of an account, followed by advice."""
+    try:
+        dropped = await node.call("getaccountdropped", address, limit, min_sequence, result=list[_DroppedPayment])
+    except RefusedError as error:
+        if error.code != METHOD_NOT_FOUND:
+            raise
+        return []  # a node before 0.13 has no such list
+    if not dropped:
+        return []
+    lines = [_describe_payment(each) for each in dropped]
+    if len(dropped) == limit:
+        lines.append(f"more payments may have been dropped; `wallet history` shows them with a --limit above {limit}")
+    lines.append(_CHECK_FIRST)
+    if any(each.has_conflict for each in dropped):
+        lines.append(_WAIT_FOR_CONFLICT)
+    if not all(each.has_conflict for each in dropped):
+        lines.append(_HOW_TO_REPEAT)
+    return lines
+
+
+async def fetch_latest_drop_warnings(context: Context, sender: bytes, node: Client) -> list[str]:
+    """Returns the warnings to show before an account pays. Each ends once a later sequence of the account is mined."""
+    address = encode_address(context.spec.hrp, sender)
+    last_mined = max(0, (await node.account(address)).next_sequence - 1)
+    return await fetch_drop_warnings(node, address, MAX_BEFORE_PAYMENT, last_mined)
+
+
+def _describe_payment(payment: _DroppedPayment) -> str:
+    what = f"{coins(payment.amount)} coins to {payment.recipient}"
+    if memo := memo_text(payment.memo):
+        # In a warning, backticks mark a command that the user should run.
+        what += f" with the memo {payment.memo if '`' in memo else repr(memo)}"
+    options = "" if payment.has_conflict else f" (--offline --sequence {payment.sequence})"
+    return (
+        f"on {format_local_time(payment.time)}, the payment {payment.txid} of {what} {describe_drop(payment)}{options}"
+    )
+
+
+async def fetch_waiting_warnings(node: Client, txids: Sequence[str]) -> list[str]:
+    """Returns a warning for each of these pending transfers that needs more than a block to be mined."""
+    answers = await node.batch([Call("gettransferstatus", [txid]) for txid in txids]) if txids else []
+    return [
+        f"the payment {txid} is waiting for {OBSTACLES.get(code, 'the mempool to accept it')} ({code})"
+        for txid, status in zip(txids, answers, strict=True)
+        # A node before 0.4 refuses the call, and has no such transfers.
+        if not isinstance(status, RefusedError) and (code := status.get("waiting_for"))
+    ]

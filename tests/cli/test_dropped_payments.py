@@ -1,0 +1,278 @@
+"""No payment vanishes without a word: the wallet and the log name each drop, and the wallet's advice pays once."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+from urllib.request import urlopen
+
+import pytest
+
+from pychain.base.units import COIN
+from pychain.chain.address import decode_address
+from pychain.cli.unmined import CAUSES, OBSTACLES
+from pychain.ledger.policy import Policy
+from pychain.wallet.keys import dev_key
+from pychain.wallet.payment import Payment, sign_transfer
+from tests.cli.payer import MINER, PASSWORD, PAYEE, SPEC, fund, mine
+from tests.cli.run import EXIT_FAILURE, Result, Shell
+from tests.daemon.process import Daemon
+
+ACCOUNTS = ("main", "treasury")
+"""An account with one key, and a multisig account."""
+SMALL_LIMITS = """
+from pychain.ledger.mempool import expiry, pool
+create = pool.Mempool.__init__
+def create_small(self, limits, *args, **named):
+    create(self, pool.MempoolLimits(max_bytes=3_000, relay_fee=limits.relay_fee), *args, **named)
+pool.Mempool.__init__ = create_small
+expiry.INTERVAL_NS = 50_000_000
+expiry.GRACE_NS = 0
+"""
+WITHDRAWS_AS_INVALID = """
+from pychain.ledger.mempool.held import HeldTransfers, Policy
+withdraw = HeldTransfers.withdraw
+HeldTransfers.withdraw = lambda self, txid, why, wall_s: withdraw(self, txid, Policy.INVALID, wall_s)
+"""
+WITHOUT_THE_LIST = """
+from pychain.api import route_table
+table = route_table.method_table
+route_table.method_table = lambda *args, **named: {
+    name: each for name, each in table(*args, **named).items() if name != "getaccountdropped"
+}
+"""
+
+
+def sign(dev_number: int, sequence: int, to: str, amount: int, fee: int = 0) -> str:
+    payment = Payment(decode_address(SPEC.hrp, to), amount, fee)
+    return sign_transfer(dev_key(dev_number), SPEC.genesis_hash, sequence, payment).raw.hex()
+
+
+class Payer:
+    """A node and a wallet. In block 1, development keys 1 and 2 each fund one of `ACCOUNTS`."""
+
+    def __init__(self, capsys: pytest.CaptureFixture[str], datadir: Path) -> None:
+        self.shell = Shell(capsys, "--network", "dev", "--datadir", str(datadir))
+        self.node = Daemon(datadir, SMALL_LIMITS, network="dev")
+
+    def create_accounts(self) -> None:
+        main = self.run("wallet", "create", "--kdf", "interactive", "--json").json["address"]
+        second = self.run("wallet", "address", "--new", "second", "--json").json["address"]
+        shared = self.run("wallet", "shared", "create", "treasury", "--of", "2", main, second, "--json")
+        self.addresses = [main, shared.json["address"]]
+        funding = [sign(number, 0, to, 100 * COIN) for number, to in enumerate(self.addresses, 1)]
+        self.node.rpc("generateblock", MINER, funding)
+
+    def restart(self, prelude: str = "", **settings: Any) -> None:
+        assert self.node.stop() == 0
+        self.node = Daemon(self.node.datadir, prelude, network="dev", **settings)
+        self.node.wait_ready()
+
+    def run(self, *words: str) -> Result:
+        result = self.shell(*words)
+        assert result.code == 0, result.err
+        return result
+
+    def pay_rent(self, account: str, *options: str) -> Result:
+        return self.run("wallet", "send", PAYEE, "5", "--memo", "rent", "--account", account, *options)
+
+    def pay_grocer_instead(self, account: str) -> str:
+        """Replace the account's first payment. Returns the new txid."""
+        options = ("--offline", "--sequence", "0", "--fee", "0.001", "--output", f"grocer-{account}.json")
+        self.run("wallet", "send", MINER, "1", "--account", account, *options)
+        return self.run("wallet", "broadcast", options[-1]).out.strip()
+
+    def status(self, txid: str) -> dict[str, Any]:
+        return self.node.rpc("gettransferstatus", txid)
+
+    def get(self, path: str) -> Any:
+        with urlopen(f"{self.node.ready['api']}/api/v1/{path}") as response:
+            return json.load(response)
+
+
+@pytest.fixture
+def payer(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Payer]:
+    monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
+    monkeypatch.chdir(tmp_path)
+    started = Payer(capsys, tmp_path / "node")
+    try:
+        started.node.wait_ready()
+        started.create_accounts()
+        yield started
+    finally:
+        started.node.kill()
+
+
+def replace(payer: Payer, txids: list[str]) -> None:
+    for account in ACCOUNTS:
+        payer.pay_grocer_instead(account)
+
+
+def double_spend(payer: Payer, txids: list[str]) -> None:
+    """Mine the payments, and then replace them in a reorganisation."""
+    payments = [payer.node.rpc("getrawtransaction", txid) for txid in txids]
+    rivals = [payer.node.rpc("getrawtransaction", payer.pay_grocer_instead(account)) for account in ACCOUNTS]
+    payer.node.rpc("generateblock", MINER, payments)
+    payer.node.rpc("dev_reorg", 1, 1, [], rivals)
+
+
+def fill_mempool(payer: Payer, txids: list[str]) -> None:
+    sequence = 0
+    while any(payer.status(txid)["status"] == "pending" for txid in txids):
+        payer.node.rpc("sendrawtransaction", sign(3, sequence, MINER, 1, fee=100_000))
+        sequence += 1
+
+
+def raise_relay_fee(payer: Payer, txids: list[str]) -> None:
+    payer.restart(min_relay_fee=50_000)
+
+
+def wait_four_days(payer: Payer, txids: list[str]) -> None:
+    payer.node.rpc("dev_shiftclock", 4 * 86_400)
+
+
+def withdraw(payer: Payer, txids: list[str]) -> None:
+    for txid in txids:
+        payer.node.rpc("droptransaction", txid)
+
+
+def double_spend_funding(payer: Payer, txids: list[str]) -> None:
+    payer.node.rpc("dev_reorg", 1, 1, [], [sign(number, 0, MINER, 1) for number in (1, 2)])
+
+
+def withdraw_as_invalid(payer: Payer, txids: list[str]) -> None:
+    """Only a bug makes a transfer spoil a block, so this imitates what the miner does then."""
+    payer.restart(WITHDRAWS_AS_INVALID)
+    withdraw(payer, txids)
+
+
+DROPS: dict[Policy, Callable[[Payer, list[str]], None]] = {
+    Policy.REPLACED: replace,
+    Policy.CONFLICT: double_spend,
+    Policy.FULL: fill_mempool,
+    Policy.RELAY_FEE: raise_relay_fee,
+    Policy.EXPIRED: wait_four_days,
+    Policy.DROPPED: withdraw,
+    Policy.UNFUNDED: double_spend_funding,
+    Policy.INVALID: withdraw_as_invalid,
+}
+REFUSALS = {Policy.KNOWN, Policy.SEQUENCE_USED, Policy.SEQUENCE_PENDING, Policy.SIGNATURE, Policy.REPLACEMENT_FEE}
+"""The codes that only answer a submission."""
+
+
+def test_each_policy_code_is_a_tested_drop_an_obstacle_or_a_refusal() -> None:
+    assert {each.value for each in DROPS} == set(CAUSES)
+    assert {*DROPS, *map(Policy, OBSTACLES), *REFUSALS} == set(Policy)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("reason", DROPS, ids=lambda reason: reason.value)
+def test_drop_is_shown_in_the_log_in_the_history_and_before_the_next_payment(payer: Payer, reason: Policy) -> None:
+    txids = [payer.pay_rent(account, "--fee", "0.00001").out.strip() for account in ACCOUNTS]
+
+    def assert_names(text: str, txid: str) -> None:
+        assert re.search(rf"{txid} .*was dropped \({reason.value}\), because {CAUSES[reason.value]}", text), text
+
+    DROPS[reason](payer, txids)
+    payer.node.wait_until(lambda: all(f"{txid} dropped: {reason.value}" in payer.node.log for txid in txids))
+    for account, txid in zip(ACCOUNTS, txids, strict=True):
+        assert_names(payer.run("wallet", "history", "--account", account).err, txid)
+
+    payer.restart()
+    for account, address, txid in zip(ACCOUNTS, payer.addresses, txids, strict=True):
+        fund(payer.node, address, 10)
+        history = payer.run("wallet", "history", "--account", account, "--json")
+        assert_names(history.err, txid)
+        assert txid not in history.out
+        assert ("--sequence 0" in history.err) == (reason not in (Policy.REPLACED, Policy.CONFLICT))
+        assert_names(payer.shell.fails(EXIT_FAILURE, "chain", "tx", txid), txid)
+        assert payer.get(f"search?q={txid}")["txid"] == txid
+        assert_names(payer.run("wallet", "send", MINER, "2", "--account", account).err, txid)
+
+
+@pytest.mark.parametrize("account", ["main", pytest.param("treasury", marks=pytest.mark.wide)])
+@pytest.mark.parametrize("returns", [False, pytest.param(True, marks=pytest.mark.wide)])
+def test_advice_pays_once_even_if_the_dropped_payment_returns(payer: Payer, account: str, returns: bool) -> None:
+    before = payer.node.rpc("getaccount", PAYEE)["balance"]
+    txid = payer.pay_rent(account).out.strip()
+    raw = payer.node.rpc("getrawtransaction", txid)
+    withdraw(payer, [txid])
+    payer.shell.fails(EXIT_FAILURE, "wallet", "bump", txid, "--yes")
+    advice = payer.run("wallet", "history", "--account", account).err
+    assert "check whether you have repeated" in advice
+    if returns:
+        payer.node.rpc("sendrawtransaction", raw)
+
+    [options] = re.findall(r"\((--.*)\)", advice)
+    payer.pay_rent(account, *options.split(), "--output", "again.json")
+    payer.run("wallet", "broadcast", "again.json")
+    payer.shell.ok("wallet", "history", "--account", account)
+    mine(payer.node)
+    assert payer.node.rpc("getaccount", PAYEE)["balance"] == before + 5 * COIN
+
+
+@pytest.mark.wide
+def test_warning_before_a_payment_ends_when_a_later_sequence_is_mined(payer: Payer) -> None:
+    txid = payer.pay_rent("main").out.strip()
+    payer.pay_grocer_instead("main")
+    mine(payer.node)
+    assert txid in payer.pay_rent("main").err
+
+    mine(payer.node)
+    assert payer.pay_rent("main").err == ""
+    assert txid in payer.run("wallet", "history").err
+
+
+@pytest.mark.wide
+def test_short_list_says_so_and_a_memo_cannot_quote_a_command(payer: Payer) -> None:
+    txids = [payer.run("wallet", "send", PAYEE, "1", "--memo", "`pychain stop`").out.strip() for _ in range(2)]
+    withdraw(payer, txids[:1])
+    shown = payer.run("wallet", "history", "--limit", "1").err
+    assert [text in shown for text in (*txids, "--limit", "pychain stop")] == [True, False, True, False]
+
+
+@pytest.mark.wide
+def test_fee_bump_does_not_read_like_a_cancellation(payer: Payer) -> None:
+    bumped, cancelled = [payer.pay_rent(account).out.strip() for account in ACCOUNTS]
+    payer.run("wallet", "bump", bumped)
+    payer.pay_grocer_instead("treasury")
+
+    payer.shell.ok("wallet", "history")
+    assert "the same payment" in payer.shell.fails(EXIT_FAILURE, "chain", "tx", bumped)
+    assert "a different payment" in payer.shell.fails(EXIT_FAILURE, "chain", "tx", cancelled)
+
+
+@pytest.mark.wide
+def test_pending_payment_shows_what_it_waits_for(payer: Payer) -> None:
+    txid = payer.pay_rent("main").out.strip()
+    payer.shell.ok("chain", "tx", txid)
+    payer.node.rpc("invalidateblock", payer.node.tip)
+    payer.node.wait_until(lambda: payer.status(txid)["waiting_for"])
+
+    for words in (("wallet", "history"), ("chain", "tx", txid)):
+        assert f"{txid} is waiting for {OBSTACLES['bad-tx-balance']}" in payer.run(*words).err
+    assert payer.get(f"mempool/{txid}")["waiting_for"] == "bad-tx-balance"
+
+
+@pytest.mark.wide
+def test_repeated_faucet_reports_that_its_payment_was_dropped(payer: Payer) -> None:
+    words = ("faucet", PAYEE, "3", "--idempotency-key", "start")
+    first = payer.shell.ok(*words, "--json").json
+    assert first["mined"]
+    payer.node.rpc("invalidateblock", payer.node.tip)
+    payer.node.wait_until(lambda: payer.status(first["txid"])["status"] == "pending")
+    withdraw(payer, [first["txid"]])
+
+    assert payer.run(*words, "--json").json == first | {"mined": False}
+    assert "dropped" in payer.run(*words).out
+
+
+@pytest.mark.wide
+def test_wallet_works_with_a_node_that_lacks_the_list(payer: Payer) -> None:
+    payer.restart(WITHOUT_THE_LIST)
+    withdraw(payer, [payer.pay_rent("main").out.strip()])
+    payer.shell.ok("wallet", "history")
+    payer.shell.ok("wallet", "send", MINER, "1")
