@@ -60,14 +60,24 @@ def give_to_owner(path: Path) -> None:
     if found is None:
         return
     datadir, owner = found
-    # The user can put links into the directory at any time. So all checks are made on descriptors, and nothing is
-    # given away in a folder where the user could not have created it.
+    # The user can put links into the directory at any time. So all checks are made on descriptors, and a folder
+    # behind a link counts as part of the directory only if it is already that user's.
     with _opened(path.parent, os.O_DIRECTORY) as folder, _opened(path.name, os.O_NOFOLLOW, folder) as created:
-        around, status = os.fstat(folder), os.fstat(created)
-        is_users_folder = around.st_uid == owner.st_uid or os.path.samestat(around, datadir.stat())
+        status = os.fstat(created)
+        is_users_folder = os.fstat(folder).st_uid == owner.st_uid or _is_within(folder, datadir)
         is_new = stat.S_ISDIR(status.st_mode) or (status.st_size == 0 and status.st_nlink == 1)
         if is_users_folder and is_new:
             _change_owner(created, owner)
+
+
+def _is_within(folder: int, datadir: Path) -> bool:
+    """Returns True if an open folder is `datadir` or really lies below it, and not only by a link."""
+    status = os.fstat(folder)
+    if os.path.samestat(status, datadir.stat()):
+        return True
+    with suppress(PermissionError), _opened("..", os.O_DIRECTORY, folder) as parent:
+        return not os.path.samestat(status, os.fstat(parent)) and _is_within(parent, datadir)
+    return False
 
 
 def create_for_owner(path: Path) -> None:
@@ -86,6 +96,12 @@ def keep_owner(descriptor: int, replaced: Path) -> None:
     if os.geteuid() == 0:
         with suppress(FileNotFoundError):
             _change_owner(descriptor, replaced.stat())
+
+
+def keep_owner_by_path(path: Path, replaced: Path) -> None:
+    """Like `keep_owner`, for a new file that a library has written and closed."""
+    with _opened(path, os.O_NOFOLLOW) as descriptor:
+        keep_owner(descriptor, replaced)
 
 
 def _change_owner(descriptor: int, owner: os.stat_result) -> None:

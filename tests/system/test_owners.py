@@ -58,6 +58,14 @@ def test_new_file_goes_to_the_service(datadir, owner_after_writing):
     assert owner_after_writing(datadir / "a" / "b" / "new") == SERVICE
 
 
+def test_new_file_in_roots_subfolder_goes_to_the_service(datadir, owner_after_writing):
+    volume = make_folder(datadir / "state", ROOT)
+    volume.chmod(0o770)
+
+    assert owner_after_writing(volume / "new") == SERVICE
+    assert volume.stat().st_uid == ROOT
+
+
 @pytest.mark.parametrize("owner", [ROOT, STRANGER])
 def test_existing_file_keeps_its_owner(datadir, owner_after_writing, owner):
     owner_after_writing(datadir / "old")

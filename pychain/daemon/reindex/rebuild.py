@@ -49,6 +49,7 @@ from pychain.system.layout import (
     REINDEX_DIRECTORY,
     STATE_DIRECTORY,
 )
+from pychain.system.owners import keep_owner_by_path
 
 _LOSS_ADVICE: Final = (
     "Unless a peer has the lost blocks, their payments are undone. An order that is repeated under its idempotency key "
@@ -191,6 +192,8 @@ def _replace_state(work: Path, datadir: Path) -> None:
     state = datadir / STATE_DIRECTORY
     require_own(state)
     make_directory(state)
+    for name in (LMDB_DATA_FILE, LMDB_LOCK_FILE):
+        keep_owner_by_path(work / name, state / LMDB_DATA_FILE)
     # A reader that still has the old index open must not share its transaction ids with the new one.
     (state / LMDB_LOCK_FILE).unlink(missing_ok=True)
     commit_rename(work / LMDB_DATA_FILE, state / LMDB_DATA_FILE)

@@ -10,7 +10,6 @@ hashes of the headers, and the end of the block files. It sets `UNCHECKED`, so t
 from __future__ import annotations
 
 import heapq
-import os
 import shutil
 import time
 from collections.abc import Callable, Iterator
@@ -47,10 +46,10 @@ from pychain.daemon.store.schema import (
     was_closed,
 )
 from pychain.native import sort_records
-from pychain.system.files import make_directory, open_internal, sync_directory
+from pychain.system.files import make_directory, sync_directory
 from pychain.system.guards import require_own
 from pychain.system.layout import CONVERSION_DIRECTORY, LMDB_DATA_FILE, LMDB_LOCK_FILE
-from pychain.system.owners import keep_owner
+from pychain.system.owners import keep_owner_by_path
 
 _log = get_logger(__name__)
 
@@ -85,8 +84,7 @@ def migrate(old: Environment, tables: Tables, version: int, files: BlockFiles) -
         require_own(state)
         (state / LMDB_LOCK_FILE).unlink(missing_ok=True)
         for name in (LMDB_DATA_FILE, LMDB_LOCK_FILE):
-            with os.fdopen(open_internal(work / name, os.O_RDONLY), "rb") as file:
-                keep_owner(file.fileno(), state / LMDB_DATA_FILE)
+            keep_owner_by_path(work / name, state / LMDB_DATA_FILE)
             (work / name).replace(state / name)
         sync_directory(state)
     finally:
