@@ -95,3 +95,10 @@ def test_service_directory_is_that_of_the_unit():
     unit = Path(__file__).parents[2] / "docs/operations/pychain.service"
 
     assert f"PYCHAIN_DATADIR={starting.SERVICE_DIRECTORY}\n" in unit.read_text("utf-8")
+
+
+def test_explorer_advises_no_start_command_because_it_may_show_any_node():
+    views = list((Path(__file__).parents[2] / "pychain/api/explorer/static/js").rglob("*.js"))
+
+    assert views
+    assert [view.name for view in views if "pychain node" in view.read_text("utf-8")] == []

@@ -13,7 +13,7 @@ export function apps(page) {
   const refresh = page.refresher(async () => {
     const list = await page.get("apps");
     isSettled = list.every((app) => app.state !== "syncing");
-    const none = empty("This node runs no application.", ["To run one: ", h("code", null, "pychain node --app FILE"), ", or on a closed network ", h("code", null, "--published-apps")]);
+    const none = empty("This node runs no application.", ["To run one, start the node with ", h("code", null, "--app FILE"), ", or on a closed network with ", h("code", null, "--published-apps")]);
     const item = (app) => h("li", { "data-key": app.name }, h("a", { href: `#/app/${app.name}` }, labelOf(app.name)), app.state !== "ready" && stateBadge(app));
     page.show("Applications", heading("Applications"), h("section", { class: "card" }, list.length ? h("ul", { class: "apps" }, list.map(item)) : none));
   });

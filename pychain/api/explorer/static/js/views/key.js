@@ -65,7 +65,7 @@ async function askToReplace(phrase, show) {
 
 /** Returns a card that says why this page cannot use a key, or null if it can. */
 export async function findObstacle() {
-  if (!identity.isOn) return card("This node does not accept keys from browsers", null, empty(["Its operator can start it with ", h("code", null, "pychain node --web")]));
+  if (!identity.isOn) return card("This node does not accept keys from browsers", null, empty(["Its operator can start it with ", h("code", null, "--web")]));
   const url = identity.secureUrl;
   if (!isSecureContext) {
     const remedy = url ? h("a", { class: "button primary", href: url }, "Continue on the secure address") : "Ask the node's operator for its https address.";

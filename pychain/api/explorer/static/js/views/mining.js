@@ -56,7 +56,7 @@ function figures(own) {
 
 function node(own) {
   if (!own.mining && !own.paused) {
-    return card("The node's own miner", null, empty("This node does not mine.", ["To mine: ", h("code", null, "pychain node --mine"), " or ", h("code", null, "--mine ADDRESS")]));
+    return card("The node's own miner", null, empty("This node does not mine.", ["To mine, run ", h("code", null, "pychain rpc setmining ADDRESS"), ", or start the node with ", h("code", null, "--mine")]));
   }
   return card(
     "The node's own miner",
@@ -70,7 +70,7 @@ function node(own) {
 
 function server(stratum) {
   if (stratum.listening === null) {
-    return card("Stratum", null, empty("The Stratum server is off.", ["To start it: ", h("code", null, "pychain node --stratum-port 3333")]));
+    return card("Stratum", null, empty("The Stratum server is off.", ["To turn it on, start the node with ", h("code", null, "--stratum-port 3333")]));
   }
   const invite = ["Start one: ", h("code", null, `pychain miner stratum+tcp://${stratum.listening} --user ADDRESS`)];
   return [

@@ -62,7 +62,7 @@ function figures(status, latest) {
   const mined = [
     tile("Hash rate", hashRate(status.networkhashps), status.mining ? `${hashRate(status.hashespersec)} here` : "estimated from the chain"),
     tile("Difficulty", quantity(status.difficulty), "1 is Bitcoin's easiest"),
-    paused ? tile("Mining", "paused", paused) : tile("Mining", status.mining ? "on" : "off", status.mining ? hashRate(status.hashespersec) : "pychain node --mine"),
+    paused ? tile("Mining", "paused", paused) : tile("Mining", status.mining ? "on" : "off", status.mining ? hashRate(status.hashespersec) : "--mine turns it on"),
   ];
   return tiles(
     tile("Height", number(status.height), development ? "on this node" : `target: every ${duration(status.spacing)}`),
@@ -108,7 +108,7 @@ function blockContents(block) {
 }
 
 function mineHint(status) {
-  const how = status.dev ? "pychain rpc generatetoaddress 1 ADDRESS" : "pychain node --mine";
+  const how = status.dev ? "pychain rpc generatetoaddress 1 ADDRESS" : "pychain rpc setmining ADDRESS";
   return ["Mine one: ", h("code", null, how)];
 }
 
