@@ -48,7 +48,7 @@ def _advise_service(datadir: Path, verb: str) -> str | None:
     if os.path.realpath(datadir) == os.path.realpath(SERVICE_DIRECTORY):
         return command
     if owner := find_other_owner(datadir):
-        return f"{command} (or the command for your own service of the user {name_user(owner.st_uid)})"
+        return f"{command} (or the command of your own service or container for the user {name_user(owner.st_uid)})"
     return None
 
 
