@@ -1,9 +1,14 @@
 """A devnet warns if nodes from outside can carry blocks around its faults."""
 
+import re
+import shlex
+import subprocess
+
 import pytest
 
 from pychain.devnet.record import require_record
 from tests.cli.run import Shell
+from tests.cli.terminal import PYCHAIN
 from tests.daemon.process import Daemon, DaemonApi
 from tests.devnet.output import read_until
 from tests.devnet.test_devnet_session import SPECS, running_devnet
@@ -54,3 +59,18 @@ def test_only_outside_nodes_on_both_sides_cause_a_warning(capsys, tmp_path, plai
         # Two outside nodes may be each other's peers.
         connect(second, lab, 0)
         assert second.p2p in warning_of("status")
+
+
+def test_direct_connection_across_a_partition_causes_a_warning(capsys, tmp_path):
+    lab, shell = tmp_path / "lab", Shell(capsys)
+    with running_devnet("-n", "2", "--dir", str(lab), "--network", "dev", "--no-mine"):
+        node, address = DaemonApi(lab / "node1"), require_record(lab).nodes[0].p2p
+        shell.ok("devnet", "partition", "0", "--dir", str(lab))
+
+        node.rpc("addnode", address, "add")
+        wait_until(lambda: (address, "ready") in [(peer["addr"], peer["state"]) for peer in node.rpc("getpeerinfo")])
+        warning = shell("devnet", "status", "--dir", str(lab)).err
+        assert "node1 is connected directly to node0" in warning
+
+        subprocess.run([*PYCHAIN, *shlex.split(re.search("`pychain ([^`]+)`", warning)[1])], check=True)
+        assert shell("devnet", "status", "--dir", str(lab)).err == ""
