@@ -39,10 +39,36 @@ def test_junit_has_the_cause_of_a_race_and_its_command(tmp_path: Path, options: 
 
 @pytest.mark.parametrize("world", ["real", "virtual"])
 def test_junit_has_the_state_of_the_nodes(tmp_path: Path, world: str) -> None:
-    failure = read_junit_failure(tmp_path, RACE.replace("== 1", "== 2"), f"--pychain-world={world}")
+    failure = read_junit_failure(tmp_path, RACE.replace("== 1", "== 2"), f"--pychain-world={world}", "-vv")
 
+    assert "pychain logs" not in failure.text
     assert failure.text.count("node 0: height 1") == 1
     assert ("--pychain-seed=" in failure.text) == (world == "virtual")
+
+
+RETRYING_PLUGIN = """
+import pytest
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item):
+    report = yield
+    if report.failed:
+        report.outcome = "retried"
+        item.ihook.pytest_runtest_logreport(report=report)
+        retry = pytest.TestReport.from_item_and_call(item, pytest.CallInfo.from_call(item.runtest, "call"))
+        report.outcome, report.longrepr = retry.outcome, retry.longrepr
+    return report
+"""
+"""Logs the report of the first attempt, and then gives it the result of the second, as pytest-retry does."""
+
+
+def test_junit_has_the_state_and_the_command_if_a_retry_fails_too(tmp_path: Path) -> None:
+    (tmp_path / "conftest.py").write_text(RETRYING_PLUGIN)
+
+    failure = read_junit_failure(tmp_path, RACE.replace("== 1", "== 2"), "--pychain-world=virtual")
+
+    assert "node 0: height 1" in failure.text
+    assert "repeat it: " in failure.text
 
 
 LONG_LOGS = """
