@@ -44,7 +44,7 @@ def add_sections(report: pytest.TestReport, item: pytest.Item, net: Network, err
     if error is None or vars(error).get("network") is not net:  # a WaitError already includes the state
         lines.append(kept.state if kept else _read_state(net))
     if net.world == "virtual":
-        lines.append(_text_or_error("the command that repeats the test", lambda: _repeat_line(item, net)))
+        lines.append(_repeat_line(item, net))
     if lines:
         report.sections.append((NETWORK_SECTION, "\n".join(lines)))
     if logs := kept.logs if kept else _read_logs(net):

@@ -466,11 +466,57 @@ def test_race(pychain_network, heights):
 
 @pytest.mark.wide
 @pytest.mark.parametrize("race", [RACE, RACE_THAT_A_FIXTURE_HIDES], ids=["first search", "renewed fixtures"])
-def test_race_that_passes_in_a_retry_is_named_and_not_counted_as_passed(tmp_path: Path, race: str) -> None:
+def test_race_fails_the_test_although_a_retry_passes(tmp_path: Path, race: str) -> None:
     (tmp_path / "conftest.py").write_text(RETRYING_PLUGIN)
-    output = explore(tmp_path, race)
-    assert "pychain explore: 1 not explored (another plugin turned a failure into a pass)\n" in output
-    assert re.search(r"::test_race: Timing \d+ of 10 failed with `.*assert .*`: .* ms", output)
+
+    output = explore(tmp_path, race, "--junitxml=report.xml")
+
+    assert "pychain explore: 1 failed with another timing\n" in output
+    assert "1 failed in " in output
+    junit = (tmp_path / "report.xml").read_text()
+    assert re.search(r"<failure .*assert .*node 0: height.*Timing \d+ of 10 fails.*repeat it: ", junit, re.DOTALL)
+
+
+FAILS_ONCE = """
+RUNS = []
+
+def test_it(pychain_node):
+    RUNS.append(pychain_node.mine())
+    assert len(RUNS) != {run}
+"""
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("run", [1, 2], ids=["without delays", "with delays"])
+def test_retry_still_excuses_a_failure_that_does_not_repeat(tmp_path: Path, run: int) -> None:
+    (tmp_path / "conftest.py").write_text(RETRYING_PLUGIN)
+
+    output = explore(tmp_path, FAILS_ONCE.format(run=run), count=2)
+
+    assert "pychain explore: 1 not explored (a run passed only in a retry)\n" in output
+    assert "1 passed in " in output
+    assert ("::test_it: Timing 1 of 2 failed with" in output) == (run == 2)
+
+
+EXPECTING_PLUGIN = """
+import pytest
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(call):
+    report = yield
+    if call.excinfo is not None and call.excinfo.type is KeyError:
+        report.outcome, report.longrepr = "passed", None
+    return report
+"""
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    ("test", "outcome"), [(CORRECT, "passed with 10"), (RACE, "failed with another")], ids=["correct", "race"]
+)
+def test_exception_that_a_plugin_expects_does_not_prevent_exploring(tmp_path: Path, test: str, outcome: str) -> None:
+    (tmp_path / "conftest.py").write_text(EXPECTING_PLUGIN)
+    assert f"pychain explore: 1 {outcome} timing" in explore(tmp_path, test + "    raise KeyError")
 
 
 FIXTURE_FOR_ALL = """

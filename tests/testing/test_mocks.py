@@ -87,6 +87,12 @@ def one_stopped(pychain_shared_network):
     net[1].call("stop")
     return net
 
+@pytest.fixture(scope="module")
+def open_block():
+    with testing.network(1) as net:
+        yield
+        net[0].mine()
+
 @pytest.mark.parametrize("outcome", ["PASSED", "FAILED"])
 def test_it(NODES, disturb, outcome):
     disturb()
@@ -105,6 +111,8 @@ def test_it(NODES, disturb, outcome):
         ("pychain_node", "--pychain-world=virtual"),
         ("pychain_node", "--pychain-explore=1"),
         ("one_stopped", "--pychain-world=real"),
+        ("one_stopped", "--pychain-explore=1"),
+        ("open_block", "--pychain-world=real"),
     ],
 )
 def test_each_test_keeps_its_result_whatever_it_mocks(tmp_path: Path, nodes: str, option: str) -> None:
