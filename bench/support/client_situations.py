@@ -203,6 +203,12 @@ async def read_before_command(run: Run) -> list[Any]:
     return results + await gather([asyncio.to_thread(run.connect_blocking().call, "getblockcount")])
 
 
+async def read_in_threads(run: Run) -> list[Any]:
+    call = partial(run.connect_blocking().call, "getblockcount")
+    with ThreadPoolExecutor(32) as pool:
+        return await gather(asyncio.wrap_future(pool.submit(call)) for _ in range(1000))
+
+
 async def poll_in_threads(run: Run) -> list[Any]:
     call = partial(run.connect_blocking().call, "waitfornewblock", 150)
     results = []
@@ -221,6 +227,8 @@ SITUATIONS: dict[str, Callable[[Run], Awaitable[list[Any]]]] = {
     "1,000 reads: near": partial(read, count=1000),
     "1,000 reads: near https": partial(read, count=1000),
     "1,000 reads: near limit": partial(read, count=1000),
+    "1,000 reads of 5 methods: near limit": partial(read, count=1000, methods=5),
+    "1,000 reads in 32 threads: near limit": read_in_threads,
     "1 read: far https": partial(read, count=1),
     "100 reads: far https": partial(read, count=100),
     "1,000 reads: far": partial(read, count=1000),
@@ -239,6 +247,7 @@ SITUATIONS: dict[str, Callable[[Run], Awaitable[list[Any]]]] = {
     "200 slow plugin calls: near": call_slow,
     "200 slow plugin calls, time for half: near": call_slow_with_timeout,
     "a read behind 200 slow calls: near": read_behind_slow,
+    "a read behind 200 slow calls: far https": read_behind_slow,
     "3 clients of 200 reads: near few-files": partial(read, count=200, clients=3),
     "10 clients of 200 reads: near": partial(read, count=200, clients=10),
     "300 reads, then a command: near full": read_before_command,
