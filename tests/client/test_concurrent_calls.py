@@ -17,6 +17,7 @@ import pytest
 
 from pychain.client import BlockingClient, Client, idle, slots
 from pychain.client.connection import Response
+from pychain.client.errors import RateLimitError
 from pychain.client.transport import _tls_context
 from tests.support.waiting import async_wait_until
 
@@ -70,6 +71,8 @@ class FakeNode:
         self.received: list[str] = []
         self.running: Counter[str] = Counter()
         self.tasks: list[asyncio.Task[object]] = []
+        self.refusals = 0
+        """How many further calls the rate limit refuses."""
         self.may_answer = asyncio.Event()
         self.may_connect = asyncio.Event()
         self.may_connect.set()
@@ -104,6 +107,9 @@ class FakeConnection:
         self.is_reusable = True
 
     async def post(self, _: str, body: bytes) -> Response:
+        if self.node.refusals:
+            self.node.refusals -= 1
+            raise RateLimitError
         method = json.loads(body)["method"]
         self.node.received.append(method)
         self.node.running[method] += 1
@@ -154,6 +160,30 @@ def test_calls_wait_only_for_their_own_method_and_application(
         return await node.start(200, *second)
 
     assert asyncio.run(main()) == started
+
+
+def test_calls_do_not_wait_for_another_method_after_the_rate_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slots, "RETRY_S", 0)
+
+    async def main() -> list[int]:
+        node = FakeNode()
+        node.refusals = 1
+        return [await node.start(50, method) for method in ("slow", "other")]
+
+    assert asyncio.run(main()) == [16, 16]
+
+
+def test_long_poll_does_not_prolong_the_slowdown_after_the_rate_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slots, "RETRY_S", 0)
+
+    async def main() -> int:
+        node = FakeNode()
+        await node.start(1, POLL)
+        node.refusals = 1
+        await node.gather_quick(1)
+        return await node.start(200, "slow")
+
+    assert asyncio.run(main()) == 128
 
 
 def test_free_slots_go_to_the_method_that_runs_the_fewest_calls() -> None:
@@ -258,6 +288,24 @@ def test_tls_handshakes_are_limited_and_keep_the_order_of_the_calls() -> None:
         assert len(node.connections) == 16  # the waiting calls have found idle connections
 
     asyncio.run(main())
+
+
+def test_tls_calls_continue_while_another_event_loop_uses_the_client() -> None:
+    node = FakeNode("https")
+
+    async def connect_slowly() -> FakeConnection:
+        await asyncio.Event().wait()
+
+    with asyncio.Runner() as first, asyncio.Runner() as second:
+        first.run(node.start(130, "slow"))
+        calls = node.tasks.copy()
+        node.client._open_connection = connect_slowly
+        second.run(node.start(20, "other"))
+
+        node.may_answer.set()
+        first.run(asyncio.wait(calls))
+
+        assert [call.result() for call in calls] == [None] * 130
 
 
 def test_connections_with_a_pinned_certificate_share_their_tls_context() -> None:

@@ -8,6 +8,7 @@ import math
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -15,11 +16,14 @@ from pychain.api.http.message import Request, Response, Route
 from pychain.api.http.router import _TOO_MANY, _fixed_route
 from pychain.api.http.server import HttpServer
 from pychain.client import BlockingClient, Client, ClientError, UnreachableError, idle, slots
+from pychain.client.connection import Response as ClientResponse
 from pychain.client.errors import NodeFullError, RateLimitError, is_transient
 from pychain.client.lanes import REST_LANE
 from pychain.client.transport import Connector
+from pychain.client.waiting import BlockingScheduler
 from pychain.daemon.net.listeners import bind_listeners
 from pychain.daemon.web.tls import own_certificate
+from pychain.wallet import dev_key
 from tests.support.waiting import async_wait_until
 
 
@@ -65,6 +69,12 @@ class Node:
             stack.push_async_callback(self.server.close)
             url = f"{'https' if certificate else 'http'}://127.0.0.1:{listener.getsockname()[1]}"
             yield await stack.enter_async_context(Client.connect(url=url, login="a:b", certificate=certificate))
+
+
+async def call_blocking(client: Client, method: str, *params: object) -> object:
+    """Make a call to the client's node with a `BlockingClient`, in a thread."""
+    with BlockingClient(client.endpoint) as blocking:
+        return await asyncio.to_thread(blocking.call, method, *params)
 
 
 @pytest.fixture(autouse=True)
@@ -144,12 +154,15 @@ def test_node_that_stays_full_is_reported(monkeypatch: pytest.MonkeyPatch) -> No
 @pytest.mark.parametrize(
     ("fault", "error"), [("reset", UnreachableError), ("unavailable", ClientError), ("throttled", ClientError)]
 )
-def test_call_that_may_have_been_executed_is_not_repeated(fault: str, error: type[Exception]) -> None:
+@pytest.mark.parametrize("is_blocking", [False, True])
+def test_call_that_may_have_been_executed_is_not_repeated(
+    fault: str, error: type[Exception], is_blocking: bool
+) -> None:
     node = Node(1)
 
     async def main() -> None:
         async with node.connect() as client:
-            await client.call("pay", fault)
+            await (call_blocking(client, "pay", fault) if is_blocking else client.call("pay", fault))
 
     with pytest.raises(error):
         asyncio.run(main())
@@ -266,6 +279,49 @@ def test_calls_beyond_the_rate_limit_wait_and_keep_their_connections(monkeypatch
             return results.result()
 
     assert asyncio.run(main()) == sorted(node.executed) == list(range(calls))
+
+
+def test_blocking_call_waits_at_the_rate_limit() -> None:
+    node = Node(1, allowance=0)
+
+    async def main() -> object:
+        async with node.connect() as client:
+            call = asyncio.create_task(call_blocking(client, "pay", 7))
+            await async_wait_until(lambda: node.refusals)
+            node.allowance = 1
+            return await call
+
+    assert [asyncio.run(main())] == node.executed == [7]
+
+
+def test_blocking_call_keeps_waiting_while_the_node_answers_other_threads() -> None:
+    client = BlockingClient.connect(url="http://127.0.0.1:1", login="a:b")
+    answer = ClientResponse(200, b'{"id": 0, "result": 7}')
+    client._client._request_with_current_login = AsyncMock(side_effect=[RateLimitError, answer] * 5 + [answer])
+    others: list[int] = []
+    # Each pause takes 40 s of the 60 s that a call waits, and another call is answered meanwhile.
+    client._client._scheduler = BlockingScheduler(lambda: 40 * len(others), lambda _: others.append(client.call("b")))
+
+    assert client.call("a", timeout_s=None) == 7
+
+
+@pytest.mark.parametrize("case", ["call with a key", "repeated call is under way"])
+def test_timeout_at_the_rate_limit_names_the_limit(monkeypatch: pytest.MonkeyPatch, case: str) -> None:
+    timeouts = record_timeouts(monkeypatch)
+
+    async def main() -> None:
+        async with Node(1, allowance=0).connect() as client:
+            call = asyncio.create_task(client.call("read", dev_key(0) if case == "call with a key" else 0))
+            await async_wait_until(lambda: client._refusal)
+            monkeypatch.setattr("pychain.client.connection.Connection.post", time_out)
+            await call
+
+    async def time_out(*_: object) -> None:
+        timeouts[0].reschedule(0)
+        await asyncio.Event().wait()
+
+    with pytest.raises(ClientError, match=r"did not answer within 60 s.*api_rate_limit"):
+        asyncio.run(main())
 
 
 def test_rate_limit_that_stays_exceeded_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
