@@ -31,7 +31,7 @@ class Pace:
     without being of use. The timeouts deal with that, because they count only what was requested.
     """
 
-    __slots__ = ("_peer", "_request", "_response_ns", "bytes_per_s", "measured_ns", "timed_block")
+    __slots__ = ("_peer", "_request", "_response_ns", "bytes_per_s", "measured_ns", "silence_ns", "timed_block")
 
     def __init__(self, peer: Peer) -> None:
         self._peer = peer
@@ -41,6 +41,8 @@ class Pace:
         self._request = Reading(0, 0)
         self._response_ns = 0
         """How long the last timed response took."""
+        self.silence_ns = 0
+        """The longest silence during the last timed request. It shows a rise of the ping long before the next pong."""
         self.measured_ns: int | None = None
         """When the rate was last set."""
 
@@ -87,9 +89,11 @@ class Pace:
         """Begin to time a request that ends with this block."""
         self.timed_block = block_hash
         self._request = self.read(mono_ns)
+        self._peer.longest_silence_ns = 0
 
     def update(self, mono_ns: int) -> None:
         """Record the response to the timed request, if it has arrived."""
         if self.timed_block is not None and not self._peer.owes(self.timed_block):
             self.timed_block = None
             self.record_response(self._request, mono_ns)
+            self.silence_ns = min(self._peer.longest_silence_ns, self._response_ns)

@@ -215,7 +215,7 @@ class Source:
         """Size the quota by the peer's rate, for blocks of about `block_bytes`."""
         if self.has_delivered:
             rate = self.pace.bytes_per_s
-            queue_bytes = rate * limits.SYNC_QUEUE_NS // NS + limits.SYNC_QUEUE_BYTES
+            queue_bytes = rate * (limits.SYNC_QUEUE_NS + 2 * self.pace.silence_ns) // NS + limits.SYNC_QUEUE_BYTES
             link_bytes = rate * 2 * (self.peer.round_trip.least_ns or 0) // NS
             wanted = max(min(queue_bytes // block_bytes, limits.SYNC_BLOCKS_A_PEER), link_bytes // block_bytes)
         else:

@@ -148,6 +148,7 @@ class Peer:
         "last_sent_ns",
         "last_transaction_ns",
         "listen_address",
+        "longest_silence_ns",
         "manual",
         "member",
         "opened_at",
@@ -223,6 +224,8 @@ class Peer:
         self.last_received_ns: int | None = None
         self.last_sent_ns: int | None = None
         """When bytes were last received from the peer and last sent to it, in monotonic ns."""
+        self.longest_silence_ns = 0
+        """The longest time between two reads from the peer, since `Pace` began to time a request."""
         self.paused_until_ns = 0
         """When we last resumed reading from the peer, in monotonic ns, or `NEVER` while reading is paused."""
         self.received = Traffic()
