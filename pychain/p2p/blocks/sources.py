@@ -55,6 +55,7 @@ class Source:
         "allowance",
         "announced",
         "asked_again_ns",
+        "average_size",
         "best",
         "challenges",
         "claimed_weight",
@@ -137,6 +138,8 @@ class Source:
         self.allowance = limits.SYNC_BLOCKS_START
         self.quota = limits.SYNC_BLOCKS_START
         self.has_delivered = False
+        self.average_size = 0
+        """A moving average of the sizes of its blocks. Other peers may be sending another part of the chain."""
         self.delivered = 0
         """The number of blocks that have arrived while they were in flight."""
         self.oldest_renewed: bytes | None = None
@@ -211,9 +214,10 @@ class Source:
         before, self._received = self._received, self.peer.received.bytes
         return self._received - before >= SENDING_BYTES
 
-    def update_quota(self, block_bytes: int, peer_count: int) -> None:
-        """Size the quota by the peer's rate, for blocks of about `block_bytes`."""
+    def update_quota(self, peer_count: int) -> None:
+        """Size the quota by the peer's rate and the size of its recent blocks."""
         if self.has_delivered:
+            block_bytes = self.average_size
             rate = self.pace.bytes_per_s
             queue_bytes = rate * (limits.SYNC_QUEUE_NS + 2 * self.pace.silence_ns) // NS + limits.SYNC_QUEUE_BYTES
             link_bytes = rate * 2 * (self.peer.round_trip.least_ns or 0) // NS
@@ -223,8 +227,12 @@ class Source:
             wanted = limits.SYNC_BLOCKS_START // peer_count
         self.quota = min(self.allowance, max(MIN_QUOTA, wanted))
 
-    def record_delivery(self, blocks: int = 1) -> None:
-        """Raise the peer's allowance and reset its stall count, because it delivered requested blocks in time."""
+    def record_delivery(self, blocks: int, size: int) -> None:
+        """Credit the peer with requested blocks of `size` bytes in all: raise its allowance, and reset its stalls."""
+        # This is an exponential moving average, in which each new block has a weight of one eighth.
+        mean = size // blocks
+        before = self.average_size or mean
+        self.average_size = mean + (before - mean) * 7**blocks // 8**blocks
         self.has_delivered = True
         self.delivered += blocks
         self.allowance = min(self.allowance + blocks, limits.MAX_INV)

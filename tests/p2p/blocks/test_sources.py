@@ -50,11 +50,11 @@ def answer(source: Source, number: int, *, at_s: float = 0, size: int = 0) -> No
 )
 def test_quota_follows_the_rate(rate: int, ping_s: float, block_bytes: int, quota: int) -> None:
     source = new_source()
-    source.record_delivery(5_000)
+    source.record_delivery(5_000, 5_000 * block_bytes)
     source.pace.set_rate(rate, 0)
     source.peer.round_trip.add_sample(seconds(ping_s))
 
-    source.update_quota(block_bytes, peer_count=4)
+    source.update_quota(peer_count=4)
     assert source.quota == quota
 
 
@@ -79,7 +79,7 @@ def test_stalls_count_once_in_each_timeout_and_end_with_a_delivery() -> None:
         return source.stalls, source.allowance
 
     assert [stalls_and_allowance_after_timeout(at_s) for at_s in (20, 39, 40)] == [(1, 8), (1, 8), (2, 4)]
-    source.record_delivery(2)
+    source.record_delivery(2, 400)
     assert (source.stalls, source.allowance, source.delivered) == (0, 6, 2)
     assert stalls_and_allowance_after_timeout(41) == (1, 3)
 
@@ -145,7 +145,7 @@ class TwoPeers:
         self.busy, self.helper = new_source(1), new_source(2)
         for number in range(queued):
             request(self.busy, number)
-        self.helper.record_delivery()
+        self.helper.record_delivery(1, 200)
         self.helper.pace.set_rate(helper_rate, 0)
         self._sharing = Sharing({1: self.busy, 2: self.helper}, self._move)
         self._now_ns = 0
