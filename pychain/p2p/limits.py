@@ -664,12 +664,12 @@ SYNC_QUEUE_NS: Final = seconds(2)
 SYNC_QUEUE_BYTES: Final = 16 * KIB
 """A peer is asked for the bytes that it sends in this time, and for this many more.
 
-The time is longer than almost any round trip, so a link stays busy even if its ping rises. The bytes let a peer whose
-rate is unknown or too low show a higher one.
+The time is longer than almost any round trip, and it grows if the link falls silent between responses. The bytes let a
+peer whose rate is unknown or too low show a higher one.
 """
 
-SYNC_BLOCKS_MAX: Final = 2048
-"""The most blocks in flight from all peers together."""
+SYNC_BLOCKS_MAX: Final = 4096
+"""The window of a sync: blocks are requested up to this far beyond the first missing one."""
 
 SYNC_BLOCKS_A_PEER: Final = 256
 """The most blocks in flight from one peer, unless its link needs more to stay busy for two round trips.

@@ -132,6 +132,17 @@ def test_peer_whose_link_has_recovered_takes_over_within_a_minute(
     assert new.node.queries.tip.height == len(MEDIUM)
 
 
+@pytest.mark.wide
+def test_quota_does_not_collapse_when_the_ping_rises_to_seconds() -> None:
+    counts = (5,) * 800
+    world, (source,), new = start_sync(counts, [5_000_000])
+    world.run_until(lambda: new.node.queries.tip.height > 0, 10)
+
+    world.network.set_link(source.name, "new", LinkModel(0, 5_000_000, lag_ns=2 * 10**9))
+    world.run_for(40)  # ten round trips
+    assert new.node.queries.tip.height == len(counts)
+
+
 def test_peer_that_delivers_all_but_the_oldest_block_loses_it() -> None:
     blocks = Blocks("genesis - a1..a40")
     node = NodeWithChain()

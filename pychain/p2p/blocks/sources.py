@@ -219,7 +219,9 @@ class Source:
         if self.has_delivered:
             block_bytes = self.average_size
             rate = self.pace.bytes_per_s
-            queue_bytes = rate * (limits.SYNC_QUEUE_NS + 2 * self.pace.silence_ns) // NS + limits.SYNC_QUEUE_BYTES
+            # At a very long ping, a small quota would otherwise show a low rate, which would lower the quota again.
+            queue_ns = limits.SYNC_QUEUE_NS + 2 * self.pace.silence_ns
+            queue_bytes = rate * queue_ns // NS + limits.SYNC_QUEUE_BYTES
             link_bytes = rate * 2 * (self.peer.round_trip.least_ns or 0) // NS
             wanted = max(min(queue_bytes // block_bytes, limits.SYNC_BLOCKS_A_PEER), link_bytes // block_bytes)
         else:
