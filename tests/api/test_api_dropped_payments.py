@@ -6,19 +6,27 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from msgspec import convert
 
 from pychain.api.services import records
 from pychain.api.services.dropped_payments import LISTED_S
+from pychain.client.confirmations import TransferStatus
 from pychain.sim.host import Host
 from pychain.testing import network
 from pychain.wallet.keys import dev_key
-from tests.api.node import address
+from pychain.wallet.payment import Payment, sign_transfer
+from tests.api.node import SPEC, address
 from tests.api.simulated import mine, pay, read, simulated
 
 
 @pytest.fixture
 def host() -> Host:
     return simulated()
+
+
+def restart(host: Host) -> None:
+    host.crash()
+    host.start()
 
 
 def listed(host: Host, *params: Any) -> list[str]:
@@ -87,6 +95,13 @@ def test_old_fee_bumps_are_not_searched(host: Host, monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(records, "transactions_at", reads)
 
     assert listed(host, 3) == []
+    assert not reads.called
+
+    restart(host)
+    monkeypatch.setattr(records, "HISTORY_PAGE", 3)
+    monkeypatch.setattr("pychain.api.services.dropped_payments.MIN_REPLACED_DEPTH", 3)
+    mine(host, 2, dev_key(0))
+    assert listed(host, 3) == []
     assert sum(len(call.args[1]) for call in reads.call_args_list) == 3
 
 
@@ -112,3 +127,40 @@ def test_only_the_payers_node_lists_a_payment_and_only_for_the_payer() -> None:
         assert [each["txid"] for each in node.call("getaccountdropped", payer.address)] == [txid]
         assert node.call("getaccountdropped", payee.address) == []
         assert peer.call("getaccountdropped", payer.address) == []
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_incoming_payments_do_not_hide_a_replaced_one(host: Host, is_restarted: bool) -> None:
+    txid = pay(host, 0, amount=5)
+    pay(host, 0, fee=9, amount=6, sequence=0)
+    mine(host, 25, dev_key(0))
+    if is_restarted:
+        restart(host)
+    assert listed(host, 5) == [txid]
+
+
+def test_payment_that_was_dropped_twice_is_listed_once(host: Host) -> None:
+    txids = []
+    for fee, memo in enumerate([b"rent", b"grocer", b"rent"]):
+        transfer = sign_transfer(dev_key(0), SPEC.genesis_hash, 0, Payment(dev_key(1).public_key, 5, fee, memo))
+        txids.append(host.api.call("sendrawtransaction", transfer.raw.hex()))
+        host.api.call("droptransaction", txids[-1])
+    assert set(listed(host)) == set(txids[1:])
+
+
+def test_resource_names_a_replacement_whose_block_is_pruned(host: Host) -> None:
+    txids = [pay(host, 0, fee=fee, sequence=0) for fee in (1, 5, 9)]
+    mine(host, 3)
+    host.store.prune(3, 0)
+    assert read(host, f"/tx/{txids[0]}?include_dropped=true")["replaced_by_txid"] == txids[2]
+
+
+def test_pruned_fee_bump_does_not_read_like_a_cancellation(host: Host) -> None:
+    txids = [pay(host, 0, fee=fee, sequence=0) for fee in (1, 9)]
+    mine(host, 3)
+    host.store.prune(3, 0)
+    restart(host)
+
+    assert listed(host) == []
+    status = convert(host.api.call("gettransferstatus", txids[0]), TransferStatus)
+    assert "may be the same payment" in status.describe()

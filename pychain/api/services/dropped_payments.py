@@ -20,6 +20,8 @@ MAX_LISTED = 1_000
 """The most payments in one list, and the most whose conflicts are searched for it."""
 LISTED_S = 30 * 86_400
 """How long a dropped payment is listed if its sequence is mined. The search takes longer as the history grows."""
+MIN_REPLACED_DEPTH = 100
+"""How many of an account's latest transactions are checked for replacements, even for a shorter list."""
 
 ConflictKind = Literal["same-payment", "fee-from-amount", "other-payment"]
 Unpaid = tuple[DroppedTransfer, Transfer | None]
@@ -48,9 +50,11 @@ async def find_unpaid(
     undecided = _select_unpaid([each for each in dropped if each.transfer.sequence >= next_sequence], pending)
 
     decided = [each for each in dropped if each.transfer.sequence < next_sequence and each.time >= wall_s - LISTED_S]
-    # Nearly all replacements are fee bumps, of which an account can have thousands. They are not worth a search.
-    recent = await records.find_recently_mined(sender, count) if decided else {}
+    # Nearly all replacements are fee bumps, of which an account can have thousands. They are not worth a long search.
     replaced = Policy.REPLACED.value
+    depth = max(count, MIN_REPLACED_DEPTH)
+    latest = {each.transfer.sequence for each in decided if each.transfer.sequence >= next_sequence - depth}
+    recent = await records.find_mined(sender, latest, depth)
     decided = [each for each in decided if each.reason != replaced or each.transfer.sequence in recent][-MAX_LISTED:]
     older = await records.find_mined(sender, {each.transfer.sequence for each in decided}.difference(recent))
     return [*undecided, *reversed(_select_unpaid(decided, recent | older))][:count]
@@ -59,13 +63,14 @@ async def find_unpaid(
 def _select_unpaid(dropped: Sequence[DroppedTransfer], conflicts: Mapping[int, Transfer]) -> list[Unpaid]:
     """Returns the payments that their conflicts have not made, in sequence order. `dropped` has the oldest first."""
     unpaid: list[Unpaid] = []
-    dropped_later: dict[int, Transfer] = {}
+    dropped_later: dict[tuple[int, bytes, bytes], Transfer] = {}
     for record in reversed(dropped):
         transfer = record.transfer
         conflict = conflicts.get(transfer.sequence)
         # If a fee bump was dropped too, only its record stands for the payment.
-        successors = [each for each in (conflict, dropped_later.get(transfer.sequence)) if each is not None]
+        order = (transfer.sequence, transfer.recipient, transfer.memo)
+        successors = [each for each in (conflict, dropped_later.get(order)) if each is not None]
         if all(classify_conflict(transfer, each) == "other-payment" for each in successors):
             unpaid.append((record, conflict))
-        dropped_later[transfer.sequence] = transfer
+        dropped_later[order] = transfer
     return sorted(unpaid, key=lambda each: each[0].transfer.sequence)

@@ -10,6 +10,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from itertools import groupby
+from math import inf
 from typing import NamedTuple
 
 from pychain.api.backend import Backend
@@ -46,8 +47,8 @@ class Records:
         """The recent reorganisations, oldest first."""
         self.dropped: OrderedDict[bytes, DroppedTransfer] = OrderedDict()
         """The recently dropped transfers by txid, oldest first."""
-        self._mined_in_slot: dict[tuple[bytes, int], Transfer] = {}
-        """The results of `_search_history` by sender and sequence, because programs poll the status of a conflict."""
+        self._conflicts: dict[tuple[bytes, int], Transfer] = {}
+        """Replacements and the results of searches, by sender and sequence. One that is mined saves a search."""
         backend.listen(self._on_tip, NewTip)
         backend.listen(self._on_accepted, TransferAccepted)
         backend.listen(self._on_dropped, TransferDropped)
@@ -87,15 +88,23 @@ class Records:
 
     def _on_dropped(self, event: TransferDropped) -> None:
         """Record a dropped transfer, and evict the oldest record if there are too many."""
-        wall_s = self._backend.clock.now().wall_s
-        self.dropped[event.transfer.txid] = DroppedTransfer(event.transfer, event.reason, wall_s)
+        transfer = event.transfer
+        self.dropped[transfer.txid] = DroppedTransfer(transfer, event.reason, self._backend.clock.now().wall_s)
         if len(self.dropped) > MAX_DROPPED:
             self.dropped.popitem(last=False)
+        if event.reason == Policy.REPLACED.value:
+            replacement = self._backend.queries.pending.at(transfer.sender, transfer.sequence)
+            if replacement is not None:
+                self._remember_conflict(replacement)
+
+    def _remember_conflict(self, conflict: Transfer) -> None:
+        self._conflicts[conflict.sender, conflict.sequence] = conflict
+        drop_oldest(self._conflicts, keep=MAX_DROPPED)
 
     async def find_conflict(self, transfer: Transfer) -> Transfer | None:
         """Returns the mined, or else the pending, transfer with the same sender and sequence.
 
-        Returns None if there is none, or if its block is pruned.
+        Returns None if there is none, or if it could only be found in a pruned block.
         """
         queries = self._backend.queries
         # If the chain has not used this sequence yet, the other transfer can only be pending.
@@ -104,46 +113,39 @@ class Records:
             return next((each for each in sent if each.sequence == transfer.sequence), None)
         return (await self.find_mined(transfer.sender, [transfer.sequence])).get(transfer.sequence)
 
-    async def find_mined(self, sender: bytes, sequences: Collection[int]) -> dict[int, Transfer]:
-        """Returns the sender's mined transfers with these sequences, except for those in pruned blocks."""
+    async def find_mined(self, sender: bytes, sequences: Collection[int], depth: float = inf) -> dict[int, Transfer]:
+        """Returns the sender's mined transfers with these sequences. Those in pruned blocks may be missing.
+
+        depth: the number of history entries after which no further page is searched.
+        """
         found: dict[int, Transfer] = {}
         for sequence in sequences:
-            mined = self._mined_in_slot.get((sender, sequence))
-            # A reorganisation may have undone it.
+            mined = self._conflicts.get((sender, sequence))
+            # It may never have been mined, or a reorganisation may have undone it.
             if mined is not None and self._backend.queries.transaction(mined.txid) is not None:
                 found[sequence] = mined
         if missing := set(sequences).difference(found):
-            for mined in await self._search_history(sender, missing):
-                found[mined.sequence] = self._mined_in_slot[sender, mined.sequence] = mined
-            drop_oldest(self._mined_in_slot, keep=MAX_DROPPED)
+            for mined in await self._search_history(sender, missing, depth):
+                found[mined.sequence] = mined
+                self._remember_conflict(mined)
         return found
 
-    async def find_recently_mined(self, sender: bytes, count: int) -> dict[int, Transfer]:
-        """Returns the transfers that an account has sent among the last `count` entries of its history, by sequence."""
-        return {each.sequence: each for each in _sent_by(sender, await self._read_history(sender, count, None))}
-
-    async def _search_history(self, sender: bytes, sequences: set[int]) -> list[Transfer]:
+    async def _search_history(self, sender: bytes, sequences: set[int], depth: float) -> list[Transfer]:
         """Read the sender's history back to the lowest of `sequences`. Returns the transfers that have them."""
         found: list[Transfer] = []
         lowest = min(sequences)
         before: bytes | None = None
         # Anybody can lengthen an account's history by paying it, so one page is not enough.
-        while True:
-            page = await self._read_history(sender, HISTORY_PAGE, before)
-            sent = _sent_by(sender, page)
+        while depth > 0:
+            locations = self._backend.queries.history(sender, HISTORY_PAGE, before)
+            page = await self._backend.run_in_thread(partial(_transactions_at, self._backend.read_body, locations))
+            sent = [each for each in page if isinstance(each, Transfer) and each.sender == sender]
             found += [each for each in sent if each.sequence in sequences]
             if len(page) < HISTORY_PAGE or any(each.sequence <= lowest for each in sent):
-                return found
+                break
             before = page[-1].txid
-
-    async def _read_history(self, key: bytes, count: int, before: bytes | None) -> list[Transaction]:
-        """Returns a page of an account's history, newest first. It ends early at a pruned block."""
-        locations = self._backend.queries.history(key, count, before)
-        return await self._backend.run_in_thread(partial(_transactions_at, self._backend.read_body, locations))
-
-
-def _sent_by(sender: bytes, transactions: Iterable[Transaction]) -> list[Transfer]:
-    return [each for each in transactions if isinstance(each, Transfer) and each.sender == sender]
+            depth -= len(page)
+        return found
 
 
 def _transactions_at(read: Callable[[bytes], bytes | None], locations: list[TransactionPlace]) -> list[Transaction]:
