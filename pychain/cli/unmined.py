@@ -67,9 +67,10 @@ async def fetch_drop_warnings(node: Client, address: str, limit: int, min_sequen
     try:
         dropped = await node.call("getaccountdropped", address, limit, min_sequence, result=list[_DroppedPayment])
     except RefusedError as error:
-        if error.code != METHOD_NOT_FOUND:
-            raise
-        return []  # a node before 0.13 has no such list
+        if error.code == METHOD_NOT_FOUND:
+            return []  # a node before 0.13 has no such list
+        # The list reads old blocks, and a damaged one must not keep the account from paying.
+        return [f"the node cannot list this account's dropped payments: {error.message}"]
     if not dropped:
         return []
     lines = [_describe_payment(each) for each in dropped]

@@ -15,8 +15,10 @@ from pychain.base.units import COIN
 from pychain.chain.address import decode_address
 from pychain.cli.unmined import CAUSES, OBSTACLES
 from pychain.ledger.policy import Policy
+from pychain.system.layout import BLOCKS_DIRECTORY
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
+from tests.apps.chain import FILES
 from tests.cli.payer import MINER, PASSWORD, PAYEE, SPEC, fund, mine
 from tests.cli.run import EXIT_FAILURE, Result, Shell
 from tests.daemon.process import Daemon
@@ -276,3 +278,31 @@ def test_wallet_works_with_a_node_that_lacks_the_list(payer: Payer) -> None:
     withdraw(payer, [payer.pay_rent("main").out.strip()])
     payer.shell.ok("wallet", "history")
     payer.shell.ok("wallet", "send", MINER, "1")
+
+
+@pytest.mark.wide
+def test_damaged_block_does_not_prevent_a_payment(payer: Payer) -> None:
+    payer.run("wallet", "bump", payer.pay_rent("main").out.strip())
+    mine(payer.node)
+    payer.node.rpc("generatetoaddress", 30, MINER)  # the fee estimate reads the latest blocks
+    payer.restart()
+    [file] = [each for each in (payer.node.datadir / BLOCKS_DIRECTORY).iterdir() if b"rent" in each.read_bytes()]
+    with file.open("r+b") as blocks:
+        blocks.seek(blocks.read().index(b"rent"))
+        blocks.write(b"RENT")
+
+    assert "cannot list" in payer.run("wallet", "send", MINER, "1").err
+
+
+@pytest.mark.wide
+def test_calls_and_publications_warn_of_a_dropped_payment(payer: Payer) -> None:
+    Path("visits.csv").write_text("name\nben\n")
+    payer.restart(apps=[str(FILES / "land.py")])
+    own = payer.pay_rent("main").out.strip()
+    of_dev_key = payer.node.rpc("sendrawtransaction", sign(3, 0, MINER, 1))
+    withdraw(payer, [own, of_dev_key])
+
+    for words in (("app", "call", "land", "visit", "name=ann"), ("app", "import", "land", "visit", "visits.csv")):
+        assert own in payer.run(*words).err
+        assert of_dev_key in payer.run(*words, "--dev-key", "3").err
+    assert own in payer.run("wallet", "shared", "create", "club", "--of", "1", "main", PAYEE, "--publish").err
