@@ -105,8 +105,7 @@ async def measure(name: str, python: str, nodes: dict[str, Daemon]) -> Result:
 
 
 def run_client(python: str, job: Job) -> Result:
-    # `support` adds this checkout to the path, where it would hide an editable installation. So pychain comes first.
-    command = [python, "-Pc", "import pychain; from support.client_situations import main; main()"]
+    command = [python, "-Pc", "from support.client_situations import main; main()"]
     environment = os.environ | {"PYTHONPATH": str(Path(__file__).parent)}
     output = subprocess.check_output(command, input=msgspec.json.encode(job), env=environment)
     return msgspec.json.decode(output, type=Result)
