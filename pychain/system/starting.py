@@ -18,14 +18,17 @@ from pychain.system.owners import find_other_owner, name_user
 DEVNET_RECORD_FILE = "devnet.json"
 SERVICE_DIRECTORY = "/var/lib/pychain"
 """The data directory of `pychain.service`. It belongs to root until the service's first start."""
+WITH_EARLIER_OPTIONS = " with the options that you used before"
+"""Follows a command that forgets its options. For example, a devnet would mine although it ran with --no-mine."""
 
 
-def advise_start(datadir: Path, options: str = "") -> str:
+def advise_start(datadir: Path, options: str = "", *, ending: str = "") -> str:
     """Returns the command that starts a directory's node, in backticks.
 
     options: what follows a plain `pychain node`, with a leading space.
+    ending: words after that plain command, outside the backticks.
     """
-    return _advise_devnet(datadir) or _advise_service(datadir, "start") or f"`pychain node{options}`"
+    return _advise_devnet(datadir) or _advise_service(datadir, "start") or f"`pychain node{options}`{ending}"
 
 
 def advise_restart(datadir: Path) -> str:
@@ -63,7 +66,8 @@ def _advise_devnet(datadir: Path) -> str | None:
                 # If another program has got such an id meanwhile, `restart` advises `up`.
                 is_up = any(_is_process(process["pid"]) for process in processes)
                 action = f"restart {shell_path(node.name)}" if is_up else "up --detach"
-                return f"`pychain devnet {action} --dir {shell_path(str(node.parent))}`"
+                command = f"`pychain devnet {action} --dir {shell_path(str(node.parent))}`"
+                return command if is_up else command + WITH_EARLIER_OPTIONS
     return None
 
 

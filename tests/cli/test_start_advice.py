@@ -60,6 +60,29 @@ def test_client_advises_a_devnet_only_for_its_recorded_nodes(tmp_path):
             endpoint_of(tmp_path / name)
 
 
+def test_advice_for_a_stopped_devnet_asks_for_its_earlier_options(shell, tmp_path):
+    write_record(tmp_path, Record("dev", "mesh", [NodeRecord("node0")]))
+
+    assert "options that you used before" in advice_of(shell, tmp_path / "node0", "status")
+    assert "options that you used before" in shell("devnet", "heal", "--dir", str(tmp_path)).err
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize(
+    ("name", "is_up", "command", "reminders"),
+    [("node0", True, "devnet restart", 0), ("node0", False, "devnet up", 1), ("alone", False, "pychain node", 1)],
+)
+def test_restore_asks_for_earlier_options_only_if_they_are_forgotten(shell, tmp_path, name, is_up, command, reminders):
+    shell.ok("network", "create", "office", "--datadir", "old")
+    assert shell("backup", "old.tar", "--datadir", "old").code == 0
+    relay = Identity(os.getpid(), "now") if is_up else None
+    write_record(tmp_path, Record("dev", "mesh", [NodeRecord("node0")], relay=relay))
+
+    shown = shell("restore", "old.tar", "--datadir", name).out
+    assert command in shown
+    assert shown.count("options that you used before") == reminders
+
+
 @pytest.mark.parametrize("content", [b"", b"\xff", b"[]", b"{}", b'{"nodes": [1]}'])
 def test_foreign_record_is_no_devnet(tmp_path, content):
     (tmp_path / "devnet.json").write_bytes(content)
