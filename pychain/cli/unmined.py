@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from pychain.chain.address import encode_address
 from pychain.cli.context import Context
-from pychain.cli.output import coins, format_local_time, memo_text
+from pychain.cli.output import coins, format_local_time, memo_text, note
 from pychain.client import Call, Client, RefusedError
 from pychain.client.confirmations import TransferStatus
 from pychain.client.errors import METHOD_NOT_FOUND
@@ -37,13 +38,24 @@ OBSTACLES = {
 
 _CHECK_FIRST = (
     "before you pay again, check whether you have repeated the payment already. It stays listed if you have used "
-    "another sequence or account"
+    "another memo, amount, sequence or account"
 )
-_WAIT_FOR_CONFLICT = "if a different payment has the sequence, wait for its confirmations before you pay again"
+_WAIT_FOR_CONFLICT = "if another transfer has the sequence, wait for its confirmations before you pay again"
 _HOW_TO_REPEAT = (
     "to pay with the same sequence, add the options above to that payment's `wallet send`, and pass the file to "
     "`pychain wallet broadcast FILE`. Begin with the lowest sequence. A plain `wallet send` can pay twice"
 )
+_PAYS_ONCE = "It has the same sequence, so it cannot pay twice, unless you have also paid in another way."
+_TAKES_SEQUENCE = "the new payment takes its sequence, but has another recipient, amount or memo"
+
+
+class FixedPayment(NamedTuple):
+    """A payment whose sequence cannot change, as in a transfer file. It has an address, and its memo is in hex."""
+
+    sequence: int
+    recipient: str
+    amount: int
+    memo: str
 
 
 class _DroppedPayment(TransferStatus, frozen=True, kw_only=True):
@@ -58,12 +70,22 @@ class _DroppedPayment(TransferStatus, frozen=True, kw_only=True):
 
 def describe_drop(status: TransferStatus) -> str:
     """Returns the end of a sentence about a dropped transfer, with its cause in words."""
+    return f"{_describe_cause(status)}; {status.describe_sequence()}"
+
+
+def _describe_cause(status: TransferStatus) -> str:
+    code = "" if status.reason == "dropped" else f" ({status.reason})"
     cause = f", because {CAUSES[status.reason]}" if status.reason in CAUSES else ""
-    return f"was dropped ({status.reason}){cause}; {status.describe_sequence()}"
+    return f"was dropped{code}{cause}"
 
 
-async def fetch_drop_warnings(node: Client, address: str, limit: int, min_sequence: int = 0) -> list[str]:
-    """Returns a warning for each of up to `limit` dropped payments of an account, followed by advice."""
+async def fetch_drop_warnings(
+    node: Client, address: str, limit: int, min_sequence: int = 0, new: FixedPayment | None = None
+) -> list[str]:
+    """Returns a warning for each of up to `limit` dropped payments of an account, followed by advice.
+
+    new: the payment that the user is making. If it repeats a dropped one, as advised, that only prints a note.
+    """
     try:
         dropped = await node.call("getaccountdropped", address, limit, min_sequence, result=list[_DroppedPayment])
     except RefusedError as error:
@@ -71,24 +93,36 @@ async def fetch_drop_warnings(node: Client, address: str, limit: int, min_sequen
             return []  # a node before 0.13 has no such list
         # The list reads old blocks, and a damaged one must not keep the account from paying.
         return [f"the node cannot list this account's dropped payments: {error.message}"]
-    if not dropped:
+    lines = []
+    unresolved = []
+    for each in dropped:
+        if new is None or each.has_conflict or each.sequence != new.sequence:
+            options = "" if each.has_conflict else f" (--offline --sequence {each.sequence})"
+            lines.append(f"{_describe_payment(each)}; {each.describe_sequence()}{options}")
+            unresolved.append(each)
+        elif (each.recipient, each.amount, each.memo) == (new.recipient, new.amount, new.memo):
+            note(f"This repeats the dropped payment {each.txid}. {_PAYS_ONCE}")
+        else:
+            lines.append(f"{_describe_payment(each)}; {_TAKES_SEQUENCE}")
+    if not lines:
         return []
-    lines = [_describe_payment(each) for each in dropped]
     if len(dropped) == limit:
         lines.append(f"more payments may have been dropped; `wallet history` shows them with a --limit above {limit}")
     lines.append(_CHECK_FIRST)
-    if any(each.has_conflict for each in dropped):
+    if any(each.has_conflict for each in unresolved):
         lines.append(_WAIT_FOR_CONFLICT)
-    if not all(each.has_conflict for each in dropped):
+    if not all(each.has_conflict for each in unresolved):
         lines.append(_HOW_TO_REPEAT)
     return lines
 
 
-async def fetch_latest_drop_warnings(context: Context, sender: bytes, node: Client) -> list[str]:
+async def fetch_latest_drop_warnings(
+    context: Context, sender: bytes, node: Client, new: FixedPayment | None = None
+) -> list[str]:
     """Returns the warnings to show before an account pays. Each ends once a later sequence of the account is mined."""
     address = encode_address(context.spec.hrp, sender)
     last_mined = max(0, (await node.account(address)).next_sequence - 1)
-    return await fetch_drop_warnings(node, address, MAX_BEFORE_PAYMENT, last_mined)
+    return await fetch_drop_warnings(node, address, MAX_BEFORE_PAYMENT, last_mined, new)
 
 
 def _describe_payment(payment: _DroppedPayment) -> str:
@@ -96,10 +130,7 @@ def _describe_payment(payment: _DroppedPayment) -> str:
     if memo := memo_text(payment.memo):
         # In a warning, backticks mark a command that the user should run.
         what += f" with the memo {payment.memo if '`' in memo else repr(memo)}"
-    options = "" if payment.has_conflict else f" (--offline --sequence {payment.sequence})"
-    return (
-        f"on {format_local_time(payment.time)}, the payment {payment.txid} of {what} {describe_drop(payment)}{options}"
-    )
+    return f"on {format_local_time(payment.time)}, the payment {payment.txid} of {what} {_describe_cause(payment)}"
 
 
 async def fetch_waiting_warnings(node: Client, txids: Sequence[str]) -> list[str]:

@@ -174,12 +174,14 @@ def test_each_policy_code_is_a_tested_drop_an_obstacle_or_a_refusal() -> None:
 @pytest.mark.parametrize("reason", DROPS, ids=lambda reason: reason.value)
 def test_drop_is_shown_in_the_log_in_the_history_and_before_the_next_payment(payer: Payer, reason: Policy) -> None:
     txids = [payer.pay_rent(account, "--fee", "0.00001").out.strip() for account in ACCOUNTS]
+    code = "" if reason is Policy.DROPPED else rf" \({reason.value}\)"
+    logged = "dropped by the operator" if reason is Policy.DROPPED else f"dropped: {reason.value}"
 
     def assert_names(text: str, txid: str) -> None:
-        assert re.search(rf"{txid} .*was dropped \({reason.value}\), because {CAUSES[reason.value]}", text), text
+        assert re.search(rf"{txid} .*was dropped{code}, because {CAUSES[reason.value]}", text), text
 
     DROPS[reason](payer, txids)
-    payer.node.wait_until(lambda: all(f"{txid} dropped: {reason.value}" in payer.node.log for txid in txids))
+    payer.node.wait_until(lambda: all(f"{txid} {logged}" in payer.node.log for txid in txids))
     for account, txid in zip(ACCOUNTS, txids, strict=True):
         assert_names(payer.run("wallet", "history", "--account", account).err, txid)
 
@@ -209,11 +211,57 @@ def test_advice_pays_once_even_if_the_dropped_payment_returns(payer: Payer, acco
         payer.node.rpc("sendrawtransaction", raw)
 
     [options] = re.findall(r"\((--.*)\)", advice)
-    payer.pay_rent(account, *options.split(), "--output", "again.json")
-    payer.run("wallet", "broadcast", "again.json")
+    signed = payer.pay_rent(account, *options.split(), "--output", "again.json")
+    sent = payer.run("wallet", "broadcast", "again.json")
+    if not returns:  # otherwise the wallet warns that it replaces a pending payment
+        for shown in (signed.err, sent.err):
+            assert "warning" not in shown
+            assert f"repeats the dropped payment {txid}" in shown
     payer.shell.ok("wallet", "history", "--account", account)
     mine(payer.node)
     assert payer.node.rpc("getaccount", PAYEE)["balance"] == before + 5 * COIN
+
+
+@pytest.mark.wide
+def test_repetition_without_the_memo_is_not_called_a_different_payment(payer: Payer) -> None:
+    txid = payer.pay_rent("main").out.strip()
+    withdraw(payer, [txid])
+    signed = payer.run("wallet", "send", PAYEE, "5", "--offline", "--sequence", "0", "--output", "again.json")
+    assert "takes its sequence, but has another recipient, amount or memo" in signed.err
+    assert "--offline" not in signed.err
+
+    payer.run("wallet", "broadcast", "again.json")
+    history = payer.run("wallet", "history").err
+    assert "another memo" in history
+    for shown in (history, payer.shell.fails(EXIT_FAILURE, "chain", "tx", txid)):
+        assert "check whether it was meant as this payment" in shown
+        assert "different payment" not in shown
+
+
+@pytest.mark.wide
+def test_repetition_still_warns_of_an_equal_payment_with_another_sequence(payer: Payer) -> None:
+    txids = [payer.pay_rent("main").out.strip() for _ in range(2)]
+    withdraw(payer, txids[:1])
+
+    shown = payer.pay_rent("main", "--offline", "--sequence", "1").err
+    assert re.findall(r"\((--.*)\)", shown) == ["--offline --sequence 0"]
+
+
+@pytest.mark.wide
+def test_key_of_a_dropped_payment_advises_a_new_key(payer: Payer) -> None:
+    txid = payer.pay_rent("main", "--idempotency-key", "old").out.strip()
+    withdraw(payer, [txid])
+    payer.pay_rent("main", "--offline", "--sequence", "0", "--output", "again.json")
+    broadcast = ("wallet", "broadcast", "again.json", "--idempotency-key")
+
+    shown = payer.run(*broadcast, "old").err
+    assert "a new --idempotency-key" in shown
+    assert "(dropped)" not in shown
+    assert payer.node.rpc("getrawmempool") == []
+
+    assert payer.run(*broadcast, "new").out.split() == payer.node.rpc("getrawmempool") == [txid]
+    payer.run("wallet", "bump", txid)
+    assert "a new --idempotency-key" not in payer.run(*broadcast, "old").err
 
 
 @pytest.mark.wide
@@ -244,7 +292,7 @@ def test_fee_bump_does_not_read_like_a_cancellation(payer: Payer) -> None:
 
     payer.shell.ok("wallet", "history")
     assert "the same payment" in payer.shell.fails(EXIT_FAILURE, "chain", "tx", bumped)
-    assert "a different payment" in payer.shell.fails(EXIT_FAILURE, "chain", "tx", cancelled)
+    assert "another recipient, amount or memo" in payer.shell.fails(EXIT_FAILURE, "chain", "tx", cancelled)
 
 
 @pytest.mark.wide

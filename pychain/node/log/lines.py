@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
+from pychain.ledger.policy import Policy
 from pychain.node.events import BlockRefused, Notice, PeerDown, PeerUp, Published, TransferDropped
 from pychain.node.log.sources import Fields, Source
 
@@ -66,7 +67,8 @@ def describe_refused_block(event: BlockRefused, source: Source) -> Line:
 
 def describe_dropped_transfer(event: TransferDropped) -> Line:
     txid, reason = hash_hex(event.transfer.txid), event.reason
-    return Line(DEBUG, "TransferDropped", f"transfer {txid} dropped: {reason}", {"txid": txid, "reason": reason})
+    ending = "dropped by the operator" if reason == Policy.DROPPED.value else f"dropped: {reason}"
+    return Line(DEBUG, "TransferDropped", f"transfer {txid} {ending}", {"txid": txid, "reason": reason})
 
 
 def describe_dropped_local_transfer(event: TransferDropped, hrp: str, level: int) -> Line:
