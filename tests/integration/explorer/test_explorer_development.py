@@ -48,7 +48,7 @@ def test_drop_button_removes_a_pending_transfer(node: ApiNode, browser: Browser)
     txid = node.call("sendrawtransaction", node.transfer(dev_key(3), dev_key(1), 5, 100))
     browser.visit(f"/tx/{txid}")
     click_control(browser, "Drop it")
-    browser.wait_for_text("It left the mempool (dropped)")
+    browser.wait_for_text("operator removed it")
     assert node.call("getrawmempool") == []
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from pychain.cli.unmined import CAUSES, OBSTACLES
 from tests.api.node import ApiNode
 from tests.api.web import get
 
@@ -60,6 +61,12 @@ def test_only_the_module_with_time_limits_sends_requests() -> None:
     sending = re.compile(r"(?<!#)\bfetch\(|new (EventSource|XMLHttpRequest|WebSocket)")
     scripts = (ROOT / "pychain" / "api").rglob("*.js")
     assert [each.name for each in scripts if sending.search(each.read_text("utf-8"))] == ["requests.js"]
+
+
+def test_each_drop_and_each_obstacle_has_words() -> None:
+    tables = dict(re.findall(r"const (\w+) = \{([^}]*)", SOURCES["js/views/transaction.js"].read_text("utf-8")))
+    for name, codes in (("REASONS", CAUSES), ("OBSTACLES", OBSTACLES)):
+        assert set(re.findall(r'\n  "?([\w-]+)"?:', tables[name])) == set(codes)
 
 
 def test_index_preloads_every_module() -> None:

@@ -22,6 +22,11 @@ export function s(tag, attributes, ...children) {
   return fill(document.createElementNS(SVG, tag), attributes, children);
 }
 
+/** Secondary text, in a muted colour. */
+export function quiet(...children) {
+  return h("span", { class: "quiet" }, ...children);
+}
+
 /** An icon from the sprites of index.html. */
 export function icon(name) {
   const use = s("use");

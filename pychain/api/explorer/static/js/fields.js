@@ -5,7 +5,7 @@
  * No control has a `name`, because a parameter called `dataset` or `remove` would hide that property of the form.
  */
 
-import { h } from "./dom.js";
+import { h, quiet } from "./dom.js";
 import { button } from "./parts.js";
 import { emptyDraft, innerOf, isOptional, kindOf, mapParts, partsOf } from "./values.js";
 
@@ -32,7 +32,7 @@ export function field(schema, draft, { parameter, label, mayBeEmpty = false, isR
 }
 
 function caption(tag, { label, isRow, isOptional: isMarked }, attributes = {}) {
-  return h(tag, { class: isRow ? "unseen" : "caption", ...attributes }, label, isMarked && [" ", h("span", { class: "quiet" }, "(optional)")]);
+  return h(tag, { class: isRow ? "unseen" : "caption", ...attributes }, label, isMarked && [" ", quiet("(optional)")]);
 }
 
 function inputField(kind, draft, place) {

@@ -1,7 +1,7 @@
 /** Memos in lists and on a transaction's page. Any sender chooses them, so they are only ever inserted as text. */
 
 import { callLine, decodeCall } from "./calls.js";
-import { h } from "./dom.js";
+import { h, quiet } from "./dom.js";
 import { count, memoText } from "./format.js";
 
 /** Returns a transaction's memo or decoded call on one line, or null if it has none. */
@@ -21,7 +21,7 @@ export const MEMO_COLUMN = { title: "Memo", kind: "rest", cell: memoLine };
 export function wholeMemo(hex) {
   const text = memoText(hex);
   const size = count(hex.length / 2, "byte");
-  if (text === null) return h("span", { class: "memo hex" }, hex, h("span", { class: "quiet" }, ` ${size}`));
+  if (text === null) return h("span", { class: "memo hex" }, hex, quiet(` ${size}`));
   return [
     h("span", { class: "memo", dir: "auto" }, text),
     h("details", { class: "also" }, h("summary", null, `${size} in hex`), h("span", { class: "hex" }, hex)),

@@ -3,7 +3,7 @@
  * account sends contains the whole policy.
  */
 
-import { h } from "./dom.js";
+import { h, quiet } from "./dom.js";
 import { count, date, number } from "./format.js";
 import { accountLink, badge, card, long } from "./parts.js";
 
@@ -36,7 +36,7 @@ export function multisigBadge({ ways }) {
 /** Returns a card with all spending paths. If `shared` has a `way` and `signers`, the card marks them. */
 export function policyCard(shared) {
   const paths = shared.ways.map((way, index) => spendingPath(way, index + 1, shared.way === index + 1 ? shared.signers : null));
-  return card("Multisig policy", h("span", { class: "quiet" }, paths.length > 1 ? "any one of these paths can spend" : "shared account"), h("ol", { class: "paths" }, paths));
+  return card("Multisig policy", quiet(paths.length > 1 ? "any one of these paths can spend" : "shared account"), h("ol", { class: "paths" }, paths));
 }
 
 /** `signers` is null unless the shown transfer has used this path. */

@@ -3,7 +3,7 @@
  * Only a real name becomes a link, so no text can imitate one.
  */
 
-import { h, s } from "./dom.js";
+import { h, quiet, s } from "./dom.js";
 import { splitInvisible, visible } from "./format.js";
 import { entriesOf, isObject } from "./json.js";
 import { nameOf } from "./names.js";
@@ -18,7 +18,7 @@ const MAX_COLUMNS = 50;
 const SHORT_TEXT = 12;
 
 const isNumber = (value) => typeof value === "number" || typeof value === "bigint";
-const quiet = (text) => h("span", { class: "nothing" }, text);
+const nothing = (text) => h("span", { class: "nothing" }, text);
 
 /**
  * Returns the elements for a value.
@@ -30,7 +30,7 @@ export function shape(value, { schema = null, isExact = false } = {}) {
   const type = schema && innerOf(schema);
   if (typeof value === "string") return textShape(value, type, isExact);
   if (typeof value !== "object" || value === null) return scalar(value);
-  if (Object.keys(value).length === 0) return quiet("empty");
+  if (Object.keys(value).length === 0) return nothing("empty");
   const inside = (each, key) => shape(each, { schema: partType(type, key), isExact });
   const showKey = (key, owner) => (owner?.properties && partType(owner, key) ? labelOf(key) : shape(key));
   if (isObject(value)) return pairs(value, (key) => showKey(key, type), inside, isExact);
@@ -58,7 +58,7 @@ function sharedKeys(list) {
 }
 
 function scalar(value) {
-  if (value === null) return quiet("–");
+  if (value === null) return nothing("–");
   return isNumber(value) ? h("span", { class: "figure" }, String(value)) : h("span", null, value ? "yes" : "no");
 }
 
@@ -68,7 +68,7 @@ function textShape(text, type, isExact) {
   if (kind === "Address" && new RegExp(type.pattern).test(text)) return isExact ? h("span", { class: "text hex" }, text) : accountLink(text);
   if (!isExact) return h("span", { class: text.length > SHORT_TEXT ? "text lengthy" : "text", dir: "auto" }, visible(text));
   const pieces = splitInvisible(text).map((piece, index) => (index % 2 ? h("span", { class: "escape" }, piece) : piece));
-  return text === "" ? quiet("empty text") : h("span", { class: "text", dir: "auto" }, pieces);
+  return text === "" ? nothing("empty text") : h("span", { class: "text", dir: "auto" }, pieces);
 }
 
 /** Returns an object as a table of two columns, with bars if all values are numbers and none is negative. */
@@ -82,7 +82,7 @@ function pairs(object, showKey, showValue, isExact) {
     const shown = showValue(value, key);
     if (hasBars) shown.dataset.padding = "0".repeat(width - String(value).length);
     const cell = hasBars ? h("div", { class: "measure" }, bar(most && Number(value) / most), shown) : shown;
-    return h("tr", null, h("th", { scope: "row" }, key === "" ? quiet("empty text") : showKey(key)), h("td", null, cell));
+    return h("tr", null, h("th", { scope: "row" }, key === "" ? nothing("empty text") : showKey(key)), h("td", null, cell));
   };
   return h("table", { class: hasBars ? "shape pairs bars" : "shape pairs" }, h("tbody", null, entries.map(row)));
 }
@@ -114,7 +114,7 @@ export function inline(value) {
   const joined = (items) => items.flatMap((item, index) => (index ? [", ", item] : [item]));
   const inner = (each) => (typeof each === "object" && each !== null ? ["(", inline(each), ")"] : inline(each));
   if (Array.isArray(value)) return joined(value.map(inner));
-  if (isObject(value)) return joined(entriesOf(value).map(([key, each]) => [h("span", { class: "quiet" }, inline(key), ": "), inner(each)]));
+  if (isObject(value)) return joined(entriesOf(value).map(([key, each]) => [quiet(inline(key), ": "), inner(each)]));
   if (typeof value !== "string") return scalar(value);
   return nameOf(value) ? accountLink(value) : h("bdi", null, visible(value));
 }

@@ -1,6 +1,6 @@
 /** "Share": a link as text, and as a QR code that fills the screen. */
 
-import { h } from "./dom.js";
+import { h, quiet } from "./dom.js";
 import { identity } from "./identity.js";
 import { button, copyButton } from "./parts.js";
 import { TIMEOUT_MS } from "./requests.js";
@@ -16,7 +16,7 @@ export function share(title, fragment) {
   const dialog = h(
     "dialog",
     { class: "sharing", "aria-label": `Link to ${title}` },
-    h("header", null, h("h2", null, title), h("span", { class: "quiet" }, "Scan this code with your phone's camera app."), button("Close", () => dialog.close())),
+    h("header", null, h("h2", null, title), quiet("Scan this code with your phone's camera app."), button("Close", () => dialog.close())),
     LOOPBACK.test(location.hostname) && h("p", { class: "warning" }, warning),
     code(link),
     h("footer", null, h("p", { class: "hex" }, breakable(link)), copyButton(link, "Copy the link")),

@@ -1,6 +1,6 @@
 /** The richest accounts. */
 
-import { h } from "../dom.js";
+import { h, quiet } from "../dom.js";
 import { count, number } from "../format.js";
 import { accountLink, bar, card, empty, heading, heightLink, sum, table } from "../parts.js";
 
@@ -20,7 +20,7 @@ export function accounts(page) {
     page.show(
       "Accounts",
       heading("Accounts", h("p", { class: "sub" }, h("span", null, `${count(all, "account")} after block `, heightLink(height)))),
-      card("The richest", h("span", { class: "quiet" }, `${all > richest.length ? `the top ${richest.length}; ` : ""}balances in coins`), richest.length ? table("Richest accounts", columns, richest.map((each, index) => ({ rank: index + 1, ...each })), (row) => row.address) : empty("Nobody has coins yet.")),
+      card("The richest", quiet(`${all > richest.length ? `the top ${richest.length}; ` : ""}balances in coins`), richest.length ? table("Richest accounts", columns, richest.map((each, index) => ({ rank: index + 1, ...each })), (row) => row.address) : empty("Nobody has coins yet.")),
     );
   }, 3_000);
   page.on("tip", refresh);

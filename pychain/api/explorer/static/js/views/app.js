@@ -9,7 +9,7 @@
 
 import { blockDates, receiptOutcome, statusBadge } from "../calls.js";
 import { sendingObstacle } from "../card.js";
-import { h } from "../dom.js";
+import { h, quiet } from "../dom.js";
 import { count, number, visible } from "../format.js";
 import { identity } from "../identity.js";
 import { writeJson } from "../json.js";
@@ -82,7 +82,7 @@ export function app(page) {
       isWhole ? docstring(details.description) : backLink(details),
       warnings(details),
       isWhole && !status.development && obstacle,
-      actionItems.length > 0 && keyed("actions", card("What you can do", h("span", { class: "quiet" }, "“Share” makes a link to a form, with what you have filled in."), itemList("actions"))),
+      actionItems.length > 0 && keyed("actions", card("What you can do", quiet("“Share” makes a link to a form, with what you have filled in."), itemList("actions"))),
       viewItems.length > 0 && keyed("views", card("What you can look up", null, itemList("views"))),
       cards,
       detailsCard(details),
@@ -203,7 +203,7 @@ function receiptItem(receipt, actions, dateOf) {
   return h(
     "li",
     { "data-key": txid },
-    h("p", null, h("strong", null, title), h("span", { class: "quiet" }, "by"), accountLink(sender), statusBadge(status), dateOf(blockhash), h("a", { class: "json", href: `#/tx/${txid}` }, "Technical details")),
+    h("p", null, h("strong", null, title), quiet("by"), accountLink(sender), statusBadge(status), dateOf(blockhash), h("a", { class: "json", href: `#/tx/${txid}` }, "Technical details")),
     (values.length > 0 || outcome) && h("dl", null, values, outcome && h("div", null, h("dt", null, receipt.reason === null ? "Result" : "Reason"), h("dd", null, outcome))),
   );
 }

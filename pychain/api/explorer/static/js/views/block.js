@@ -1,6 +1,6 @@
 /** One block of any branch, with a page of its transactions. */
 
-import { h } from "../dom.js";
+import { h, quiet } from "../dom.js";
 import { bytes, coins, count, date, duration, number, quantity } from "../format.js";
 import { MEMO_COLUMN } from "../memos.js";
 import { accountLink, badge, blockLink, card, empty, facts, fullness, heading, long, pager, since, sources, sum, table, tile, tiles, transactionLink } from "../parts.js";
@@ -86,10 +86,10 @@ function details(header, content) {
     facts([
       ["Hash", long(header.hash, { copy: true })],
       content && ["Mined by", h("span", { class: "copied-from" }, accountLink(content.miner))],
-      ["Time", h("span", { class: "pair" }, date(header.time), h("span", { class: "quiet" }, `median ${date(header.mediantime)}`))],
+      ["Time", h("span", { class: "pair" }, date(header.time), quiet(`median ${date(header.mediantime)}`))],
       header.previousblockhash && ["Parent", blockLink(header.previousblockhash)],
       ["Merkle root", long(header.merkleroot, { copy: true })],
-      ["Difficulty", h("span", { class: "pair" }, quantity(header.difficulty), h("span", { class: "quiet" }, `bits ${header.bits}`))],
+      ["Difficulty", h("span", { class: "pair" }, quantity(header.difficulty), quiet(`bits ${header.bits}`))],
       ["Target", long(header.target)],
       ["Nonce", number(header.nonce)],
       ["Version", header.versionHex],
@@ -104,7 +104,7 @@ function transactions(header, content, offset) {
   return [
     card(
       "Transactions",
-      h("span", { class: "quiet" }, content.tx.length ? shown : "none here"),
+      quiet(content.tx.length ? shown : "none here"),
       table("Transactions", COLUMNS, content.tx.map((tx) => ({ ...tx, confirmations: header.confirmations })), (tx) => tx.txid),
     ),
     pager(offset > 0 ? at(Math.max(0, offset - LIMIT)) : null, content.next === null ? null : at(content.next), ["Previous", "Next"]),

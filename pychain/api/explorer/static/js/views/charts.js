@@ -1,7 +1,7 @@
 /** Charts of the chain: its block times, the contents of its blocks, and its proof of work. */
 
 import { LineChart } from "../chart.js";
-import { h } from "../dom.js";
+import { h, quiet } from "../dom.js";
 import { bytes, coins, count, hashRate, number, quantity, seconds } from "../format.js";
 import { heading } from "../parts.js";
 
@@ -92,5 +92,5 @@ function difficulties(samples) {
 
 function ranges(blocks) {
   const link = (range) => h("a", { href: `#/charts?blocks=${range ?? "all"}`, "aria-current": range === blocks ? "true" : null }, range === null ? "all" : number(range));
-  return h("nav", { class: "choices", "aria-label": "Blocks" }, h("span", { class: "quiet" }, "the last"), RANGES.map(link), h("span", { class: "quiet" }, "blocks"));
+  return h("nav", { class: "choices", "aria-label": "Blocks" }, quiet("the last"), RANGES.map(link), quiet("blocks"));
 }

@@ -1,6 +1,6 @@
 /** The block tree, the tips of its branches, and the recent reorganisations. */
 
-import { h } from "../dom.js";
+import { h, quiet } from "../dom.js";
 import { count, number } from "../format.js";
 import { agreeing } from "../page.js";
 import { badge, blockLink, card, empty, heading, heightLink, since, table } from "../parts.js";
@@ -43,8 +43,8 @@ export function forks(page) {
       "Forks",
       heading("Forks", h("p", { class: "sub" }, `${tips.length === 1 ? "one branch" : `${number(tips.length)} branches`}, the active one in green`)),
       card("Block tree", depths(asked), h("div", { class: "canvas" }, drawing, hidden > 0 && h("p", { class: "quiet" }, `${number(hidden)} more branches are not drawn`)), legend(tree)),
-      card("Branches", tips.length > MAX_ROWS ? h("span", { class: "quiet" }, `the highest ${MAX_ROWS} of ${number(tips.length)}`) : null, table("Branches", COLUMNS, tips.slice(0, MAX_ROWS), (tip) => tip.hash)),
-      card("Reorganisations", h("span", { class: "quiet" }, reorgs.length < MAX_REORGS ? "since the node started" : `the latest ${MAX_REORGS}`), reorganisations(reorgs)),
+      card("Branches", tips.length > MAX_ROWS ? quiet(`the highest ${MAX_ROWS} of ${number(tips.length)}`) : null, table("Branches", COLUMNS, tips.slice(0, MAX_ROWS), (tip) => tip.hash)),
+      card("Reorganisations", quiet(reorgs.length < MAX_REORGS ? "since the node started" : `the latest ${MAX_REORGS}`), reorganisations(reorgs)),
     );
   }, 250);
   page.on("tip reorg", refresh);
@@ -56,9 +56,9 @@ function depths(asked) {
     "nav",
     { class: "choices", "aria-label": "Heights" },
     h("a", { href: "#/forks", "aria-current": asked ? null : "true" }, "forks"),
-    h("span", { class: "quiet" }, "or the last"),
+    quiet("or the last"),
     DEPTHS.map((each) => h("a", { href: `#/forks?depth=${each}`, "aria-current": each === asked ? "true" : null }, `${each}`)),
-    h("span", { class: "quiet" }, "heights"),
+    quiet("heights"),
   );
 }
 

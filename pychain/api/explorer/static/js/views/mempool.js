@@ -1,6 +1,6 @@
 /** The transfers in the mempool, highest fee rates first, and their sizes by fee rate. */
 
-import { h } from "../dom.js";
+import { h, quiet } from "../dom.js";
 import { bytes, coins, count, duration, number, percent, quantity } from "../format.js";
 import { MEMO_COLUMN } from "../memos.js";
 import { accountLink, bar, card, empty, heading, pager, since, sum, table, tile, tiles, transactionLink } from "../parts.js";
@@ -43,11 +43,11 @@ function content(pool, offset) {
   const at = (start) => (start > 0 ? `#/mempool?offset=${start}` : "#/mempool");
   const end = offset + pool.transactions.length;
   return [
-    card("Next blocks", h("span", { class: "quiet" }, "up to eight, as miners would fill them now; fee rates in base units per kB"), projection(pool.projected)),
-    card("By fee rate", h("span", { class: "quiet" }, "base units per kB; bars by bytes"), bands(pool.bands)),
+    card("Next blocks", quiet("up to eight, as miners would fill them now; fee rates in base units per kB"), projection(pool.projected)),
+    card("By fee rate", quiet("base units per kB; bars by bytes"), bands(pool.bands)),
     card(
       "Highest fee rate first",
-      h("span", { class: "quiet" }, pool.transactions.length ? `${number(offset + 1)} to ${number(end)} of ${number(pool.size)}` : `${number(pool.size)} in all`),
+      quiet(pool.transactions.length ? `${number(offset + 1)} to ${number(end)} of ${number(pool.size)}` : `${number(pool.size)} in all`),
       table("Pending transfers", COLUMNS, pool.transactions, (tx) => tx.txid),
     ),
     pager(offset > 0 ? at(Math.max(0, offset - LIMIT)) : null, end < pool.size && end > offset ? at(end) : null, ["Previous", "Next"]),
@@ -60,10 +60,10 @@ function projection(blocks) {
     h(
       "li",
       { "data-key": `+${index + 1}` },
-      h("span", { class: "quiet" }, `in about ${duration(Math.ceil(block.seconds))}`),
+      quiet(`in about ${duration(Math.ceil(block.seconds))}`),
       h("strong", null, count(block.transfers, "transfer")),
       h("span", { title: bytes(block.bytes) }, `${coins(block.fees)} in fees`),
-      h("span", { class: "quiet" }, `fee rate ${rates(block)}`),
+      quiet(`fee rate ${rates(block)}`),
     ),
   );
   return h("ol", { class: "projected" }, rows);
@@ -77,7 +77,7 @@ function bands(list) {
       { "data-key": band.feerate },
       h("span", { class: "rate" }, band.feerate ? `≥ ${quantity(band.feerate)}` : "none"),
       bar(band.bytes / most),
-      h("span", { class: "much" }, `${number(band.count)}`, h("span", { class: "quiet" }, ` · ${bytes(band.bytes)}`)),
+      h("span", { class: "much" }, `${number(band.count)}`, quiet(` · ${bytes(band.bytes)}`)),
     ),
   );
   return h("ol", { class: "bands", "aria-label": "Pending transfers by fee rate" }, rows);

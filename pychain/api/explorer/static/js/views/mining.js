@@ -1,6 +1,6 @@
 /** The node's own mining, and its Stratum miners. */
 
-import { h } from "../dom.js";
+import { h, quiet } from "../dom.js";
 import { count, duration, hashRate, number, percent, quantity } from "../format.js";
 import { accountLink, badge, card, empty, heading, since, table, tile, tiles } from "../parts.js";
 
@@ -76,10 +76,10 @@ function server(stratum) {
   return [
     card(
       "Stratum workers",
-      h("span", { class: "quiet" }, `${stratum.listening} · ${hashRate(stratum.shares.hashespersec)}`),
+      quiet(`${stratum.listening} · ${hashRate(stratum.shares.hashespersec)}`),
       stratum.workers.length ? bounded("Workers", WORKERS, stratum.workers, (worker) => worker.user) : empty("Nobody mines here yet.", invite),
     ),
-    stratum.connections.length > 0 && card("Stratum connections", h("span", { class: "quiet" }, number(stratum.connections.length)), bounded("Connections", CONNECTIONS, stratum.connections, (each) => each.addr)),
+    stratum.connections.length > 0 && card("Stratum connections", quiet(number(stratum.connections.length)), bounded("Connections", CONNECTIONS, stratum.connections, (each) => each.addr)),
   ];
 }
 

@@ -2,7 +2,7 @@
 
 import { decodeCall } from "../calls.js";
 import { controls, developmentTiles } from "../development.js";
-import { h } from "../dom.js";
+import { h, quiet } from "../dom.js";
 import { bytes, coins, count, duration, hashRate, number, percent, quantity } from "../format.js";
 import { memoLine } from "../memos.js";
 import { agreeing } from "../page.js";
@@ -93,7 +93,7 @@ function blocks(list, status) {
       "li",
       { "data-key": block.hash },
       h("a", { class: "height", href: `#/block/${block.hash}` }, number(block.height)),
-      h("div", { class: "middle" }, block.miner ? blockContents(block) : [blockLink(block.hash), h("span", { class: "quiet" }, "body not stored")]),
+      h("div", { class: "middle" }, block.miner ? blockContents(block) : [blockLink(block.hash), quiet("body not stored")]),
       h("div", { class: "end" }, since(block.time), block.reward !== undefined && h("span", { class: "quiet roomy" }, `+${coins(block.reward)}`)),
     ),
   );

@@ -1,6 +1,6 @@
 /** The connections of the node: direction, latency, traffic. */
 
-import { h } from "../dom.js";
+import { h, quiet } from "../dom.js";
 import { bytes, count, number, seconds } from "../format.js";
 import { membersCard } from "../members.js";
 import { badge, card, empty, facts, heading, long, since, table, tile, tiles } from "../parts.js";
@@ -54,7 +54,7 @@ function connections(list) {
   const left = list.length - MAX_ROWS;
   return card(
     "Connections",
-    left > 0 ? h("span", { class: "quiet" }, `and ${number(left)} more`) : null,
+    left > 0 ? quiet(`and ${number(left)} more`) : null,
     table("Connections", list.some((peer) => peer.member) ? [MEMBER, ...COLUMNS] : COLUMNS, list.slice(0, MAX_ROWS), (peer) => peer.id),
   );
 }

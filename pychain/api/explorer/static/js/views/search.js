@@ -1,6 +1,6 @@
 /** A search: go to the result, choose among several, or explain what can be found. */
 
-import { h } from "../dom.js";
+import { h, quiet } from "../dom.js";
 import { addressOf } from "../names.js";
 import { accountLink, blockLink, card, heading, heightLink, transactionLink } from "../parts.js";
 
@@ -27,7 +27,7 @@ function several(matches) {
   const rows = matches.map((match) => {
     if (match.kind === "block") return h("li", { "data-key": match.hash }, heightLink(match.height, match.hash), h("div", { class: "middle" }, blockLink(match.hash)));
     const link = match.kind === "transaction" ? transactionLink(match.txid) : accountLink(match.address);
-    return h("li", { "data-key": match.txid ?? match.address }, h("span", { class: "quiet" }, match.kind), h("div", { class: "middle" }, link));
+    return h("li", { "data-key": match.txid ?? match.address }, quiet(match.kind), h("div", { class: "middle" }, link));
   });
   return card("Matches", null, h("ol", { class: "feed" }, rows));
 }
@@ -35,7 +35,7 @@ function several(matches) {
 function nothing(text) {
   return card(
     "Searched for",
-    h("span", { class: "quiet" }, "repeats after every block and transfer"),
+    quiet("repeats after every block and transfer"),
     h("div", { class: "empty" },
       h("p", { class: "memo hex" }, text || "nothing entered"),
       h("p", { class: "hint" }, "A search finds a block by its height or hash, a transaction by its id, and an account by its address. The first four characters are enough if they are unique."),

@@ -2,7 +2,7 @@
 
 import { appNames, decodeCall, receiptOutcome, statusBadge } from "../calls.js";
 import { dropping } from "../development.js";
-import { h } from "../dom.js";
+import { h, quiet } from "../dom.js";
 import { bytes, coins, count, date, duration, number, quantity, visible } from "../format.js";
 import { wholeMemo } from "../memos.js";
 import { multisigBadge, policyCard } from "../multisig.js";
@@ -16,11 +16,21 @@ const REASONS = {
   "mempool-full": "The mempool was full, and others paid more",
   "bad-tx-balance": "Its sender no longer has the coins",
   dropped: "This node's operator removed it",
+  "min-relay-fee-not-met": "Its fee, or that of an earlier transfer, was below this node's minimum",
+  "invalid-in-block": "It made this node's own block invalid",
+};
+const OBSTACLES = {
+  "bad-tx-balance": "its sender to have enough coins again",
+  "bad-tx-sequence-gap": "a missing transfer with an earlier sequence",
+  "too-many-pending": "its sender's earlier transfers to be mined",
+  "non-final": "the end of a timelock",
+  "needs-newer-version": "the activation height of multisig accounts",
+  "mempool-full": "room in the mempool",
 };
 const CONFLICT_KINDS = {
   "same-payment": "The same payment, as after a fee bump. Do not pay again.",
   "fee-from-amount": "The same payment with another fee, which is taken from its amount.",
-  "other-payment": "A different payment. Only one can be mined.",
+  "other-payment": "One with another recipient, amount or memo. Check it before you pay again.",
 };
 
 export function transaction(page) {
@@ -35,7 +45,7 @@ export function transaction(page) {
     const title = tx.type === "coinbase" ? "Coinbase" : call ? "Call" : "Transfer";
     page.show(
       `${title} ${tx.txid.slice(0, 8)}`,
-      heading(title, chainStatus(tx), pending && h("span", { class: "quiet" }, expectation(pending))),
+      heading(title, chainStatus(tx), pending && quiet(expectation(pending))),
       tx.type === "dropped" && dropped(tx),
       pending && status.development && dropping(tx.txid),
       call ? callCard(tx, call, isRunHere, receipt) : payment(tx),
@@ -66,7 +76,7 @@ async function readMempoolEntry(page, txid) {
 
 /** Describes when a pending transfer will probably be mined. */
 function expectation({ projectedblock: block, seconds, waiting_for: obstacle }) {
-  if (obstacle) return `waiting outside the mempool (${obstacle})`;
+  if (obstacle) return `waiting for ${OBSTACLES[obstacle] ?? "the mempool"} (${obstacle})`;
   if (block === null) return "not in the next blocks";
   return `${block > 1 ? `probably ${number(block)} blocks away` : "probably in the next block"}, in about ${duration(Math.ceil(seconds))}`;
 }
@@ -98,14 +108,13 @@ function payment(tx) {
     "section",
     { class: "card payment", "aria-label": "Payment" },
     h("p", { class: "amount" }, sum(tx.amount), h("span", { class: "unit" }, " coins")),
-    h("div", null, h("span", { class: "quiet" }, "from"), tx.type === "coinbase" ? badge("coinbase", "good") : accountLink(tx.sender), tx.shared && multisigBadge(tx.shared)),
-    h("div", null, h("span", { class: "quiet" }, "to"), accountLink(tx.recipient)),
+    h("div", null, quiet("from"), tx.type === "coinbase" ? badge("coinbase", "good") : accountLink(tx.sender), tx.shared && multisigBadge(tx.shared)),
+    h("div", null, quiet("to"), accountLink(tx.recipient)),
   );
 }
 
 /** Returns the card of a call. `receipt` is null if the node has none, and {error} if it could not be read. */
 function callCard(tx, call, isRunHere, receipt) {
-  const quiet = (text) => h("span", { class: "quiet" }, text);
   const outcome = receipt && !receipt.error && receiptOutcome(receipt);
   return card(
     call.action === null ? `Malformed call to ${call.app}` : `${call.app}.${call.action}`,
@@ -124,17 +133,17 @@ function details(tx, pending) {
   const entries = [["Transaction id", long(tx.txid, { copy: true })]];
   if (tx.blockhash) {
     entries.push(
-      ["Block", h("span", { class: "pair" }, heightLink(tx.blockheight, tx.blockhash), h("span", { class: "quiet" }, `position ${number(tx.blockindex)}`))],
-      ["Mined", h("span", { class: "pair" }, date(tx.blocktime), h("span", { class: "quiet" }, since(tx.blocktime)))],
+      ["Block", h("span", { class: "pair" }, heightLink(tx.blockheight, tx.blockhash), quiet(`position ${number(tx.blockindex)}`))],
+      ["Mined", h("span", { class: "pair" }, date(tx.blocktime), quiet(since(tx.blocktime)))],
     );
   }
   if (pending) entries.push(["Arrived", since(pending.time)]);
   if (tx.type === "coinbase") return facts([...entries, ["Extra", wholeMemo(tx.extra)], ["Size", bytes(tx.size)]]);
   return facts([
     ...entries,
-    ["Fee", h("span", { class: "pair" }, `${coins(tx.fee)} coins`, h("span", { class: "quiet" }, `${quantity((tx.fee * 1000) / tx.size)} units per kB`))],
+    ["Fee", h("span", { class: "pair" }, `${coins(tx.fee)} coins`, quiet(`${quantity((tx.fee * 1000) / tx.size)} units per kB`))],
     ["Sequence (nonce)", number(tx.sequence)],
-    ["Memo", tx.memo ? wholeMemo(tx.memo) : h("span", { class: "quiet" }, "none")],
+    ["Memo", tx.memo ? wholeMemo(tx.memo) : quiet("none")],
     ["Size", bytes(tx.size)],
     !tx.shared && ["Signature", long(tx.signature, { copy: true })],
     tx.shared?.secret && ["Hash lock preimage", long(tx.shared.secret, { copy: true })],
