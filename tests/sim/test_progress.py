@@ -36,7 +36,6 @@ from tests.support.examples import cases
 MAX_RUNS = 20
 """The number of seeds to try. Each fault shows with one of the first few seeds."""
 
-ORIGINAL_CHECK_SLOW_PEER = SyncManager._check_slow_peer
 ORIGINAL_DROP = LocalTransfers.drop
 ORIGINAL_SELECT_UNHELD = HeldTransfers.select_unheld
 ORIGINAL_ON_REMOVED = HeldTransfers.on_removed
@@ -75,10 +74,10 @@ def orders(*faults: str, moves: bool = False, first_seed: int) -> str:
     return f"{gene('orders', is_wanted, first_seed=first_seed)}/{ORDERS}"
 
 
-def request_again(self: SyncManager, slow: Source, overdue: list[bytes], now: Now) -> None:
+def request_again(self: SyncManager, slow: Source, oldest: bytes) -> bool:
     if slow.oldest_renewed is None:
-        self._send_wants({slow.peer.peer_id: overdue})
-    ORIGINAL_CHECK_SLOW_PEER(self, slow, overdue, now)
+        self._send_wants({slow.peer.peer_id: list(slow.in_flight)})
+    return False
 
 
 def save_submissions(self: TransferIntake) -> list[bytes]:
@@ -259,7 +258,7 @@ FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
     ),
     "a late block is requested again": (
         SyncManager,
-        "_check_slow_peer",
+        "_is_holding_up_chain",
         request_again,
         f"{SLOW_SYNC}/rules:{LARGE_BLOCKS}/{TWO_NODES}/{NO_FAULTS}",
         "block-sent-twice",
