@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from pychain.chain.address import encode_address
 from pychain.cli.context import Context
 from pychain.cli.output import coins, format_local_time, memo_text, note
 from pychain.client import Call, Client, RefusedError
@@ -120,6 +119,8 @@ async def fetch_latest_drop_warnings(
     context: Context, sender: bytes, node: Client, new: FixedPayment | None = None
 ) -> list[str]:
     """Returns the warnings to show before an account pays. Each ends once a later sequence of the account is mined."""
+    from pychain.chain.address import encode_address  # imported late, because `chain info` must not load the C core
+
     address = encode_address(context.spec.hrp, sender)
     last_mined = max(0, (await node.account(address)).next_sequence - 1)
     return await fetch_drop_warnings(node, address, MAX_BEFORE_PAYMENT, last_mined, new)
