@@ -65,7 +65,7 @@ def test_with_json_the_warning_precedes_an_endless_call_and_is_otherwise_in_the_
         before_call.append(capsys.readouterr().err)
         raise ClientError("far enough")
 
-    monkeypatch.setattr(Client, "_request", give_up)
+    monkeypatch.setattr(Client, "_request_with_current_login", give_up)
     shell = Shell(capsys, "--datadir", str(node.datadir), "--json")
 
     for line in ("getblockcount", "mine", "chain verify", "console"):
