@@ -153,8 +153,8 @@ EDGE_POINTS = tuple(
 )
 EDGE_SCALARS = (0, 1, 8, ORDER // 2, ORDER - 8, ORDER - 1, ORDER, ORDER + 1, 2 * ORDER, 2**253, 2**255 - 1, 2**256 - 1)
 
-CARRY_WITNESS = (2**50, 2**50, 2**50, 2**50, 2**26 + 1), (2**50, 2**50 + 253, 2**50 + 253, 2**50 + 253, 1 - 2**25)
-"""The limbs of two elements whose product the AVX2 kernel gets wrong if it omits the carry out of column 4.
+FOLD_WITNESS = (2**50, 2**50, 2**50, 2**50, 2**26 + 1), (2**50, 2**50 + 253, 2**50 + 253, 2**50 + 253, 1 - 2**25)
+"""The limbs of two elements whose product the AVX2 kernel gets wrong if it folds column 4 like the others.
 
-Millions of random and edge elements give right products without that carry.
+Millions of random and edge elements give right products with that mistake.
 """
