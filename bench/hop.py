@@ -29,7 +29,8 @@ from pathlib import Path
 
 from support.daemons import cache_bytecode, encode_call
 from support.hop_peers import LIMIT_S, StampedSocket
-from support.hop_sides import Knots, Pychain, Side, unpack_knots
+from support.hop_sides import Knots, Pychain, Side
+from support.knots import unpack_knots
 from support.peer import MAX_OUTSTANDING
 from support.processes import exact_cpu_seconds
 from support.rounds import Results, compare
@@ -125,8 +126,7 @@ def main() -> None:
         miners = [Pychain(name, python, arguments.transfers, directory, stack) for name, python in programs.items()]
         sides: list[Side] = [*miners]
         if arguments.knots is not None:
-            program = [arguments.knots] if arguments.knots else unpack_knots()
-            sides.append(Knots(program, arguments.transfers, directory, stack))
+            sides.append(Knots(arguments.knots or unpack_knots(), arguments.transfers, directory, stack))
         for side in sides:
             serve_peers(side, lambda side=side: side.upstream.is_ready and side.downstream.is_ready)
             for _ in range(WARM_UP_ROUNDS):

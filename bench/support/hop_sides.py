@@ -19,13 +19,9 @@ from pychain.p2p.blocks.compact import compact_block, sip_key
 from support import regtest
 from support.daemons import Daemon, node_arguments, pychain_command
 from support.hop_peers import KnotsPeer, Peer, PychainPeer
-from tests.integration.clients.bitcoin_cli import PACKAGES
-from tests.support import debian
-from tests.support.programs import cached_install
 
 NONCE = 7
 """The salt of the short ids."""
-_BITCOIND_LIBRARIES = ("libzmq5", "libbsd0", "libnorm1t64", "libpgm-5.3-0t64", "libsodium26", "libsqlite3-0")
 _RECORD_SEARCHES = """
 import os, runpy, time
 from pychain.ledger import mining
@@ -108,14 +104,14 @@ class Knots(Side):
 
     upstream: KnotsPeer
 
-    def __init__(self, program: list[str], accounts: int, directory: Path, stack: ExitStack) -> None:
+    def __init__(self, program: str, accounts: int, directory: Path, stack: ExitStack) -> None:
         super().__init__("Knots", directory, stack)
         node = self.node
         discovery = ("connect", "dnsseed", "fixedseeds", "discover", "natpmp", "listenonion")
         off = (*discovery, "checkblockindex", "checkmempool", "checkaddrman", "printtoconsole")
         node.start(
             [
-                *(*program, "-regtest", f"-datadir={node.datadir}", "-disablewallet", *[f"-{each}=0" for each in off]),
+                *(program, "-regtest", f"-datadir={node.datadir}", "-disablewallet", *[f"-{each}=0" for each in off]),
                 *("-listen=1", f"-bind=127.0.0.1:{node.p2p}", "-whitelist=noban,relay@127.0.0.1"),
                 *(f"-rpcport={node.api}", "-rpcbind=127.0.0.1", "-rpcallowip=127.0.0.1"),
             ]
@@ -142,12 +138,3 @@ class Knots(Side):
         short_ids = compact_size(len(self._transfers)) + (wtxids and native.short_ids(sip_key(header, NONCE), wtxids))
         prefilled = compact_size(1) + compact_size(0) + coinbase
         return header, self.upstream.seal(b"cmpctblock", header + struct.pack("<Q", NONCE) + short_ids + prefilled)
-
-
-def unpack_knots() -> list[str]:
-    """Unpack Debian's Bitcoin Knots into the user's cache, unless it is there. Returns the command that runs it."""
-
-    def install(directory: Path) -> None:
-        debian.unpack(directory, "testing", *PACKAGES, *_BITCOIND_LIBRARIES)
-
-    return debian.command(cached_install("debian-bitcoind", [Path(__file__)], install), "usr/bin/bitcoind")
