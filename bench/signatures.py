@@ -28,8 +28,10 @@ import sys
 import tempfile
 import time
 from array import array
+from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
+from itertools import product
 from pathlib import Path
 from struct import pack
 from typing import Any
@@ -147,14 +149,15 @@ def mean_seconds(call: Callable[[], object], clock: Callable[[], float] = time.t
     return (clock() - begin) / repeats
 
 
+def seconds_each(verify: Callable[[], object], count: int) -> float:
+    """Returns the CPU seconds for each of the `count` signatures of a call. Small calls are repeated."""
+    return mean_seconds(verify, repeats=max(1, 300 // count)) / count
+
+
 def speedup(
     call: Callable[[], object], size: int, baseline: Callable[[], object], baseline_size: int, rounds: int = ROUNDS
 ) -> float:
     """Returns the speed-up per signature of `call` over `baseline`, as the median of alternating rounds."""
-
-    def seconds_each(verify: Callable[[], object], count: int) -> float:
-        return mean_seconds(verify, repeats=max(1, 300 // count)) / count
-
     return statistics.median([seconds_each(baseline, baseline_size) / seconds_each(call, size) for _ in range(rounds)])
 
 
@@ -207,6 +210,23 @@ def measure_kernel(name: str, sodium: Verifier, voi: tuple[Verifier, Verifier] |
     return row
 
 
+def measure_rules(sodium: Verifier) -> dict[str, dict[str, float]]:
+    """Returns the microseconds for a signature by each rule in the kernel in use, and in libsodium, by batch size."""
+
+    def verify(function: Callable[..., list[bool]], size: int) -> None:
+        assert all(function(PUBLIC[:size], MESSAGES[:size], SIGNATURES[:size], None, 1))
+
+    verifiers = {
+        "ZIP-215": partial(verify, native.verify_batch),
+        "strict": partial(verify, native.verify_strict_batch),
+        "libsodium": sodium,
+    }
+    times: dict[tuple[str, int], list[float]] = defaultdict(list)
+    for _, size, rule in product(range(ROUNDS), SIZES, verifiers):
+        times[rule, size].append(seconds_each(partial(verifiers[rule], size), size))
+    return {rule: {str(size): 1e6 * statistics.median(times[rule, size]) for size in SIZES} for rule in verifiers}
+
+
 def print_table(result: dict[str, Any]) -> None:
     """Print the result as a table."""
     print(f"{result['cpu']}, {result['compiler']}, load {result['load']:.2f}")
@@ -225,6 +245,9 @@ def print_table(result: dict[str, Any]) -> None:
         print(f"\n{'speed / voi':<20}" + "".join(f"{size:>8,}" for size in SIZES))
         for row in result["rows"]:
             print(f"{row['name']:<20}" + "".join(f"{row['voi'][str(size)]:>8.2f}" for size in SIZES))
+    print(f"\n{'us, default kernel':<20}" + "".join(f"{size:>8,}" for size in SIZES))
+    for rule, by_size in result["rules_us"].items():
+        print(f"{rule:<20}" + "".join(f"{each:>8.1f}" for each in by_size.values()))
 
 
 def core_verifiers(python: str, kernel: str) -> dict[str, Verifier]:
@@ -281,6 +304,7 @@ def main() -> None:
         return
     with tempfile.TemporaryDirectory() as directory:
         sodium, openssl, voi = sodium_loop(Path(directory)), openssl_loop(), voi_loops(Path(directory))
+        rules = measure_rules(sodium)  # before `measure_kernel` replaces the default kernel
         rows = [measure_kernel(name, sodium, voi) for name in names]
         result = {
             "cpu": native.cpu().name,
@@ -292,6 +316,7 @@ def main() -> None:
             if openssl
             else None,
             "rows": rows,
+            "rules_us": rules,
         }
     if arguments.json:
         print(json.dumps(result))
