@@ -1,0 +1,116 @@
+"""Measures the results of docs/reference/performance.md, which is a step of each release.
+
+    python bench/release.py --cpuminer FILE --cometbft FILE [--knots FILE] [--only SECTION...]
+
+It runs the commands of each section of that page, and prints their output. That takes about half an hour, and needs an
+idle Linux machine. The section `mining` also gives the samples of the README and of the benchmark guide, and writes
+the guide's picture to build/benchmark.png. bench/README.md says what you must install.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import platform
+import shutil
+import subprocess
+import sys
+from importlib.util import find_spec
+from pathlib import Path
+
+from support.knots import unpack_knots
+
+import pychain
+from pychain import native
+from pychain.system.core_check import find_core_fault
+
+ROOT = Path(__file__).resolve().parents[1]
+SECTIONS = {
+    "mining": [
+        "pychain bench mining --seconds 0.2 --plot build/benchmark.png",
+        "pytest -q bench/test_native_search.py --benchmark-sort=name --benchmark-timer=time.process_time",
+        "bench/mining_node.py --cpuminer CPUMINER --only rate crowded --seconds 5",
+    ],
+    "signatures": ["bench/signatures.py"],
+    "accelerators": ["bench/accelerators.py"],
+    "live": ["bench/live.py --cometbft COMETBFT --only single --rounds 3"],
+    "knots": ["bench/core.py KNOTS --only import sync --rounds 3"],
+    "hop": ["bench/hop.py --knots KNOTS"],
+    "node": ["bench/against.py --only full empty distant --blocks 16000 --rounds 3", "bench/embedded.py"],
+    "idle": ["bench/idle_network.py --seconds 100", "bench/long_chain.py --once --blocks 260000"],
+    "simulations": ["bench/simulate.py --nodes 1000 --discover --rate 1 --seconds 120 --rounds 1"],
+    "disk": ["bench/store.py --only import running --rounds 1"],
+}
+"""The commands for the sections of the page. A word in capitals stands for the program of the option of that name."""
+VERSION_ARGUMENTS = {"CPUMINER": "--version", "COMETBFT": "version", "KNOTS": "-version"}
+NEEDED_MODULES = {"KNOTS": "coincurve", "--plot": "matplotlib", "pytest": "pytest_benchmark"}
+"""The modules that a command needs if it has one of these words."""
+
+
+def find_program(name: str, given: str | None) -> str:
+    """Returns the absolute path of another project's program. Raises SystemExit if it is missing."""
+    option = f"--{name.lower()}"
+    if given is None and name == "KNOTS" and shutil.which("apt-get"):
+        return unpack_knots()
+    if given is None:
+        raise SystemExit(f"{option} is missing. Name the program, or choose other sections with --only")
+    path = shutil.which(given)
+    if path is None:
+        raise SystemExit(f"{option}: cannot run {given}. Give the path of an executable")
+    return str(Path(path).absolute())
+
+
+def run_command(command: str, programs: dict[str, str]) -> bool:
+    """Run a command of `SECTIONS` with this interpreter. Returns True if it has succeeded."""
+    print(f"\n$ {command}", flush=True)
+    words = [programs.get(word, word) for word in command.split()]
+    python = [sys.executable] if words[0].endswith(".py") else [sys.executable, "-Pm"]
+    return subprocess.run([*python, *words], cwd=ROOT, check=False).returncode == 0
+
+
+def print_versions(programs: dict[str, str]) -> None:
+    cpu = native.cpu()
+    print(f"pychain {pychain.__version__}, Python {platform.python_version()}, {cpu.compiler}")
+    print(f"{cpu.name}, {len(os.sched_getaffinity(0))} cores, load {os.getloadavg()[0]:.2f}")
+    for name, program in programs.items():
+        done = subprocess.run([program, VERSION_ARGUMENTS[name]], capture_output=True, text=True, check=False)
+        first_line = done.stdout.strip().partition("\n")[0]
+        print(f"{name}: {first_line}")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--cpuminer", metavar="FILE", help="cpuminer-opt")
+    parser.add_argument("--cometbft", metavar="FILE", help="CometBFT")
+    parser.add_argument(
+        "--knots", metavar="FILE", help="the bitcoind of Knots (on Debian: that of its testing release)"
+    )
+    parser.add_argument(
+        "--only", nargs="+", choices=SECTIONS, default=list(SECTIONS), metavar="SECTION", help="any of %(choices)s"
+    )
+    arguments = parser.parse_args()
+    if problem := find_core_fault() or native.fallback_reason:
+        raise SystemExit(str(problem))
+
+    # Everything is checked first, so that a missing program does not show only after many minutes.
+    commands = [command for section in arguments.only for command in SECTIONS[section]]
+    words = {word for command in commands for word in command.split()}
+    programs = {
+        name: find_program(name, getattr(arguments, name.lower())) for name in VERSION_ARGUMENTS if name in words
+    }
+    if missing := [module for word, module in NEEDED_MODULES.items() if word in words and not find_spec(module)]:
+        raise SystemExit(f"Python packages are missing. Run `pip install {' '.join(missing)}`")
+
+    (ROOT / "build").mkdir(exist_ok=True)
+    print_versions(programs)
+    failed = []
+    for section in arguments.only:
+        print(f"\n## {section}")
+        if not all(run_command(command, programs) for command in SECTIONS[section]):
+            failed.append(section)
+    if failed:
+        raise SystemExit(f"FAILED: a command has printed its error above. Repeat with --only {' '.join(failed)}")
+
+
+if __name__ == "__main__":
+    main()
