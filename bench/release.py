@@ -12,9 +12,11 @@ from __future__ import annotations
 import argparse
 import os
 import platform
+import re
 import shutil
 import subprocess
 import sys
+from ctypes.util import find_library
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -43,8 +45,6 @@ SECTIONS = {
 }
 """The commands for the sections of the page. A word in capitals stands for the program of the option of that name."""
 VERSION_ARGUMENTS = {"CPUMINER": "--version", "COMETBFT": "version", "KNOTS": "-version"}
-NEEDED_MODULES = {"KNOTS": "coincurve", "--plot": "matplotlib", "pytest": "pytest_benchmark"}
-"""The modules that a command needs if it has one of these words."""
 
 
 def find_program(name: str, given: str | None) -> str:
@@ -68,14 +68,34 @@ def run_command(command: str, programs: dict[str, str]) -> bool:
     return subprocess.run([*python, *words], cwd=ROOT, check=False).returncode == 0
 
 
+def find_missing(words: set[str]) -> list[str]:
+    """Returns the packages that are not installed, but are needed by the commands that have these words."""
+    needs = [
+        ("KNOTS", "coincurve (pip)", find_spec("coincurve")),
+        ("--plot", "matplotlib (pip)", find_spec("matplotlib")),
+        ("pytest", "pytest-benchmark (pip)", find_spec("pytest_benchmark")),
+        ("bench/signatures.py", "Go", shutil.which("go")),
+        ("bench/signatures.py", "libsodium's shared library", find_library("sodium")),
+    ]
+    return [package for word, package, found in needs if word in words and not found]
+
+
+def read_version(name: str, program: str) -> str:
+    """Returns the version of another project's program. Raises SystemExit if it prints none."""
+    command = [program, VERSION_ARGUMENTS[name]]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    version = re.search(r"\d+\.\d+\S*", done.stdout)
+    if done.returncode != 0 or version is None:
+        raise SystemExit(f"`{' '.join(command)}` has printed no version. Check --{name.lower()}\n{done.stderr}".strip())
+    return version[0]
+
+
 def print_versions(programs: dict[str, str]) -> None:
     cpu = native.cpu()
     print(f"pychain {pychain.__version__}, Python {platform.python_version()}, {cpu.compiler}")
     print(f"{cpu.name}, {len(os.sched_getaffinity(0))} cores, load {os.getloadavg()[0]:.2f}")
     for name, program in programs.items():
-        done = subprocess.run([program, VERSION_ARGUMENTS[name]], capture_output=True, text=True, check=False)
-        first_line = done.stdout.strip().partition("\n")[0]
-        print(f"{name}: {first_line}")
+        print(f"{name} has the version {read_version(name, program)}")
 
 
 def main() -> None:
@@ -98,15 +118,16 @@ def main() -> None:
     programs = {
         name: find_program(name, getattr(arguments, name.lower())) for name in VERSION_ARGUMENTS if name in words
     }
-    if missing := [module for word, module in NEEDED_MODULES.items() if word in words and not find_spec(module)]:
-        raise SystemExit(f"Python packages are missing. Run `pip install {' '.join(missing)}`")
+    if missing := find_missing(words):
+        raise SystemExit(f"Install these first, or choose other sections with --only: {', '.join(missing)}")
 
     (ROOT / "build").mkdir(exist_ok=True)
     print_versions(programs)
     failed = []
     for section in arguments.only:
         print(f"\n## {section}")
-        if not all(run_command(command, programs) for command in SECTIONS[section]):
+        successes = [run_command(command, programs) for command in SECTIONS[section]]
+        if not all(successes):
             failed.append(section)
     if failed:
         raise SystemExit(f"FAILED: a command has printed its error above. Repeat with --only {' '.join(failed)}")
