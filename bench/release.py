@@ -3,7 +3,7 @@
     python bench/release.py --cpuminer FILE --cometbft FILE [--knots FILE] [--only SECTION...]
 
 It runs the commands of each section of that page, and prints their output. That takes about half an hour, and needs an
-idle Linux machine. The section `mining` also gives the samples of the README and of the benchmark guide, and writes
+idle Linux machine. The section `mining` also gives the report that the README and the benchmark guide show, and writes
 the guide's picture to build/benchmark.png. bench/README.md says what you must install.
 """
 
@@ -30,7 +30,6 @@ ROOT = Path(__file__).resolve().parents[1]
 SECTIONS = {
     "mining": [
         "pychain bench mining --seconds 0.2 --plot build/benchmark.png",
-        "pytest -q bench/test_native_search.py --benchmark-sort=name --benchmark-timer=time.process_time",
         "bench/mining_node.py --cpuminer CPUMINER --only rate crowded --seconds 5",
     ],
     "signatures": ["bench/signatures.py"],
@@ -73,7 +72,6 @@ def find_missing(words: set[str]) -> list[str]:
     needs = [
         ("KNOTS", "coincurve (pip)", find_spec("coincurve")),
         ("--plot", "matplotlib (pip)", find_spec("matplotlib")),
-        ("pytest", "pytest-benchmark (pip)", find_spec("pytest_benchmark")),
         ("bench/signatures.py", "Go", shutil.which("go")),
         ("bench/signatures.py", "libsodium's shared library", find_library("sodium")),
     ]

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 HOP = Path(__file__).parents[2] / "bench" / "hop.py"
+RELEASE = HOP.with_name("release.py")
 
 
 @pytest.mark.wide
@@ -24,3 +25,22 @@ def test_mistake_gets_a_message(arguments: list[str], message: str) -> None:
     assert done.returncode
     assert message in done.stderr
     assert "Traceback" not in done.stderr
+
+
+@pytest.mark.wide
+@pytest.mark.linux("the affinity of processes")
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ([], "--cometbft is missing"),
+        (["--cometbft", "missing/cometbft"], "cannot run missing/cometbft"),
+        (["--cometbft", "false"], "has printed no version"),
+    ],
+)
+def test_release_checks_each_program_before_it_measures(arguments: list[str], message: str) -> None:
+    command = [sys.executable, RELEASE, "--only", "accelerators", "live", *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode
+    assert message in done.stderr
+    assert "Traceback" not in done.stderr
+    assert "accelerators" not in done.stdout
