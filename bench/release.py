@@ -20,8 +20,6 @@ from ctypes.util import find_library
 from importlib.util import find_spec
 from pathlib import Path
 
-from support.knots import unpack_knots
-
 import pychain
 from pychain import native
 from pychain.system.core_check import find_core_fault
@@ -37,7 +35,11 @@ SECTIONS = {
     "live": ["bench/live.py --cometbft COMETBFT --only single --rounds 3"],
     "knots": ["bench/core.py KNOTS --only import sync --rounds 3"],
     "hop": ["bench/hop.py --knots KNOTS"],
-    "node": ["bench/against.py --only full empty distant --blocks 16000 --rounds 3", "bench/embedded.py"],
+    "node": [
+        "bench/against.py --only full empty distant --blocks 16000 --rounds 3",
+        "bench/syncs.py --first-seed 1000",
+        "bench/embedded.py",
+    ],
     "idle": ["bench/idle_network.py --seconds 100", "bench/long_chain.py --once --blocks 260000"],
     "simulations": ["bench/simulate.py --nodes 1000 --discover --rate 1 --seconds 120 --rounds 1"],
     "disk": ["bench/store.py --only import running --rounds 1"],
@@ -50,6 +52,8 @@ def find_program(name: str, given: str | None) -> str:
     """Returns the absolute path of another project's program. Raises SystemExit if it is missing."""
     option = f"--{name.lower()}"
     if given is None and name == "KNOTS" and shutil.which("apt-get"):
+        from support.knots import unpack_knots  # needs pytest, which `find_missing` must be able to report
+
         return unpack_knots()
     if given is None:
         raise SystemExit(f"{option} is missing. Name the program, or choose other sections with --only")
@@ -71,6 +75,8 @@ def find_missing(words: set[str]) -> list[str]:
     """Returns the packages that are not installed, but are needed by the commands that have these words."""
     needs = [
         ("KNOTS", "coincurve (pip)", find_spec("coincurve")),
+        ("KNOTS", "pytest (pip)", find_spec("pytest")),
+        ("bench/embedded.py", "psutil (pip)", find_spec("psutil")),
         ("--plot", "matplotlib (pip)", find_spec("matplotlib")),
         ("bench/signatures.py", "Go", shutil.which("go")),
         ("bench/signatures.py", "libsodium's shared library", find_library("sodium")),
@@ -113,11 +119,11 @@ def main() -> None:
     # Everything is checked first, so that a missing program does not show only after many minutes.
     commands = [command for section in arguments.only for command in SECTIONS[section]]
     words = {word for command in commands for word in command.split()}
+    if missing := find_missing(words):
+        raise SystemExit(f"Install these first, or choose other sections with --only: {', '.join(missing)}")
     programs = {
         name: find_program(name, getattr(arguments, name.lower())) for name in VERSION_ARGUMENTS if name in words
     }
-    if missing := find_missing(words):
-        raise SystemExit(f"Install these first, or choose other sections with --only: {', '.join(missing)}")
 
     (ROOT / "build").mkdir(exist_ok=True)
     print_versions(programs)
