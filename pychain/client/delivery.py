@@ -126,6 +126,9 @@ class Delivery:
             more = f" and {len(uncertain) - 1} more" if len(uncertain) > 1 else ""
             advice = f"the node may have the transfer {txid}{more}, so do not send a new payment in its place"
             error = UnreachableError(f"{error}; {advice}", txid)
+        if self._deadline.is_spent_in_queue and _needs_more_time(error):
+            cause = f"This call waited {self._deadline.queued_s:.1f} s of its time behind the client's other payments"
+            error.args = (f"{error}. {cause}. One call of `pay_many` or `send_many` is faster than many calls",)
         error.txids = self.txids
         error.uncertain_txids = [*self._dropped, *uncertain]
         error.uncertain_transfers = [each.raw for each in uncertain.values()]
@@ -237,6 +240,13 @@ class Delivery:
                 raise
             return True
         return False
+
+
+def _needs_more_time(error: ClientError) -> bool:
+    """Returns True if a payment that has time left tries again after this error."""
+    if isinstance(error, RefusedError) and (error.reason in NO_ROOM or is_sequence_taken(error)):
+        return True
+    return is_transient(error)
 
 
 def is_sequence_taken(refusal: RefusedError) -> bool:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import pickle
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
 
 from pychain.client import ClientError, RefusedError, UnreachableError
 from pychain.client.errors import INTERNAL_ERROR, NotConnectedError, UnauthorizedError
-from pychain.client.payments import Habits
+from pychain.client.payments import Habits, Order
 from pychain.testing import Node
 from tests.client.test_exactly_once import (
     KEY,
@@ -160,3 +162,60 @@ def test_error_that_decides_nothing_warns_of_the_transfer_in_doubt(node: Node, e
     with pytest.raises(UnreachableError, match="do not send a new payment") as caught:
         PayingClient(node, lose_response, *[fail_with(error)] * 99).pay(timeout_s=1)
     assert [caught.value.txid] == node.call("getrawmempool")
+
+
+def queue_first_turn(client: PayingClient, seconds: float) -> None:
+    """Make the client's next payment wait for its first turn, as it would behind other payments."""
+    waits_s = [seconds]
+
+    @asynccontextmanager
+    async def take_turn(key: int, timeout_s: float) -> AsyncIterator[None]:
+        if waits_s:
+            client.node.network.sleep(waits_s.pop())
+        yield
+
+    client.payer.scheduler.take_turn = take_turn
+
+
+@pytest.mark.parametrize(
+    ("fault", "error", "uncertain"),
+    [(LOSE_REQUEST, UnreachableError, 1), (refuse("sequence-pending"), RefusedError, 0)],
+    ids=["no answer", "another payment was faster"],
+)
+@pytest.mark.parametrize("timeout_s", [0.5, 4])
+def test_payment_that_times_out_in_the_queue_names_pay_many(
+    node: Node, fault: Any, error: type[ClientError], uncertain: int, timeout_s: float
+) -> None:
+    client = PayingClient(node, *[fault] * 99)
+    queue_first_turn(client, timeout_s)
+
+    with pytest.raises(error, match=f"waited {timeout_s:.1f} s .*`pay_many`") as caught:
+        client.pay(timeout_s=timeout_s)
+
+    assert len(caught.value.uncertain_txids) == uncertain
+    assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("reason", "queued_s", "timeout_s"),
+    [("mempool-full", 1, 4), ("bad-tx-balance", 4, 4), ("sequence-pending", 0.001, 0)],
+    ids=["a short wait", "a final refusal", "a single try"],
+)
+def test_error_with_another_cause_does_not_blame_the_queue(
+    node: Node, reason: str, queued_s: float, timeout_s: float
+) -> None:
+    client = PayingClient(node, *[refuse(reason)] * 99)
+    queue_first_turn(client, queued_s)
+
+    with pytest.raises(RefusedError, match=f"^{reason}: planted$"):
+        client.pay(timeout_s=timeout_s)
+
+
+def test_list_does_not_blame_a_wait_before_its_last_progress(node: Node) -> None:
+    client = PayingClient(node)
+    queue_first_turn(client, 0.9)
+
+    with pytest.raises(RefusedError, match="too-many-pending") as caught:
+        client.pay_all([Order(node.wallet("shop").address, 500, b"")] * 65, timeout_s=1)
+
+    assert "waited" not in str(caught.value)
