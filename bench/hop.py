@@ -28,10 +28,9 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from support.daemons import cache_bytecode, encode_call
-from support.hop_peers import LIMIT_S, StampedSocket
+from support.hop_peers import LIMIT_S, MAX_OUTSTANDING, StampedSocket
 from support.hop_sides import Knots, Pychain, Side
 from support.knots import unpack_knots
-from support.peer import MAX_OUTSTANDING
 from support.processes import exact_cpu_seconds
 from support.rounds import Results, compare
 

@@ -19,7 +19,6 @@ from typing import Any
 
 from pychain.system.core_check import find_core_fault
 from tests.daemon.process import DaemonProcess
-from tests.support.waiting import async_wait_until as async_wait_until
 from tests.support.waiting import wait_until as wait_until
 
 TIMEOUT_S = 300

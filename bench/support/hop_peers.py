@@ -19,10 +19,13 @@ from pychain.p2p.connections.secure_channel import channels
 from pychain.p2p.limits import PROTOCOL_VERSION, frame_limit
 from pychain.system.entropy import SystemEntropy
 from support import regtest
-from support.peer import INV_SIZE
 
 LIMIT_S = 60
 """The limit of every wait. It only catches hangs."""
+INV_SIZE = 500
+"""The number of transfers in one announcement."""
+MAX_OUTSTANDING = 4_000
+"""The limit on transfers that were announced but not requested yet. A node forgets those beyond 5,000."""
 SO_TIMESTAMPNS = 35
 """Linux's socket option, for which Python has no name."""
 _ENVELOPE = struct.Struct("<4s12sI4s")
