@@ -293,6 +293,22 @@ def test_block_is_not_withheld_while_it_waits_behind_copies(sends_copies: bool) 
     assert (node.queries.sync().behind, bool(node.logged_warnings())) == (sends_copies, not sends_copies)
 
 
+@pytest.mark.wide
+def test_frozen_peers_first_block_does_not_wait_behind_moved_requests() -> None:
+    counts = (0,) * 300 + (225,) * 40
+    world, (frozen, _), new = start_sync(counts, [1_000_000, 40_000])
+    world.run_until(lambda: new.node.queries.tip.height >= 300, 60)
+
+    frozen.pause()  # its queue is full of large blocks, which take the other peer minutes
+    warnings = set()
+    for _ in range(300):
+        world.run_for(1)
+        warnings.update(each.code.value for each in new.node.queries.coded_warnings())
+
+    assert new.node.queries.tip.height == len(counts)
+    assert "blocks-withheld" not in warnings
+
+
 def test_block_that_a_peer_leaves_out_is_requested_from_a_busy_peer() -> None:
     chain = Blocks("genesis - a1..a600").up_to("a600")
     node = NodeWithChain()
