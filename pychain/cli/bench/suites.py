@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, nullcontext
 from hashlib import sha256
 from struct import pack
 from types import ModuleType
@@ -18,6 +19,7 @@ from pychain import native
 from pychain.cli.bench import python_sha256
 from pychain.cli.bench.blocks import Sample, one_by_one, verify_as_batch
 from pychain.native import reference
+from pychain.native.mining import using_kernel
 from pychain.system.cpus import usable_cpus
 from pychain.wallet.keys import PrivateKey
 
@@ -32,8 +34,6 @@ REFERENCE_BLOCK_TRANSFERS = 8
 """Transfers in the block for the pure Python verifier, which is too slow for a large block."""
 LEAVES = 10_000
 """Transactions of the largest blocks."""
-HASHES_PER_SEARCH = 1 << 24
-"""Hashes per call to a native search. Every kernel finishes them in well under a second."""
 HASHLIB, REFERENCE, PYTHON, LIBSODIUM, OPENSSL = "hashlib", "reference", "python", "libsodium", "openssl"
 VERSION_ROLLING = f"mining, {native.MAX_VERSIONS} versions"
 """The benchmark that tries many header versions for each nonce, as the node's miner does."""
@@ -44,7 +44,7 @@ Work = Callable[[int], object]
 
 
 class Case(NamedTuple):
-    """One implementation in one benchmark. `work(n)` processes n * `units` units."""
+    """One implementation in one benchmark. `work(n)` processes n * `units` units, and `work(0)` only sets up."""
 
     benchmark: str
     name: str
@@ -56,6 +56,10 @@ class Case(NamedTuple):
     searches: bool = False
     """Whether the kernel searches for nonces. Such a case is also compared with the CPU's theoretical bound."""
     threads: int = 1
+
+    def select_kernel(self) -> AbstractContextManager[None]:
+        """Returns a context in which the case's kernel is forced, if it has one."""
+        return using_kernel(self.name) if self.kernel else nullcontext()
 
 
 class Suite(NamedTuple):
@@ -84,21 +88,11 @@ def _mining() -> Iterator[Case]:
         return work
 
     def search_workload(search: Callable[[bytes, int, int, int], object]) -> Work:
-        def work(count: int) -> None:
-            for start in range(0, count, HASHES_PER_SEARCH):
-                # The arguments are header, target, first nonce and count. No hash meets a target of 0, so all are
-                # tried.
-                search(HEADER, 0, 0, min(HASHES_PER_SEARCH, count - start))
-
-        return work
+        # The arguments are header, target, first nonce and count. No hash meets a target of 0, so all are tried.
+        return lambda count: search(HEADER, 0, 0, count)
 
     def rolling_workload(backend: ModuleType) -> Work:
-        def work(count: int) -> None:
-            for start in range(0, count, HASHES_PER_SEARCH // native.MAX_VERSIONS):
-                nonces = min(HASHES_PER_SEARCH // native.MAX_VERSIONS, count - start)
-                backend.search_rolling(HEADER, range(native.MAX_VERSIONS), 0, 0, nonces)
-
-        return work
+        return lambda count: backend.search_rolling(HEADER, range(native.MAX_VERSIONS), 0, 0, count)
 
     yield Case("mining", HASHLIB, "hashes/s", loop(_hashlib_double))
     yield Case("mining", REFERENCE, "hashes/s", search_workload(reference.search))

@@ -1,0 +1,77 @@
+"""Decides which results of a benchmark are unreliable, and marks the sentences that give them."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from typing import NamedTuple
+
+from pychain.cli.bench.labels import benchmark_label, conclusions, row_label
+from pychain.cli.bench.rows import Row
+
+LEAST_RELIABLE_S = 0.1
+"""Shorter rows have too few turns to find undisturbed slices, and starting threads takes much of each run."""
+MOST_RELIABLE_SPREAD = 0.25
+LEAST_RELIABLE_CPU_SHARE = 0.8
+SHORTEST_SAMPLE_S = 0.1
+"""In a shorter time, a thread can have a whole core even on a busy machine."""
+
+
+class _Clocks(NamedTuple):
+    wall_s: float
+    cpu_s: float
+
+
+class LoadMeter:
+    """Finds out whether other programs competed for this thread's core during a whole suite.
+
+    The spread does not show such a load, because the load can slow all slices alike. It interrupts each long slice, and
+    it keeps the core's other hyper-thread busy.
+    """
+
+    def __init__(self) -> None:
+        self._samples: defaultdict[str, list[_Clocks]] = defaultdict(list)
+
+    def sample(self, suite: str) -> None:
+        samples = self._samples[suite]
+        if not samples or time.monotonic() - samples[-1].wall_s >= SHORTEST_SAMPLE_S:
+            samples.append(_Clocks(time.monotonic(), time.thread_time()))
+
+    def was_busy(self) -> bool:
+        return any(_best_cpu_share(samples) < LEAST_RELIABLE_CPU_SHARE for samples in self._samples.values())
+
+
+def _best_cpu_share(samples: list[_Clocks]) -> float:
+    shares = [(end.cpu_s - start.cpu_s) / (end.wall_s - start.wall_s) for start, end in pairwise(samples)]
+    return max(shares, default=1.0)
+
+
+def find_doubt(seconds: float, load: LoadMeter) -> str | None:
+    """Returns why all results are unreliable, with the remedy, or None."""
+    monitoring = getattr(sys, "monitoring", None)  # tracers can use it since Python 3.12, with the ids 0 to 5
+    if sys.gettrace() or sys.getprofile() or (monitoring and any(map(monitoring.get_tool, range(6)))):
+        return "a tracer slows Python, but not C. Run the benchmark without coverage, profilers and debuggers"
+    if seconds < LEAST_RELIABLE_S:
+        return f"each row ran for {seconds:g} s. Increase --seconds to at least {LEAST_RELIABLE_S:g}"
+    return "the machine is busy. Close other programs" if load.was_busy() else None
+
+
+def closing_sentences(rows: Sequence[Row], doubt: str | None) -> Iterator[str]:
+    """Yields the caveat, if there is one, and then the conclusions. `doubt` is the result of `find_doubt`."""
+    noisy = [row for row in rows if row.spread > MOST_RELIABLE_SPREAD]
+    if doubt:
+        yield f"These results are unreliable: {doubt}."
+    elif noisy:
+        names = "; ".join(f"{row_label(row)} ({benchmark_label(row.benchmark).splitlines()[0]})" for row in noisy)
+        yield f"The spread exceeds {MOST_RELIABLE_SPREAD:.0%} for {names}. Close other programs, or increase --seconds."
+
+    unreliable = rows if doubt else noisy
+    for conclusion in conclusions(rows):
+        # People quote a single sentence, so each has its own caveat.
+        if any(row in unreliable for row in conclusion.rows):
+            yield f"{conclusion.text.removesuffix('.').partition(' (')[0]} (unreliable)."
+        else:
+            yield conclusion.text
