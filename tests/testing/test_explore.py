@@ -539,3 +539,48 @@ def test_fixture_of_all_tests_neither_floods_the_summary_nor_hides_another(tmp_p
     output = explore(tmp_path, FIXTURE_FOR_ALL, *options, count=1)
     assert re.findall(r"to renew (.*) for each run", output) == [*["unused"] * 3, "database, unused"]
     assert "5 more tests would renew unused only" in output
+
+
+OBSERVING_PLUGIN = """
+import pytest
+
+calls = []
+
+class Ide:
+    running = None
+
+    def pytest_runtest_protocol(self, item):
+        self.running = item
+        calls.append("plain")
+
+    def pytest_assertrepr_compare(self, left, right):
+        self.running.compared = left, right
+
+class Wrapper:
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_runtest_protocol(self, item):
+        calls.append("wrapper")
+        yield
+
+class Runner:
+    def pytest_runtest_protocol(self, item, nextitem):
+        calls.append("runner")
+
+def pytest_configure(config):
+    for plugin in (Ide(), Wrapper(), Runner()):
+        config.pluginmanager.register(plugin)
+
+def pytest_unconfigure():
+    print("calls:", *calls)
+"""
+
+
+def test_plugin_that_observes_the_protocol_is_called_once_for_a_test(tmp_path: Path) -> None:
+    """The plugin of PyCharm and TeamCity has the hooks of `Ide`."""
+    (tmp_path / "conftest.py").write_text(OBSERVING_PLUGIN)
+
+    output = explore(tmp_path, RACE, count=5)
+
+    assert "node 2" in cause_in(output)
+    assert "AttributeError" not in output
+    assert "calls: wrapper plain\n" in output
