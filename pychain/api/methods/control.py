@@ -55,7 +55,7 @@ class RpcInfo(Struct, kw_only=True):
 class IndexInfo(Struct, kw_only=True):
     """An index of the chain."""
 
-    synced: bool
+    synced: Annotated[bool, Meta(description="always true, because the index is written together with each block")]
     best_block_height: Height
 
 

@@ -22,7 +22,7 @@ class FeeEstimateView(Struct, kw_only=True):
     """An estimated fee rate, and the confirmation target that it is for."""
 
     feerate: FeeRate
-    blocks: Target
+    blocks: Annotated[int, Meta(ge=1, le=MAX_TARGET, description="always the `conf_target` of the call")]
 
 
 @group.method(read_only=True, example=(3,))

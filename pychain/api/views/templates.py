@@ -35,7 +35,7 @@ class TemplateCoinbase(Struct, kw_only=True):
 class TemplateView(Struct, kw_only=True):
     """A block template. Pass `longpollid` to the next call to wait for a newer template."""
 
-    version: int
+    version: Annotated[int, Meta(description=f"always {BLOCK_VERSION}")]
     previousblockhash: HashHex
     transactions: list[TemplateTransaction]
     coinbasetxn: TemplateCoinbase
@@ -47,11 +47,11 @@ class TemplateView(Struct, kw_only=True):
     curtime: UnixTime
     mintime: UnixTime
     maxtime: UnixTime
-    mutable: list[str]
-    noncerange: Annotated[str, Meta(description="the lowest and the highest nonce, 8 hex digits each")]
+    mutable: Annotated[list[str], Meta(description="always `time`, `time/increment` and `transactions`")]
+    noncerange: Annotated[str, Meta(description="always `00000000ffffffff`, the lowest and the highest nonce")]
     sizelimit: Bytes
-    capabilities: list[str]
-    rules: list[str]
+    capabilities: Annotated[list[str], Meta(description="always `coinbasetxn` and `longpoll`")]
+    rules: Annotated[list[str], Meta(description="always empty. `getchainspec` lists the hard forks")]
 
 
 def template_view(template: BlockTemplate, coinbase: Coinbase, long_poll_id: str, max_block_bytes: int) -> TemplateView:
