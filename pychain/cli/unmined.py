@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from pychain.cli.context import Context
-from pychain.cli.output import coins, format_local_time, memo_text, note
+from pychain.cli.output import coins, format_local_time, memo_text
 from pychain.client import Call, Client, RefusedError
 from pychain.client.confirmations import TransferStatus
 from pychain.client.errors import METHOD_NOT_FOUND
@@ -66,6 +66,15 @@ class _DroppedPayment(TransferStatus, frozen=True, kw_only=True):
     amount: int
     memo: str
 
+    def is_stamp_or_call_of(self, sender: str) -> bool:
+        """Returns True if the transfer only carries its memo, so that `wallet send` is not the way to repeat it."""
+        return (self.recipient, self.amount) == (sender, 0) and bool(self.memo)
+
+
+def is_lost(status: TransferStatus) -> bool:
+    """Returns True if a transfer was dropped, unless what has taken its sequence may be its fee bump."""
+    return status.status == "dropped" and (not status.has_conflict or status.conflict_kind == "other-payment")
+
 
 def describe_drop(status: TransferStatus) -> str:
     """Returns the end of a sentence about a dropped transfer, with its cause in words."""
@@ -79,7 +88,7 @@ def _describe_cause(status: TransferStatus) -> str:
 
 
 async def fetch_drop_warnings(
-    node: Client, address: str, limit: int, min_sequence: int = 0, new: FixedPayment | None = None
+    context: Context, node: Client, address: str, limit: int, min_sequence: int = 0, new: FixedPayment | None = None
 ) -> list[str]:
     """Returns a warning for each of up to `limit` dropped payments of an account, followed by advice.
 
@@ -96,11 +105,10 @@ async def fetch_drop_warnings(
     unresolved = []
     for each in dropped:
         if new is None or each.has_conflict or each.sequence != new.sequence:
-            options = "" if each.has_conflict else f" (--offline --sequence {each.sequence})"
-            lines.append(f"{_describe_payment(each)}; {each.describe_sequence()}{options}")
+            lines.append(f"{_describe_payment(each)}; {_advise_on_sequence(each, address)}")
             unresolved.append(each)
         elif (each.recipient, each.amount, each.memo) == (new.recipient, new.amount, new.memo):
-            note(f"This repeats the dropped payment {each.txid}. {_PAYS_ONCE}")
+            context.note(f"This repeats the dropped payment {each.txid}. {_PAYS_ONCE}")
         else:
             lines.append(f"{_describe_payment(each)}; {_TAKES_SEQUENCE}")
     if not lines:
@@ -110,7 +118,7 @@ async def fetch_drop_warnings(
     lines.append(_CHECK_FIRST)
     if any(each.has_conflict for each in unresolved):
         lines.append(_WAIT_FOR_CONFLICT)
-    if not all(each.has_conflict for each in unresolved):
+    if not all(each.has_conflict or each.is_stamp_or_call_of(address) for each in unresolved):
         lines.append(_HOW_TO_REPEAT)
     return lines
 
@@ -123,7 +131,15 @@ async def fetch_latest_drop_warnings(
 
     address = encode_address(context.spec.hrp, sender)
     last_mined = max(0, (await node.account(address)).next_sequence - 1)
-    return await fetch_drop_warnings(node, address, MAX_BEFORE_PAYMENT, last_mined, new)
+    return await fetch_drop_warnings(context, node, address, MAX_BEFORE_PAYMENT, last_mined, new)
+
+
+def _advise_on_sequence(payment: _DroppedPayment, sender: str) -> str:
+    if payment.has_conflict:
+        return payment.describe_sequence()
+    if payment.is_stamp_or_call_of(sender):
+        return f"other nodes may still mine it, until another transfer with its sequence, {payment.sequence}, is mined"
+    return f"{payment.describe_sequence()} (--offline --sequence {payment.sequence})"
 
 
 def _describe_payment(payment: _DroppedPayment) -> str:

@@ -354,3 +354,50 @@ def test_calls_and_publications_warn_of_a_dropped_payment(payer: Payer) -> None:
         assert own in payer.run(*words).err
         assert of_dev_key in payer.run(*words, "--dev-key", "3").err
     assert own in payer.run("wallet", "shared", "create", "club", "--of", "1", "main", PAYEE, "--publish").err
+
+
+@pytest.mark.wide
+def test_error_of_json_is_one_object_that_names_the_dropped_payment(payer: Payer) -> None:
+    fee = ("--fee", "0.00001")
+    txids = [payer.pay_rent(account, *fee).out.strip() for account in ACCOUNTS]
+    payer.restart(min_relay_fee=50_000, apps=[str(FILES / "land.py")])
+    payer.pay_rent("main", *fee, "--offline", "--sequence", "0", "--output", "again.json")
+    Path("visits.csv").write_text("name\nben\n")
+
+    for words in (
+        ("wallet", "send", MINER, "1", *fee),
+        ("wallet", "send", MINER, "1", *fee, "--account", "treasury"),
+        ("wallet", "broadcast", "again.json"),
+        ("stamp", "visits.csv", *fee),
+        ("app", "call", "land", "visit", "name=ann", *fee),
+        ("app", "import", "land", "visit", "visits.csv", *fee),
+    ):
+        message = json.loads(payer.shell(*words, "--json").err)["error"]["message"]
+        assert any(txid in message for txid in txids), words
+
+
+@pytest.mark.wide
+def test_dropped_stamp_gets_no_advice_for_wallet_send(payer: Payer) -> None:
+    Path("contract").write_text("signed")
+    stamp = ("stamp", "contract", "--json", "--idempotency-key")
+    txid = payer.run(*stamp, "old", "--no-wait").json["txid"]
+    withdraw(payer, [txid])
+
+    repeated = json.loads(payer.shell(*stamp, "old").err)["error"]["message"]
+    assert "a new --idempotency-key" in repeated
+    for shown in (repeated, payer.run("wallet", "history").err, payer.run(*stamp, "new", "--no-wait").err):
+        assert [text in shown for text in (txid, "wallet send", "--offline")] == [True, False, False]
+
+
+@pytest.mark.wide
+def test_dropped_call_is_reported_as_dropped_unless_its_fee_was_bumped(payer: Payer) -> None:
+    payer.restart(apps=[str(FILES / "land.py")])
+    call = ("app", "call", "land", "visit", "name=ann", "--json", "--idempotency-key")
+    withdraw(payer, [payer.run(*call, "old").json["txid"]])
+
+    assert payer.run(*call, "old").json["status"] == "dropped"
+    waited = payer.shell(*call, "old", "--wait", "--timeout", "0.1")
+    assert (waited.json["status"], list(json.loads(waited.err))) == ("dropped", ["error"])
+
+    payer.run("wallet", "bump", payer.run(*call, "new").json["txid"])
+    assert payer.run(*call, "new").json["status"] == "pending"
