@@ -58,7 +58,7 @@ def earlier_proofs(context: Context, subjects: Sequence[Subject], new: Anchor | 
                 found[subject] = check_content(context.spec, proof, subject.digest)
 
     async def still_in_chain(node: Client) -> dict[Subject, Stamped]:
-        await require_same_chain(node, context.spec)
+        await require_same_chain(node, context)
         blocks: dict[int, str] = {}
         for height in {stamped.height for stamped in found.values()}:
             with suppress(RefusedError):  # the chain is shorter
