@@ -10,6 +10,7 @@ import { Live } from "./live.js";
 import { loadNames, nameEvents, nameOf, setNames } from "./names.js";
 import { Page } from "./page.js";
 import { empty, listenForClicks, tick } from "./parts.js";
+import { followSync } from "./sync.js";
 import { theme } from "./theming.js";
 import { account } from "./views/account.js";
 import { accounts } from "./views/accounts.js";
@@ -193,6 +194,7 @@ document.getElementById("skip").addEventListener("click", (event) => {
   main.focus();
 });
 theme(document.getElementById("theme"), document.getElementById("theme-icon"));
+followSync(document.getElementById("stale"), live);
 listenForClicks();
 setInterval(tick, 1_000);
 setInterval(() => document.hidden || live.isCrowded || showAppsTab(), APPS_POLL_S * 1_000);

@@ -160,8 +160,9 @@ function confirmPayment(page, node, { to, amount, memo, fee }, form, outcome, on
       onSent();
       followPayment(page, outcome, { txid, to, amount });
     } catch (error) {
+      const aboutFee = error.reason === "bad-tx-balance" && fee > 0 ? ` The fee of ${coins(fee)} coins is added to the amount.` : "";
       if (error.txid) outcome.replaceChildren(problem("The node has not answered, so this payment may have been sent. Reload the page, and look it up before you pay again: "), transactionLink(error.txid));
-      else outcome.replaceChildren(problem(`Not sent: ${reasonOf(error)}`));
+      else outcome.replaceChildren(problem(`Not sent: ${reasonOf(error)}${aboutFee}`));
     }
   };
   const recipient = [nameOf(to) && h("strong", null, `${nameOf(to)} `), h("span", { class: "hex" }, to)];

@@ -1,0 +1,48 @@
+/** The banner for a node that may lack the newest blocks. It follows the verdict of `pychain status`. */
+
+import { get } from "./api.js";
+import { number } from "./format.js";
+
+/** No event reports a change of the verdict, so it is polled. The second interval applies if a whole class polls. */
+const POLL_MS = 5_000;
+const CROWDED_POLL_MS = 60_000;
+
+/** Returns why the node's chain may be out of date, or null if it is current. */
+function findDoubt({ sync, peers, coded_warnings: warnings }) {
+  const hasFailedDial = warnings.some((each) => each.code === "peer-unreachable");
+  if (sync.problem === "no-peers" || (hasFailedDial && peers.inbound + peers.outbound === 0)) {
+    return "is not connected to any other node";
+  }
+  if (sync.behind) return `is still syncing, at block ${number(sync.blocks)} of ${number(sync.headers)}`;
+  // After a deep reorganisation, the node has the best chain.
+  if (sync.problem === null || sync.problem === "reorganisation") return null;
+  return `may lack the newest blocks (${sync.problem})`;
+}
+
+/** Shows `banner` whenever the node is not current. */
+export function followSync(banner, live) {
+  let readMs = 0;
+
+  function show(status) {
+    const doubt = findDoubt(status);
+    const text = doubt ? `This node ${doubt}. Balances and other data on this page may be out of date.` : "";
+    // A screen reader announces each assignment, even of the same text.
+    if (banner.textContent !== text) banner.textContent = text;
+    banner.hidden = doubt === null;
+    readMs = Date.now();
+  }
+
+  async function poll() {
+    if (document.hidden || live.state !== "live") return;
+    if (live.isCrowded && Date.now() - readMs < CROWDED_POLL_MS) return;
+    // The next poll repeats a failed read, and another banner reports a node that is not reachable.
+    const status = await get("status").catch(() => null);
+    if (status !== null) show(status);
+  }
+
+  live.addEventListener("state", () => {
+    if (live.state === "live") show(live.status);
+    else banner.hidden = true;
+  });
+  setInterval(poll, POLL_MS);
+}
