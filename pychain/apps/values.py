@@ -156,7 +156,7 @@ class IntType(ValueType):
         return number
 
     def schema(self) -> Schema:
-        return {"type": "integer", "minimum": MIN_INT, "maximum": MAX_INT}
+        return {"type": "integer", "format": "int64", "minimum": MIN_INT, "maximum": MAX_INT}
 
 
 class BoolType(ValueType):

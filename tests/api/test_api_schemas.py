@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
-from typing import Any
+from collections.abc import Iterator
+from typing import Annotated, Any, Literal
 
 import jsonschema_rs
+import msgspec
 import pytest
 
+from pychain.api.reference.json_schemas import schemas_of
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode, address
 from tests.api.web import get
@@ -166,6 +169,56 @@ def test_schema_references_and_components_match(openapi: Any, openrpc: Any) -> N
     for document in (openapi, openrpc):
         references = set(re.findall(r"'\$ref': '([^']+)'", repr(document)))
         assert references == {f"#/components/schemas/{name}" for name in document["components"]["schemas"]}
+
+
+def objects_in(value: Any) -> Iterator[dict[str, Any]]:
+    """Yields the objects of a JSON document, at any depth."""
+    if isinstance(value, dict):
+        yield value
+        yield from objects_in(list(value.values()))
+    elif isinstance(value, list):
+        for each in value:
+            yield from objects_in(each)
+
+
+def test_every_integer_in_the_documents_has_64_bits(openapi: Any, openrpc: Any) -> None:
+    for document in (openapi, openrpc):
+        integers = [each for each in objects_in(document) if each.get("type") == "integer"]
+        assert {each.get("format") for each in integers} == {"int64"}
+        assert all(each.get("maximum", 0) < 2**63 for each in integers)
+
+
+class Reading(msgspec.Struct):
+    default: int
+    """This field has the name of a keyword of JSON Schema."""
+
+
+@pytest.mark.parametrize(
+    "declared", [int, int | None, list[list[int]], tuple[str, int], dict[str, int], Literal[1, 2**40], Reading], ids=str
+)
+def test_integer_in_a_new_type_has_64_bits(declared: Any) -> None:
+    schemas, components = schemas_of([declared])
+    assert [each["format"] for each in objects_in([schemas, components]) if each.get("type") == "integer"] == ["int64"]
+
+
+def test_schemas_keep_a_declared_format_and_example() -> None:
+    narrow = Annotated[int, msgspec.Meta(extra_json_schema={"format": "int32"})]
+    column = Annotated[dict[str, str], msgspec.Meta(examples=[{"type": "integer"}])]
+    schemas, _ = schemas_of([narrow, column])
+    assert schemas[0]["format"] == "int32"
+    assert schemas[1]["examples"] == [{"type": "integer"}]
+
+
+def test_openapi_describes_raw_bodies_as_binary(openapi: Any) -> None:
+    for media in ("application/octet-stream", "image/svg+xml"):
+        schemas = [each[media]["schema"] for each in objects_in(openapi) if media in each]
+        assert schemas
+        assert all(each == {"type": "string", "format": "binary"} for each in schemas)
+
+
+def test_openapi_has_no_object_as_a_default(openapi: Any) -> None:
+    """A generated Go client would not compile."""
+    assert [each for each in objects_in(openapi) if isinstance(each.get("default"), dict)] == []
 
 
 @pytest.mark.parametrize("path", ["/docs", "/docs/"])

@@ -157,6 +157,7 @@ def test_schemas_describe_arguments_and_rows() -> None:
     schemas = Chain("depot").executor.definition.schemas()
     note, item = schemas["actions"]["note"], {"name": "", "holder": address(ALICE), "size": [1, 2], "fragile": False}
     assert (note["required"], note["properties"]["page"]["default"], schemas["views"]) == (["topic"], 0, {})
+    assert note["properties"]["page"]["format"] == "int64"
     validator = jsonschema_rs.Draft202012Validator(schemas["tables"]["items"])
     for change in ({}, {"holder": None}):
         assert validator.is_valid({"key": 1, "value": item | change})
