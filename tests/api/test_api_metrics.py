@@ -102,6 +102,38 @@ def test_traffic_counters_keep_the_bytes_of_disconnected_peers(pair: tuple[ApiNo
         assert after[key] >= before[key] > 0
 
 
+def test_counters_have_a_sample_before_their_first_event(tmp_path: Path) -> None:
+    """Prometheus sees an increase only between two samples."""
+    with ApiNode(tmp_path, stratum_port=0) as node:
+        before = scrape(node)
+
+        txid = node.call("sendrawtransaction", node.transfer(dev_key(0), dev_key(1), 5, 700))
+        node.call("droptransaction", txid)
+        with pytest.raises(ApiError):
+            node.call("getblockhash", 99)
+        with pytest.raises(ApiError):
+            node.call("nosuchmethod")
+        get(node.base, "/api/v1/block/99")
+        after = scrape(node)
+
+    for series in (
+        ("pychain_transfers_dropped_total", labels(reason="dropped")),
+        ("pychain_api_errors_total", labels(method="getblockhash")),
+        ("pychain_api_errors_total", labels(method="GET /block/{block}")),
+        ("pychain_http_responses_total", labels(code="404")),
+    ):
+        assert (before[series], after[series]) == (0, 1)
+    assert "pychain_api_errors_total" not in {name for name, _ in after.keys() - before.keys()}
+    assert before["pychain_blocks_refused_total", labels(rule="bad-tx-signature")] == 0
+    assert before["pychain_stratum_shares_total", labels(result="stale")] == 0
+    assert before["pychain_peer_messages_total", labels(direction="received", type="goodbye")] == 0
+
+
+def test_no_series_is_exported_twice(pair: tuple[ApiNode, ApiNode]) -> None:
+    series = re.findall(r"^(\w.*) \S+$", get(pair[0].base, "/metrics").body.decode(), re.MULTILINE)
+    assert len(series) == len(set(series)) > 0
+
+
 def test_counters_end_in_total_and_families_are_unique(pair: tuple[ApiNode, ApiNode]) -> None:
     text = get(pair[0].base, "/metrics").body.decode()
     types = dict(re.findall(r"^# TYPE (\S+) (\S+)$", text, re.MULTILINE))
@@ -147,6 +179,39 @@ def expressions(value: Any) -> Iterator[str]:
                 yield each
             else:
                 yield from expressions(each)
+
+
+def test_dashboard_choice_of_all_nodes_matches_no_other_instance() -> None:
+    """Without `allValue`, Grafana lists the instances that the variable's query has found."""
+    variables = json.loads(DASHBOARD.read_text())["templating"]["list"]
+    (instance,) = [each for each in variables if each["name"] == "instance"]
+    assert "allValue" not in instance
+
+
+@pytest.mark.foreign
+@pytest.mark.needs("promtool")
+def test_dashboard_shows_the_first_drop_and_only_nodes(tmp_path: Path) -> None:
+    samples = {
+        'pychain_build_info{job="pychain",instance="a"}': "1 1 1",
+        'pychain_transfers_dropped_total{job="pychain",instance="a",reason="expired"}': "0 0 60",
+        'pychain_transfers_dropped_total{job="pychain",instance="a",reason="replaced"}': "0 0 0",
+        'process_open_fds{job="pychain",instance="a"}': "20 20 20",
+        'process_open_fds{job="database",instance="a"}': "90 90 90",
+    }
+    shown = {
+        "pychain_transfers_dropped_total": {"labels": '{reason="expired"}', "value": 0.5},
+        "process_open_fds": {"labels": 'process_open_fds{job="pychain",instance="a"}', "value": 20},
+    }
+    checks = []
+    for metric, expected in shown.items():
+        (query,) = [each for each in expressions(json.loads(DASHBOARD.read_text())) if metric in each]
+        query = query.replace("$__rate_interval", "2m").replace("$instance", "a")
+        checks.append({"expr": query, "eval_time": "2m", "exp_samples": [expected]})
+    series = [{"series": name, "values": values} for name, values in samples.items()]
+    file = tmp_path / "queries.yml"
+    file.write_text(json.dumps({"tests": [{"interval": "1m", "input_series": series, "promql_expr_test": checks}]}))
+
+    subprocess.run(["promtool", "test", "rules", file], check=True, timeout=TIMEOUT_S)
 
 
 @pytest.mark.long

@@ -1,9 +1,14 @@
-"""The node's metric families. Their names follow Prometheus conventions: base units, and `_total` for counters."""
+"""The node's metric families. Their names follow Prometheus conventions: base units, and `_total` for counters.
+
+Prometheus sees an increase only between two samples. So a counter has a series of 0 for each label that is known in
+advance, because its first events would otherwise be missing from every rate.
+"""
 
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from http import HTTPStatus
 
 from prometheus_client.core import (
     CounterMetricFamily,
@@ -23,17 +28,23 @@ from pychain.api.views.targets import difficulty
 from pychain.base.time import NS
 from pychain.base.warnings import WarningCode
 from pychain.chain.hashes import hash_hex
+from pychain.consensus.rules import Rule
+from pychain.ledger.policy import Policy
+from pychain.mining.stratum.messages import ErrorCode
 from pychain.p2p.connections.peer import Traffic
-from pychain.p2p.messages import type_name
+from pychain.p2p.messages import MessageType, type_name
 
 MAX_WORKERS_SHOWN = 100
 """Only this many of the fastest workers get their own series, because miners can invent any number of worker names."""
 
 
-def families(context: Context, counters: Counters, *, names_workers: bool = True) -> Iterator[Metric]:
+def families(
+    context: Context, counters: Counters, *, names_workers: bool = True, methods: Iterable[str] = ()
+) -> Iterator[Metric]:
     """Yields all metric families of the node, with their current values.
 
     names_workers: False to leave out the series of Stratum workers, whose names often say who mines.
+    methods: the labels of the node's API methods and REST endpoints.
     """
     yield from _chain(context)
     yield _warnings(context)
@@ -45,7 +56,7 @@ def families(context: Context, counters: Counters, *, names_workers: bool = True
         yield from _stratum(server)
         if names_workers:
             yield from _stratum_workers(server, context.clock.mono_ns())
-    yield from _api(context, counters)
+    yield from _api(context, counters, methods)
 
 
 def _chain(context: Context) -> Iterator[Metric]:
@@ -73,7 +84,7 @@ def _chain(context: Context) -> Iterator[Metric]:
     yield _counter("pychain_blocks_connected", "Blocks that joined the active chain.", events.connected)
     yield _counter("pychain_blocks_disconnected", "Blocks that left the active chain.", events.disconnected)
     refused = CounterMetricFamily("pychain_blocks_refused", "Blocks found invalid, by rule.", labels=["rule"])
-    _add_counts(refused, events.refused)
+    _add_counts(refused, events.refused, known=[rule.code for rule in Rule])
     yield refused
     depths = HistogramMetricFamily("pychain_reorg_depth_blocks", "Blocks disconnected by a reorganisation.")
     _add_histogram(depths, [], events.reorganisations, unit=1)
@@ -105,8 +116,8 @@ def _peers(context: Context) -> Iterator[Metric]:
     traffic: Mapping[str, Traffic] = {"received": queries.received(), "sent": queries.sent()}
     for direction, counted in traffic.items():
         transferred.add_metric([direction], counted.bytes)
-        for kind, count in counted.messages.items():
-            messages.add_metric([direction, type_name(kind)], count)
+        for kind in sorted({*MessageType, *counted.messages}):
+            messages.add_metric([direction, type_name(kind)], counted.messages.get(kind, 0))
     yield transferred
     yield messages
     refused = context.process.refused_connections
@@ -126,7 +137,7 @@ def _mempool(context: Context) -> Iterator[Metric]:
     dropped = CounterMetricFamily(
         "pychain_transfers_dropped", "Transfers that left the mempool without being mined.", labels=["reason"]
     )
-    _add_counts(dropped, events.dropped)
+    _add_counts(dropped, events.dropped, known=[reason.value for reason in Policy])
     yield dropped
 
 
@@ -163,8 +174,8 @@ def _stratum(server: Stratum) -> Iterator[Metric]:
     yield _gauge("pychain_stratum_connections", "Connections of miners.", len(server.sessions))
     shares = CounterMetricFamily("pychain_stratum_shares", "Shares by result.", labels=["result"])
     shares.add_metric(["accepted"], total.accepted)
-    for code, count in total.rejected.items():
-        shares.add_metric([code.name.lower()], count)
+    for code in ErrorCode:
+        shares.add_metric([code.name.lower()], total.rejected.get(code, 0))
     yield shares
     yield _counter("pychain_stratum_blocks", "Blocks found by miners that became the tip.", total.blocks)
 
@@ -186,20 +197,22 @@ def _stratum_workers(server: Stratum, now_ns: int) -> Iterator[Metric]:
     yield by_worker
 
 
-def _api(context: Context, counters: Counters) -> Iterator[Metric]:
+def _api(context: Context, counters: Counters, methods: Iterable[str]) -> Iterator[Metric]:
     """Yields the metrics for API calls, HTTP connections and event listeners."""
     calls = context.calls
     durations = HistogramMetricFamily(
         "pychain_api_request_seconds", "API calls and reads until the answer was ready.", labels=["method"]
     )
-    failed = CounterMetricFamily("pychain_api_errors", "API calls and reads answered with an error.", labels=["method"])
+    # A method gets its histogram only at its first call, because all histograms would have over a thousand series.
     for name, distribution in calls.durations.items():
         _add_histogram(durations, [name], distribution, NS)
-        failed.add_metric([name], calls.errors.get(name, 0))
     yield durations
+    failed = CounterMetricFamily("pychain_api_errors", "API calls and reads answered with an error.", labels=["method"])
+    _add_counts(failed, calls.errors, known=methods)
     yield failed
     responses = CounterMetricFamily("pychain_http_responses", "HTTP responses by status.", labels=["code"])
-    _add_counts(responses, {str(status): count for status, count in counters.responses.items()})
+    error_statuses = [str(status) for status in HTTPStatus if status >= HTTPStatus.BAD_REQUEST]
+    _add_counts(responses, {str(status): count for status, count in counters.responses.items()}, known=error_statuses)
     yield responses
     yield _gauge("pychain_http_connections", "Open connections to the API.", len(counters.connections))
     yield _gauge("pychain_event_listeners", "Listeners of server-sent events.", len(context.broadcaster.listeners))
@@ -213,10 +226,10 @@ def _counter(name: str, text: str, value: float) -> Metric:
     return CounterMetricFamily(name, text, value=float(value))
 
 
-def _add_counts(family: CounterMetricFamily, counts: Mapping[str, int]) -> None:
-    """Add one series to `family` for each label and its count."""
-    for label, count in counts.items():
-        family.add_metric([label], count)
+def _add_counts(family: CounterMetricFamily, counts: Mapping[str, int], *, known: Iterable[str]) -> None:
+    """Add one series to `family` for each label and its count. A `known` label without a count gets 0."""
+    for label in sorted({*known, *counts}):
+        family.add_metric([label], counts.get(label, 0))
 
 
 def _add_histogram(family: HistogramMetricFamily, labels: list[str], distribution: Distribution, unit: int) -> None:
