@@ -29,9 +29,11 @@ _PRELOADED = (
     "pychain.cli.node",
     "pychain.daemon.process",
     "pychain.daemon.optional.libp2p",
+    "pychain.daemon.optional.stratum",
     "pychain.node.features.libp2p",
     "pychain.node.log.node_log",
     "pychain.devnet.relay",
+    "cryptography.hazmat.primitives.ciphers.aead",
 )
 _KEPT_VARIABLES = ("PYCHAIN_KERNEL",)
 """The only PYCHAIN_* variable that is passed to the nodes; others would override the options that they are given."""
@@ -161,10 +163,20 @@ def _read_inherited(environment: Mapping[str, str]) -> object:
     )
 
 
+def _warm_up() -> None:
+    """Do what is slow only the first time in a process, and has the same result in each node."""
+    from pychain import native
+    from pychain.chain.spec import packaged_spec
+
+    native.kernels()  # runs their self-tests
+    packaged_spec("dev")  # imports the TOML parser, and makes msgspec analyse the types of any spec
+
+
 def main() -> None:
     """Serve on standard input, until an imported file changes. A forked process goes on to run its module."""
     forks.show_command_line(sys.orig_argv[:-1])
     forks.preload([*_PRELOADED, *(["uvloop"] if find_spec("uvloop") else [])])
+    _warm_up()
     paths = [getattr(module, "__file__", None) for module in [*sys.modules.values()]]
     paths += site.getsitepackages()  # an installation may add to the import path
     times = {path: os.stat(path).st_ctime_ns for path in paths if path and os.path.exists(path)}

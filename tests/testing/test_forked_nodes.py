@@ -6,6 +6,7 @@ import os
 import resource
 import signal
 import site
+import socket
 import subprocess
 import sys
 import venv
@@ -194,6 +195,22 @@ def test_node_gets_another_interpreter_and_changed_modules(tmp_path: Path, monke
 
         (packages / "early.py").write_text("BOOK = 'newer'")
         assert net.add_node().call("probe.own")["book"] == "newer"
+
+
+@only_linux
+@pytest.mark.wide
+def test_server_has_done_the_slow_imports_before_it_forks() -> None:
+    program = """
+import sys
+from pychain.devnet import fork_server
+
+fork_server.forks.serve = lambda *_: sys.exit(print(*sys.modules))
+fork_server.main()
+"""
+    with socket.socket(socket.AF_UNIX) as requests:
+        imported = subprocess.check_output([sys.executable, "-c", program], stdin=requests.fileno(), text=True).split()
+
+    assert {"pychain.daemon.optional.stratum", "tomllib", "cryptography"} <= set(imported)
 
 
 @pytest.mark.skipif(sys.platform == "linux", reason="Linux forks")
