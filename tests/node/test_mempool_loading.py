@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pychain.node.effects import VerifyTransfers
+from pychain.node.requests import SubmitTransfer
 from tests.support.vocabulary import ALICE, BOB, SHOP, NodeWithChain
 
 
@@ -21,6 +22,19 @@ def test_mempool_is_loaded_when_the_saved_signatures_are_checked() -> None:
 
     node.release()
     assert (node.queries.is_mempool_loaded, node.mempool()) == (True, [payment])
+
+
+def test_loading_waits_for_a_saved_transfer_whose_copy_is_being_verified() -> None:
+    node, payment = NodeWithChain(held_back=(VerifyTransfers,)), ALICE.pay(SHOP)
+    node.start_request(SubmitTransfer(payment))
+
+    # A copy can overtake a transfer that is late in a long saved mempool.
+    node.queries._ledger.transfers.load([payment])
+    node.start_request(SubmitTransfer(BOB.pay(SHOP)))  # starts a turn
+    assert not node.queries.is_mempool_loaded
+
+    node.release()
+    assert node.queries.is_mempool_loaded
 
 
 def test_transfer_that_stays_deferred_does_not_delay_the_loading() -> None:
