@@ -45,6 +45,8 @@ class Consumer:
     ) -> list[Mistake]:
         """Compare the program's data with the node's chain. Returns the differences, or an empty list if all match.
 
+        Only the given items are compared, so a program that has stored nothing has no differences.
+
         blocks: the program's block hashes, by height.
         balances: the program's balances in base units, by address.
         confirmed: the txids that the program considers confirmed.

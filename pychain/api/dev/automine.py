@@ -1,4 +1,4 @@
-"""Automatic mining on a development network: a block for each transfer that arrives, or one per interval."""
+"""Automatic mining on a development network: a block whenever transfers are pending, or one per interval."""
 
 from __future__ import annotations
 
