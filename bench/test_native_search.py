@@ -16,7 +16,8 @@ HEADER = bytes.fromhex(
 )
 TARGET = target_from_bits(0x1D00FFFF)
 VALID_NONCE = 2_083_236_893
-NONCES = 2**18  # enough to hide the overhead of a call
+NONCES = 2**11
+"""Few enough that some rounds in Python are undisturbed, and enough that the call is a small part of a round in C."""
 FIRST_NONCE = VALID_NONCE - NONCES + 1
 
 pytestmark = pytest.mark.benchmark(group=f"search of {NONCES:,} nonces")
