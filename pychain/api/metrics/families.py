@@ -30,7 +30,6 @@ from pychain.base.warnings import WarningCode
 from pychain.chain.hashes import hash_hex
 from pychain.consensus.rules import Rule
 from pychain.ledger.policy import Policy
-from pychain.mining.stratum.messages import ErrorCode
 from pychain.p2p.connections.peer import Traffic
 from pychain.p2p.messages import MessageType, type_name
 
@@ -174,8 +173,8 @@ def _stratum(server: Stratum) -> Iterator[Metric]:
     yield _gauge("pychain_stratum_connections", "Connections of miners.", len(server.sessions))
     shares = CounterMetricFamily("pychain_stratum_shares", "Shares by result.", labels=["result"])
     shares.add_metric(["accepted"], total.accepted)
-    for code in ErrorCode:
-        shares.add_metric([code.name.lower()], total.rejected.get(code, 0))
+    for code, count in total.rejected.items():
+        shares.add_metric([code.name.lower()], count)
     yield shares
     yield _counter("pychain_stratum_blocks", "Blocks found by miners that became the tip.", total.blocks)
 

@@ -22,6 +22,7 @@ from pychain.chain.hashes import hash_hex
 from pychain.daemon.clock import Clock
 from pychain.daemon.stratum.connection import MinerConnection
 from pychain.ledger.template import BlockTemplate
+from pychain.mining.stratum.messages import ErrorCode
 from pychain.mining.stratum.server.fairness import ConnectionSlots, EvictionRank, RoundRobin
 from pychain.mining.stratum.server.jobs import JobCache
 from pychain.mining.stratum.server.limits import (
@@ -72,6 +73,8 @@ class StratumServer:
         self._max_connections = min(MAX_CONNECTIONS, room)
         self._jobs = JobCache(entropy)
         self._registry = Registry(clock.now().mono_ns)
+        # The metrics need a count of 0 before the first rejection, or Prometheus sees no increase.
+        self._registry.total.rejected.update(dict.fromkeys(ErrorCode, 0))
         # Each miner gets its own extranonce1, so that no two miners search the same headers.
         self._extranonces = itertools.count(int.from_bytes(entropy.bytes(EXTRANONCE1_BYTES), "big"))
         self._connections: dict[MinerConnection, Session] = {}
