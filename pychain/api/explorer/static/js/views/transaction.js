@@ -101,7 +101,13 @@ function conflict(tx) {
   ]);
 }
 
-const empty = () => h("p", { class: "empty hint" }, "No replacement is known. This transfer may still be mined, so a new payment could pay twice.");
+const empty = () =>
+  h(
+    "p",
+    { class: "empty hint" },
+    "This node has no other transfer with its sequence. ",
+    "Unless one is mined, this transfer can still come back, so a new payment could pay twice.",
+  );
 
 function payment(tx) {
   return h(
