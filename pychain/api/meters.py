@@ -97,7 +97,7 @@ class EventMeter:
         self.disconnected = 0
         self.reorganisations = Distribution(DEPTHS)
         self.refused: dict[str, int] = {}
-        """The number of refused transfers, by error code."""
+        """The number of refused blocks, by error code."""
         self.accepted = 0
         self.dropped: dict[str, int] = {}
         """The number of transfers dropped from the mempool, by reason."""
