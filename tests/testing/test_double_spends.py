@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
@@ -69,3 +70,12 @@ def test_mined_replacement_does_not_warn(names: dict[str, Any], arguments: str, 
     reorg = eval(f"node.reorg({arguments})", names)
 
     assert set(reorg.left_out) == {names[each] for each in left_out}
+
+
+def test_warning_shows_no_part_of_a_signed_transfer_that_looks_like_a_txid(names: dict[str, Any]) -> None:
+    node, payer = names["node"], names["payer"]
+
+    with pytest.warns(RuntimeWarning) as caught:
+        node.reorg(1, replace=[names["old"], payer.sign(payer, 1)])
+
+    assert [re.findall("[0-9a-f]{64}", str(each.message)) for each in caught] == [[names["old"]], []]
