@@ -72,6 +72,6 @@ def closing_sentences(rows: Sequence[Row], doubt: str | None) -> Iterator[str]:
     for conclusion in conclusions(rows):
         # People quote a single sentence, so each has its own caveat.
         if any(row in unreliable for row in conclusion.rows):
-            yield f"{conclusion.text.removesuffix('.').partition(' (')[0]} (unreliable)."
+            yield f"{conclusion.text.removesuffix('.')} (unreliable)."
         else:
             yield conclusion.text
