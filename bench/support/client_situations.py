@@ -6,7 +6,9 @@ It uses only public names, so that it also runs with other versions of pychain.
 from __future__ import annotations
 
 import asyncio
+import os
 import resource
+import signal
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable
@@ -38,6 +40,8 @@ READS = ["getblockcount", "getbestblockhash", "getconnectioncount", "getdifficul
 PAYERS = [dev_key(number) for number in range(5)]
 PAYEE = dev_key(9)
 POLL_TIMEOUT_S = 30
+STEADY_TIMEOUT_S = 1
+RECOVERY_S = 5 * STEADY_TIMEOUT_S
 
 
 class Job(msgspec.Struct):
@@ -218,6 +222,40 @@ async def poll_in_threads(run: Run) -> list[Any]:
     return results
 
 
+async def stall_node(run: Run, _: Client) -> None:
+    os.kill(run.job.node_pid, signal.SIGSTOP)
+    try:
+        await asyncio.sleep(1.5 * STEADY_TIMEOUT_S)
+    finally:
+        os.kill(run.job.node_pid, signal.SIGCONT)
+
+
+async def read_burst(_: Run, client: Client) -> None:
+    await gather(client.call("getblockcount", timeout_s=STEADY_TIMEOUT_S) for _ in range(1000))
+
+
+async def read_steadily(run: Run, rate: int, disturb: Callable[[Run, Client], Awaitable[None]]) -> list[Any]:
+    """Make `rate` calls a second. Returns the results of those that begin after the time for the recovery."""
+    client = run.connect()
+    calls: list[Awaitable[list[Any]]] = []
+
+    async def make_calls() -> None:
+        began_s = time.monotonic()
+        while True:
+            while len(calls) < rate * (time.monotonic() - began_s):
+                calls.append(gather([client.call("getblockcount", timeout_s=STEADY_TIMEOUT_S)]))
+            await asyncio.sleep(1 / rate)
+
+    load = asyncio.create_task(make_calls())
+    await asyncio.sleep(STEADY_TIMEOUT_S)
+    await disturb(run, client)
+    await asyncio.sleep(RECOVERY_S)
+    early_calls = len(calls)
+    await asyncio.sleep(2 * STEADY_TIMEOUT_S)
+    load.cancel()
+    return [result for [result] in await gather(calls)][early_calls:]
+
+
 SITUATIONS: dict[str, Callable[[Run], Awaitable[list[Any]]]] = {
     "1 read, 500 times: near": partial(read, count=1, rounds=500),
     "1 blocking read, 500 times: near": read_blocking,
@@ -251,9 +289,14 @@ SITUATIONS: dict[str, Callable[[Run], Awaitable[list[Any]]]] = {
     "3 clients of 200 reads: near few-files": partial(read, count=200, clients=3),
     "10 clients of 200 reads: near": partial(read, count=200, clients=10),
     "300 reads, then a command: near full": read_before_command,
+    "300 reads, then a command: near tiny": read_before_command,
     "3 clients of 100 reads: near full": partial(read, count=100, clients=3),
     "3 clients of 100 reads: near tiny": partial(read, count=100, clients=3),
     "32 threads, 5 times: near https": poll_in_threads,
+    "360 reads a second, and a stall: far few-files": partial(read_steadily, rate=360, disturb=stall_node),
+    "200 reads a second, and a stall: far https": partial(read_steadily, rate=200, disturb=stall_node),
+    "150 reads a second, and a burst: far limit": partial(read_steadily, rate=150, disturb=read_burst),
+    "150 reads a second, and a burst: far tiny": partial(read_steadily, rate=150, disturb=read_burst),
 }
 """The words after the colon choose the conditions, as `bench/client.py` describes."""
 
