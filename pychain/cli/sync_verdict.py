@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple, TypeVar
 
 from pychain.base.text import format_span
+from pychain.base.warnings import WarningCode
 from pychain.cli.context import Context
 from pychain.cli.node_warnings import ChainHealth, read_health
 from pychain.client import Client
@@ -25,6 +26,12 @@ _PROBLEMS = {
     "blocks-withheld": "stuck, because no peer delivers the heaviest chain",
     "reorganisation": "on another branch after a deep reorganisation",
 }
+_REFUSED_CHAINS: dict[str, str] = {
+    WarningCode.NEEDS_UPDATE: "stuck, because the heaviest chain needs a newer pychain",
+    WarningCode.BRANCH_TOO_DEEP: "stuck, because the heaviest chain replaces blocks that the node cannot undo",
+    WarningCode.SUSPECT_BLOCK: "in doubt, because the stored balances refuse a block with more work",
+}
+"""The warnings of a node that refuses a heavier chain. It has nothing to download, so it has no `sync_problem`."""
 
 
 class SyncVerdict(NamedTuple):
@@ -55,6 +62,9 @@ def judge_sync(chain: ChainHealth, *, has_peers: bool) -> SyncVerdict:
     if chain.initialblockdownload and problem != "blocks-withheld":
         left = "" if chain.secondsleft is None else f", {format_span(chain.secondsleft)} left"
         return SyncVerdict(f"{chain.verificationprogress:.2%}, block {chain.blocks:,} of {chain.headers:,}{left}")
+    for warning in chain.coded_warnings:
+        if warning.code in _REFUSED_CHAINS:
+            return SyncVerdict(_REFUSED_CHAINS[warning.code], has_warning=True)
     if problem is None:
         return SyncVerdict("done", is_current=True)
     return SyncVerdict(_PROBLEMS.get(problem, "in doubt"), is_current=problem == "reorganisation", has_warning=True)

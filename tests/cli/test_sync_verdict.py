@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from pychain.cli import sending, sync_verdict
-from pychain.cli.node_warnings import ChainHealth, read_health
+from pychain.cli.node_warnings import ChainHealth, CodedWarning, read_health
 from pychain.client import Client
 from tests.apps.chain import FILES
 from tests.cli.members import Member
@@ -102,6 +102,10 @@ def test_unreachable_peer_is_no_doubt_while_another_is_connected(
         ({"sync_problem": "blocks-withheld"}, "no peer delivers"),
         ({"sync_problem": "of-a-newer-node"}, "in doubt"),
         ({"sync_problem": "reorganisation"}, ""),
+        ({"coded_warnings": (CodedWarning("needs-update", ""),)}, "needs a newer pychain"),
+        ({"coded_warnings": (CodedWarning("branch-too-deep", ""),)}, "cannot undo"),
+        ({"coded_warnings": (CodedWarning("suspect-block", ""),), "sync_problem": "reorganisation"}, "stored balances"),
+        ({"coded_warnings": (CodedWarning("certificate", ""),)}, ""),
     ],
 )
 def test_warning_names_the_cause(

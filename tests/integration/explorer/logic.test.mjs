@@ -8,6 +8,7 @@ import { matchName, splitInvisible, units } from "./js/format.js";
 import { entriesOf, parseJson, writeJson } from "./js/json.js";
 import { linkTo, readLink, rememberLink, takeLink } from "./js/links.js";
 import { request, streamOrPoll } from "./js/requests.js";
+import { followSync } from "./js/sync.js";
 import { firstDraft, fitDraft, labelOf, readDraft } from "./js/values.js";
 import { publicKeyOf } from "./web/public_key.js";
 
@@ -200,4 +201,20 @@ test("a written name matches an account only if it is complete and fits no other
   assert.deepEqual([" Ben  Okafor ", "Jörg Müller", "O’Neil, Søren"].map(match), names.slice(0, 3));
   for (const text of ["", "-", "Ben", "Ben Oka", "Ben Okafor 李", "Ben Okafor (revoked)", "Kim Lee"]) assert.equal(match(text), null, text);
   assert.deepEqual(matchName("Kim Lee", names).similar, ["kim-lee", "kim-lee2"]);
+});
+
+test("the banner shows if the node refuses a heavier chain, but not for other warnings", (context) => {
+  context.mock.method(globalThis, "setInterval", () => 0);
+  function isShown(code, problem) {
+    const status = { sync: { behind: false, problem }, peers: { inbound: 0, outbound: 1 }, coded_warnings: [{ code }] };
+    const live = Object.assign(new EventTarget(), { state: "live", status });
+    const banner = { hidden: true };
+    followSync(banner, live);
+    live.dispatchEvent(new Event("state"));
+    return !banner.hidden;
+  }
+  for (const problem of [null, "reorganisation"]) {
+    for (const code of ["needs-update", "branch-too-deep", "suspect-block"]) assert.ok(isShown(code, problem), code);
+    for (const code of ["certificate", "peer-unreachable"]) assert.ok(!isShown(code, problem), code);
+  }
 });

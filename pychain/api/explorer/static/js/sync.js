@@ -6,6 +6,8 @@ import { number } from "./format.js";
 /** No event reports a change of the verdict, so it is polled. The second interval applies if a whole class polls. */
 const POLL_MS = 5_000;
 const CROWDED_POLL_MS = 60_000;
+/** The warnings of a node that refuses a heavier chain. It has nothing to download, so it has no `sync.problem`. */
+const REFUSED_CHAINS = ["needs-update", "branch-too-deep", "suspect-block"];
 
 /** Returns why the node's chain may be out of date, or null if it is current. */
 function findDoubt({ sync, peers, coded_warnings: warnings }) {
@@ -14,6 +16,8 @@ function findDoubt({ sync, peers, coded_warnings: warnings }) {
     return "is not connected to any other node";
   }
   if (sync.behind) return `is still syncing, at block ${number(sync.blocks)} of ${number(sync.headers)}`;
+  const refusal = warnings.find((each) => REFUSED_CHAINS.includes(each.code));
+  if (refusal) return `does not follow the chain with the most work (${refusal.code})`;
   // After a deep reorganisation, the node has the best chain.
   if (sync.problem === null || sync.problem === "reorganisation") return null;
   return `may lack the newest blocks (${sync.problem})`;
