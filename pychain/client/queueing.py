@@ -3,9 +3,10 @@
 Calls normally start in the order in which they came. But behind a long queue, each call of a steady load would start
 when its time is nearly over. It would time out and lose its connection, so the queue would never get shorter.
 
-So if a call has waited for its slot and is then cancelled, all later calls get a *lead* of that wait. They queue as if
-they had come that much earlier. Continuing timeouts thus put the newest calls first, while a single cancellation delays
-a waiting call by only one such wait. Calls that begin together have the same lead, and so keep their order.
+So if a call has waited for most of its time, starts and is then cancelled, all later calls get a *lead* of that wait.
+They queue as if they had come that much earlier. Continuing timeouts thus put the newest calls first, while a single
+cancellation delays a waiting call by only one such wait. Calls that begin together have the same lead, and so keep
+their order.
 """
 
 from __future__ import annotations

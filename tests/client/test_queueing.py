@@ -72,3 +72,10 @@ def test_cancelled_gather_gives_about_the_lead_of_one_call(is_tls: bool, spacing
     calls += [("old", 3, None), ("recent", 6, None), ("new", 13, None)]
 
     assert run_calls(calls, width=10, is_tls=is_tls)[-3:] == ["old", "new", "recent"]
+
+
+def test_cancelled_call_that_ran_longer_than_it_waited_changes_no_order(is_tls: bool) -> None:
+    # The call "poll" waits for 4 s, and then runs for 8 s.
+    calls = [("first", 0, None), ("poll", 6, 18), ("next", 7, None), ("old", 17, None), ("new", 19, None)]
+
+    assert run_calls(calls, width=1, is_tls=is_tls) == ["first", "poll", "next", "old", "new"]
