@@ -65,16 +65,28 @@ def judge_sync(chain: ChainHealth, *, has_peers: bool) -> SyncVerdict:
     for warning in chain.coded_warnings:
         if warning.code in _REFUSED_CHAINS:
             return SyncVerdict(_REFUSED_CHAINS[warning.code], has_warning=True)
+    if problem in (None, "reorganisation") and chain.peer_outage is not None:
+        return SyncVerdict("unknown, because the node has not caught up with a peer")
     if problem is None:
         return SyncVerdict("done", is_current=True)
     return SyncVerdict(_PROBLEMS.get(problem, "in doubt"), is_current=problem == "reorganisation", has_warning=True)
 
 
-async def fetch_doubt(node: Client, chain: ChainHealth) -> str | None:
-    """Returns why the node's chain may be out of date, or None if it is current."""
+async def _fetch_verdict(node: Client, chain: ChainHealth) -> SyncVerdict:
     # The number of peers matters only after a failed dial, so a healthy node is spared that call.
     has_peers = not chain.peer_failures or (await node.connections()).connections > 0
-    verdict = judge_sync(chain, has_peers=has_peers)
+    return judge_sync(chain, has_peers=has_peers)
+
+
+async def fetch_sync_refusal(node: Client, chain: ChainHealth) -> str:
+    """Returns the error message of a command that cannot work while the node is in its initial sync."""
+    verdict = await _fetch_verdict(node, chain)
+    return f"the node is still syncing ({verdict.state}); try again when `pychain status` shows that it is done"
+
+
+async def fetch_doubt(node: Client, chain: ChainHealth) -> str | None:
+    """Returns why the node's chain may be out of date, or None if it is current."""
+    verdict = await _fetch_verdict(node, chain)
     if verdict.is_current:
         return None
     return f"the node may lack the newest blocks (sync: {verdict.state}; see `pychain status`)"

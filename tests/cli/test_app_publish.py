@@ -396,3 +396,16 @@ def test_node_warns_about_applications_beyond_its_limit(office: Office) -> None:
     assert len(office.admin.rpc("listapps")) == 32
     assert "do not run: app31" in office.admin.rpc("getblockchaininfo")["warnings"]
     assert "32 published" in office.publish(FIRST).err
+
+
+@pytest.mark.wide
+def test_publish_warns_once_the_last_member_has_left(office: Office) -> None:
+    assert "may lack the newest blocks" not in office.publish(FIRST).err
+    office.join("anna")
+    anna = office.start("anna")
+    office.wait_for_agreement(anna)
+    anna.stop()
+    office.admin.wait_until(lambda: office.admin.rpc("getblockchaininfo")["peer_outage"])
+
+    result = office.publish(SECOND)
+    assert (result.code, result.err.count("may lack the newest blocks")) == (0, 1)

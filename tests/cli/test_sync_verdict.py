@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from pychain.cli import sending, sync_verdict
+from pychain.cli import payments, sending, sync_verdict
 from pychain.cli.node_warnings import ChainHealth, CodedWarning, read_health
+from pychain.cli.wallet import account_discovery
 from pychain.client import Client
 from tests.apps.chain import FILES
 from tests.cli.members import Member
@@ -90,6 +91,7 @@ def test_unreachable_peer_is_no_doubt_while_another_is_connected(
     name_unreachable_peer(lone_node)
     with Daemon(tmp_path / "peer", network="dev", connect=[lone_node.p2p]).wait_ready():
         lone_node.wait_until(lambda: lone_node.rpc("getnetworkinfo")["connections"])
+        lone_node.wait_until(lambda: not lone_node.rpc("getblockchaininfo")["peer_outage"])
 
         Shell(capsys, "--datadir", str(lone_node.datadir)).ok("chain", "block", "tip")
 
@@ -102,6 +104,7 @@ def test_unreachable_peer_is_no_doubt_while_another_is_connected(
         ({"sync_problem": "blocks-withheld"}, "no peer delivers"),
         ({"sync_problem": "of-a-newer-node"}, "in doubt"),
         ({"sync_problem": "reorganisation"}, ""),
+        ({"sync_problem": "reorganisation", "peer_outage": "1-1"}, "not caught up with a peer"),
         ({"coded_warnings": (CodedWarning("needs-update", ""),)}, "needs a newer pychain"),
         ({"coded_warnings": (CodedWarning("branch-too-deep", ""),)}, "cannot undo"),
         ({"coded_warnings": (CodedWarning("suspect-block", ""),), "sync_problem": "reorganisation"}, "stored balances"),
@@ -118,3 +121,36 @@ def test_warning_names_the_cause(
 
     shown = online("chain", "tx", UNKNOWN_TXID).err
     assert (DOUBT in shown, cause in shown) == (bool(cause), True)
+
+
+@pytest.mark.wide
+def test_node_is_in_doubt_once_its_inbound_peer_has_left(
+    lone_node: Daemon, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    shell = Shell(capsys, "--datadir", str(lone_node.datadir))
+    mine(lone_node)
+    with Daemon(tmp_path / "peer", network="dev", connect=[lone_node.p2p]).wait_ready() as peer:
+        peer.wait_until(lambda: peer.height == 1 and shell.ok("status", "--json").json["synced"])
+    lone_node.rpc("setnetworkactive", False)
+    lone_node.wait_until(lambda: lone_node.rpc("getblockchaininfo")["peer_outage"])
+
+    assert not shell.ok("status", "--json").json["synced"]
+    assert DOUBT in shell("chain", "block", "tip").err
+    for command in ("status", "doctor"):
+        assert "not caught up with a peer" in shell(command).out
+
+
+@pytest.mark.wide
+def test_send_and_restore_say_that_headers_are_arriving(
+    lone_node: Daemon, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def read_syncing_health(node: Client) -> ChainHealth:
+        return replace(await read_health(node), initialblockdownload=True)
+
+    alice = Member(capsys, tmp_path / "alice", lone_node)
+    (tmp_path / "phrase").write_text(alice.mnemonic)
+    for module in (payments, account_discovery):
+        monkeypatch.setattr(module, "read_health", read_syncing_health)
+
+    for words in (("send", PAYEE, "1"), ("restore", "again", "--mnemonic-file", str(tmp_path / "phrase"))):
+        assert "receiving the headers" in Shell(capsys, *alice.options)("wallet", *words).err

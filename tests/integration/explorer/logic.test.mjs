@@ -203,10 +203,10 @@ test("a written name matches an account only if it is complete and fits no other
   assert.deepEqual(matchName("Kim Lee", names).similar, ["kim-lee", "kim-lee2"]);
 });
 
-test("the banner shows if the node refuses a heavier chain, but not for other warnings", (context) => {
+test("the banner shows if the node refuses a heavier chain or has lost its peers, but not for other warnings", (context) => {
   context.mock.method(globalThis, "setInterval", () => 0);
-  function isShown(code, problem) {
-    const status = { sync: { behind: false, problem }, peers: { inbound: 0, outbound: 1 }, coded_warnings: [{ code }] };
+  function isShown(code, problem, outage = null) {
+    const status = { sync: { behind: false, problem }, peers: { inbound: 0, outbound: 1 }, coded_warnings: [{ code }], peer_outage: outage };
     const live = Object.assign(new EventTarget(), { state: "live", status });
     const banner = { hidden: true };
     followSync(banner, live);
@@ -216,5 +216,6 @@ test("the banner shows if the node refuses a heavier chain, but not for other wa
   for (const problem of [null, "reorganisation"]) {
     for (const code of ["needs-update", "branch-too-deep", "suspect-block"]) assert.ok(isShown(code, problem), code);
     for (const code of ["certificate", "peer-unreachable"]) assert.ok(!isShown(code, problem), code);
+    assert.ok(isShown("certificate", problem, "1-1"));
   }
 });

@@ -10,17 +10,18 @@ const CROWDED_POLL_MS = 60_000;
 const REFUSED_CHAINS = ["needs-update", "branch-too-deep", "suspect-block"];
 
 /** Returns why the node's chain may be out of date, or null if it is current. */
-function findDoubt({ sync, peers, coded_warnings: warnings }) {
+function findDoubt({ sync, peers, coded_warnings: warnings, peer_outage: outage }) {
   const hasFailedDial = warnings.some((each) => each.code === "peer-unreachable");
   if (sync.problem === "no-peers" || (hasFailedDial && peers.inbound + peers.outbound === 0)) {
     return "is not connected to any other node";
   }
+  if (sync.behind && sync.blocks === sync.headers) return "is still syncing, and is receiving the headers of a peer's chain";
   if (sync.behind) return `is still syncing, at block ${number(sync.blocks)} of ${number(sync.headers)}`;
   const refusal = warnings.find((each) => REFUSED_CHAINS.includes(each.code));
   if (refusal) return `does not follow the chain with the most work (${refusal.code})`;
   // After a deep reorganisation, the node has the best chain.
-  if (sync.problem === null || sync.problem === "reorganisation") return null;
-  return `may lack the newest blocks (${sync.problem})`;
+  if (sync.problem !== null && sync.problem !== "reorganisation") return `may lack the newest blocks (${sync.problem})`;
+  return outage ? "has not caught up with another node" : null;
 }
 
 /** Shows `banner` whenever the node is not current. */
