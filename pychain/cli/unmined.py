@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Awaitable, Sequence
+from typing import NamedTuple, TypeVar
 
 from pychain.cli.context import Context
 from pychain.cli.output import coins, format_local_time, memo_text
 from pychain.client import Call, Client, RefusedError
-from pychain.client.confirmations import TransferStatus
+from pychain.client.confirmations import TransferStatus, fetch_status
 from pychain.client.errors import METHOD_NOT_FOUND
+
+T = TypeVar("T")
 
 MAX_BEFORE_PAYMENT = 5
 """The most dropped payments that are shown before a new one, so that they fit on a screen with its question."""
@@ -76,9 +78,23 @@ def is_lost(status: TransferStatus) -> bool:
     return status.status == "dropped" and (not status.has_conflict or status.conflict_kind == "other-payment")
 
 
-def describe_drop(status: TransferStatus) -> str:
-    """Returns the end of a sentence about a dropped transfer, with its cause in words."""
-    return f"{_describe_cause(status)}; {status.describe_sequence()}"
+def describe_drop(txid: str, status: TransferStatus, *, can_choose_sequence: bool = False) -> str:
+    """Returns a sentence about a dropped transfer, with its cause in words. See `TransferStatus.describe_sequence`."""
+    sequence = status.describe_sequence(can_choose_sequence=can_choose_sequence)
+    return f"the transfer {txid} {_describe_cause(status)}; {sequence}"
+
+
+async def explain_if_dropped(node: Client, txid: str, lookup: Awaitable[T]) -> T:
+    """Returns the result of a transaction's lookup. For a dropped transfer, its error says what has happened."""
+    try:
+        return await lookup
+    except RefusedError as error:
+        status = await fetch_status(node, txid)
+        if status.status != "dropped":
+            raise
+        # The status does not say whether the transfer is a payment, a stamp or a call. The history has advice for each.
+        advice = "" if status.has_conflict else ". Check `pychain wallet history` before you repeat it"
+        raise RefusedError(error.code, describe_drop(txid, status) + advice) from None
 
 
 def _describe_cause(status: TransferStatus) -> str:
@@ -135,11 +151,9 @@ async def fetch_latest_drop_warnings(
 
 
 def _advise_on_sequence(payment: _DroppedPayment, sender: str) -> str:
-    if payment.has_conflict:
+    if payment.has_conflict or payment.is_stamp_or_call_of(sender):
         return payment.describe_sequence()
-    if payment.is_stamp_or_call_of(sender):
-        return f"other nodes may still mine it, until another transfer with its sequence, {payment.sequence}, is mined"
-    return f"{payment.describe_sequence()} (--offline --sequence {payment.sequence})"
+    return f"{payment.describe_sequence(can_choose_sequence=True)} (--offline --sequence {payment.sequence})"
 
 
 def _describe_payment(payment: _DroppedPayment) -> str:

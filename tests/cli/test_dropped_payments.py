@@ -14,6 +14,7 @@ import pytest
 from pychain.base.units import COIN
 from pychain.chain.address import decode_address
 from pychain.cli.unmined import CAUSES, OBSTACLES
+from pychain.client.waiting import TipWatcher
 from pychain.ledger.policy import Policy
 from pychain.system.layout import BLOCKS_DIRECTORY
 from pychain.wallet.keys import dev_key
@@ -204,7 +205,7 @@ def test_advice_pays_once_even_if_the_dropped_payment_returns(payer: Payer, acco
     txid = payer.pay_rent(account).out.strip()
     raw = payer.node.rpc("getrawtransaction", txid)
     withdraw(payer, [txid])
-    payer.shell.fails(EXIT_FAILURE, "wallet", "bump", txid, "--yes")
+    assert CAUSES["dropped"] in payer.shell.fails(EXIT_FAILURE, "wallet", "bump", txid, "--yes")
     advice = payer.run("wallet", "history", "--account", account).err
     assert "check whether you have repeated" in advice
     if returns:
@@ -256,6 +257,7 @@ def test_key_of_a_dropped_payment_advises_a_new_key(payer: Payer) -> None:
 
     shown = payer.run(*broadcast, "old").err
     assert "a new --idempotency-key" in shown
+    assert "only with the same sequence, 0" in shown
     assert "(dropped)" not in shown
     assert payer.node.rpc("getrawmempool") == []
 
@@ -318,6 +320,7 @@ def test_repeated_faucet_reports_that_its_payment_was_dropped(payer: Payer) -> N
 
     assert payer.run(*words, "--json").json == first | {"mined": False}
     assert "dropped" in payer.run(*words).out
+    assert "same sequence" not in payer.run(*words).err
 
 
 @pytest.mark.wide
@@ -385,6 +388,7 @@ def test_dropped_stamp_gets_no_advice_for_wallet_send(payer: Payer) -> None:
 
     repeated = json.loads(payer.shell(*stamp, "old").err)["error"]["message"]
     assert "a new --idempotency-key" in repeated
+    assert "same sequence" not in repeated + payer.shell.fails(EXIT_FAILURE, "chain", "tx", txid)
     for shown in (repeated, payer.run("wallet", "history").err, payer.run(*stamp, "new", "--no-wait").err):
         assert [text in shown for text in (txid, "wallet send", "--offline")] == [True, False, False]
 
@@ -398,6 +402,29 @@ def test_dropped_call_is_reported_as_dropped_unless_its_fee_was_bumped(payer: Pa
     assert payer.run(*call, "old").json["status"] == "dropped"
     waited = payer.shell(*call, "old", "--wait", "--timeout", "0.1")
     assert (waited.json["status"], list(json.loads(waited.err))) == ("dropped", ["error"])
+    assert "same sequence" not in waited.err
 
     payer.run("wallet", "bump", payer.run(*call, "new").json["txid"])
     assert payer.run(*call, "new").json["status"] == "pending"
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("ending", ["mined elsewhere", "Ctrl-C"])
+def test_waiting_call_names_the_cause_of_its_drop(payer: Payer, monkeypatch: pytest.MonkeyPatch, ending: str) -> None:
+    payer.restart(apps=[str(FILES / "land.py")])
+    dropped: list[str] = []
+
+    async def drop_and_then_mine(*_: object) -> bool:
+        if txids := payer.node.rpc("getrawmempool"):
+            dropped.append(payer.node.rpc("getrawtransaction", txids[0]))
+            withdraw(payer, txids)
+        elif dropped:
+            payer.node.rpc("generateblock", MINER, [dropped.pop()])
+        if ending == "Ctrl-C":
+            raise KeyboardInterrupt
+        return True
+
+    monkeypatch.setattr(TipWatcher, "wait", drop_and_then_mine)
+
+    result = payer.shell("app", "call", "land", "visit", "name=ann", "--wait")
+    assert (result.code, result.err.count(CAUSES["dropped"])) == (EXIT_FAILURE if ending == "Ctrl-C" else 0, 1)
