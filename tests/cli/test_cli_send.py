@@ -69,9 +69,9 @@ def test_send_refuses_more_than_the_available_balance(
     monkeypatch.delenv("PYCHAIN_PASSWORD")  # the refusal comes before the password prompt
     message = online.fails(EXIT_FAILURE, "wallet", "send", payee, "1.5", "--wallet", "poor")
     assert "1.50000155 coins are needed, account 'main' has 1 available" in message
-    assert "has 1 available" in online.fails(EXIT_FAILURE, "wallet", "send", payee, "1", "--wallet", "poor"), (
-        "the fee counts too"
-    )
+    assert "`all`" not in message
+    message = online.fails(EXIT_FAILURE, "wallet", "send", payee, "1", "--wallet", "poor")
+    assert "has 1 available; the amount `all`" in message, "the fee counts too"
 
 
 @pytest.mark.parametrize(
