@@ -146,7 +146,7 @@ class Delivery:
         txid, count = self._dropped[0], len(self._dropped)
         status = await fetch_status(self._deadline, txid)
         text = f"the node has accepted {counted(kept, 'transfer')} of the list, but has not kept the next {count:,}"
-        text += f", so the rest was not sent. The first of these, {txid}, {status.describe()}"
+        text += f", so the rest was not sent. The first of these, {txid}, {status.describe(can_choose_sequence=True)}"
         raise DroppedError(text, txid, status.reason or "", status.conflict_txid, status.sequence)
 
     def accept(self, txid: str) -> None:
