@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import threading
 import time
@@ -9,6 +10,7 @@ from itertools import groupby
 
 import pytest
 
+from pychain import native
 from pychain.cli.bench.rows import run_suites
 from pychain.cli.bench.suites import HASHLIB, SUITES, Case, Suite
 from pychain.cli.bench.timing import REPEATS, measure_sustained
@@ -55,6 +57,28 @@ def test_slow_phases_do_not_change_the_ratio(machine, seed):
     python, c = machine.measure(machine.case("python", 2_000, slowdown=2), machine.case("c", 50, slowdown=1.2))
 
     assert (python.median, c.median, c.ratio_to_python) == (500_000, 20_000_000, 40)
+
+
+def test_core_that_is_always_slow_does_not_change_the_rate(machine, monkeypatch):
+    masks = [[4], [4, 6]]  # the thread is on the last core to which it was confined
+    monkeypatch.setattr(os, "sched_getaffinity", lambda pid: masks[-1], raising=False)
+    monkeypatch.setattr(os, "sched_setaffinity", lambda pid, mask: masks.append(mask), raising=False)
+    machine.is_slow = lambda now_ns: masks[-2] == [4]
+
+    (row,) = machine.measure(machine.case("python", 2_000, slowdown=2), seconds=0.5)
+
+    assert row.median == 500_000
+    assert masks[-1] == [4, 6]
+
+
+@pytest.mark.parametrize("cycles", [(40, 70, 70), (70, 40, 70), (70, 70, 40)])
+def test_disturbed_bound_does_not_raise_the_share_of_it(machine, monkeypatch, cycles):
+    bounds = iter(native.SearchBound(1.0, each, each) for each in cycles)
+    monkeypatch.setattr(native, "search_bound", lambda name: next(bounds))
+
+    (row,) = machine.measure(machine.case("c", 50)._replace(searches=True))
+
+    assert row.share_of_bound == 0.8
 
 
 def test_setup_and_idle_lanes_do_not_lower_the_rate(machine):

@@ -3,7 +3,8 @@
 Other programs slow a core in phases, and they slow Python more than C. CPU time does not hide that, because it includes
 the cost of cold caches and of a busy hyper-thread. So the cases of one thread take short turns, and all meet the same
 phases. A turn consists of slices, which are so short that some of them are undisturbed. A disturbance only adds time,
-so the fastest slices show the undisturbed speed.
+so the fastest slices show the undisturbed speed. One core can be disturbed for seconds, so the thread also moves
+from core to core.
 
 Several threads are timed in long runs instead, because their rate should be one that the machine can sustain.
 
@@ -13,10 +14,13 @@ show that threads wait for each other.
 
 from __future__ import annotations
 
+import os
 import statistics
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from itertools import count
 from math import ceil, inf
 from typing import NamedTuple
 
@@ -29,8 +33,8 @@ SHORTEST_SLICE_NS = 600_000
 """A slice takes up to twice as long, unless one unit of work takes longer. A scheduler rarely interrupts that."""
 TURN_NS = 5_000_000
 """A turn has several slices, because the first ones run with the caches and the clock rate of the case before."""
-REPORT_INTERVAL_NS = 200_000_000
-"""Progress is not reported for each turn, because drawing a bar takes about as long as a slice."""
+STAY_NS = 200_000_000
+"""How long the thread stays on one core. An idle core needs a small part of that to reach its full clock rate."""
 LARGEST_PIECE = 1 / 4
 """The part of its remaining share that a thread draws. It suits cores down to a third of the average speed."""
 SHORTEST_PIECE_S = 0.01
@@ -100,16 +104,27 @@ def measure_in_turns(cases: Sequence[Case], seconds: float, report: Callable[[fl
     report: is called a few times a second, with the part of the work that is done.
     """
     timed = [_TimedCase(case, seconds) for case in cases]
-    next_report_ns = time.perf_counter_ns()
+    moves = count()
+    next_move_ns = time.perf_counter_ns()
     while True:
         # The case that is furthest behind runs next, so the few turns of a slow case are spread over the whole time.
         behind = min(timed, key=_TimedCase.progress)
         if behind.progress() >= 1:
             return [each.rate() for each in timed]
-        if time.perf_counter_ns() >= next_report_ns:
+        if time.perf_counter_ns() >= next_move_ns:
             report(behind.progress())
-            next_report_ns = time.perf_counter_ns() + REPORT_INTERVAL_NS
+            _move_to_core(next(moves))
+            next_move_ns = time.perf_counter_ns() + STAY_NS
         behind.run_turn()
+
+
+def _move_to_core(number: int) -> None:
+    """Move this thread to one of its allowed cores, if the system can. The scheduler stays free to move it away."""
+    if hasattr(os, "sched_setaffinity"):
+        with suppress(OSError):  # a sandbox may forbid it
+            allowed = sorted(os.sched_getaffinity(0))
+            os.sched_setaffinity(0, [allowed[number % len(allowed)]])
+            os.sched_setaffinity(0, allowed)
 
 
 def _time_call(work: Work, amount: int) -> int:
