@@ -403,6 +403,7 @@ def test_dropped_call_is_reported_as_dropped_unless_its_fee_was_bumped(payer: Pa
     waited = payer.shell(*call, "old", "--wait", "--timeout", "0.1")
     assert (waited.json["status"], list(json.loads(waited.err))) == ("dropped", ["error"])
     assert "same sequence" not in waited.err
+    assert "may still mine it" in waited.err.rpartition("was dropped")[2]
 
     payer.run("wallet", "bump", payer.run(*call, "new").json["txid"])
     assert payer.run(*call, "new").json["status"] == "pending"
