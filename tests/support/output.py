@@ -51,8 +51,9 @@ class Shown(NamedTuple):
 
     def find_difference(self, printed: str) -> str | None:
         """Returns a description of the first difference from `printed`, or None if the page is right."""
-        # On a busy machine the benchmark prints a caveat in place of a detail.
-        lines = _split_lines(printed.replace("fallback (unreliable)", "fallback (1 without version rolling)"))
+        # On a busy machine the benchmark prints a caveat in place of a detail, or at the end of a sentence.
+        printed = printed.replace("fallback (unreliable)", "fallback (1 without version rolling)")
+        lines = _split_lines(printed.replace("times (unreliable)", "times"))
         positions = {0}  # Every line at which the comparison may go on. There are several after `...`.
         for line in _split_lines(self.text):
             if line == "...":

@@ -70,8 +70,8 @@ def closing_sentences(rows: Sequence[Row], doubt: str | None) -> Iterator[str]:
 
     unreliable = rows if doubt else noisy
     for conclusion in conclusions(rows):
-        # People quote a single sentence, so each has its own caveat.
+        # People quote a single sentence, so each has its own caveat. It replaces a detail, so that it fits on the line.
         if any(row in unreliable for row in conclusion.rows):
-            yield f"{conclusion.text.removesuffix('.')} (unreliable)."
+            yield f"{conclusion.text.removesuffix('.').partition(' (')[0]} (unreliable)."
         else:
             yield conclusion.text
