@@ -169,14 +169,17 @@ def test_sync_is_shown_with_its_progress_and_warnings_in_full(browser: Browser) 
     assert browser.find("progress") == []
 
 
-def test_banner_shows_while_the_node_is_cut_off(node: ApiNode, browser: Browser) -> None:
-    peer = f"127.0.0.1:{reserve_port()}"
-    browser.open(f"/account/{address(dev_key(0))}")
-    browser.one("#pulse[data-state=live]")
-    assert browser.find("#stale[hidden]")
+def test_banner_shows_while_the_node_is_cut_off(chromium: Browser, tmp_path: Path) -> None:
+    # The module's node may have lost the peer of another test, and then has the banner from the start.
+    with ApiNode(tmp_path / "node") as node:
+        chromium.base = node.base
+        peer = f"127.0.0.1:{reserve_port()}"
+        chromium.open(f"/account/{address(dev_key(0))}")
+        chromium.one("#pulse[data-state=live]")
+        assert chromium.find("#stale[hidden]")
 
-    with same_document(browser):
-        node.call("addnode", peer, "add")
-        assert "not connected to any other node" in browser.one("#stale:not([hidden])").text
-        node.call("addnode", peer, "remove")
-        browser.until(lambda: browser.find("#stale[hidden]"))
+        with same_document(chromium):
+            node.call("addnode", peer, "add")
+            assert "not connected to any other node" in chromium.one("#stale:not([hidden])").text
+            node.call("addnode", peer, "remove")
+            chromium.until(lambda: chromium.find("#stale[hidden]"))
