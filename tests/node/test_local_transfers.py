@@ -993,8 +993,11 @@ def test_queue_below_a_raised_relay_fee_is_dropped_once_and_as_a_whole():
 
 
 def test_transfers_of_a_snapshot_are_restored_in_any_order():
-    node, payments = NodeWithChain(), [ALICE.pay(SHOP, sequence=sequence) for sequence in range(2)]
-    node.request(RestoreTransfers(payments[::-1]))
+    source, payments = NodeWithChain(), [ALICE.pay(SHOP, sequence=sequence) for sequence in range(2)]
+    source.submit(*payments)
+
+    node = NodeWithChain()
+    node.request(RestoreTransfers(source.node.queries.working_state().transfers.accepted[::-1]))
     assert node.mempool() == payments
 
 
