@@ -12,6 +12,8 @@ import pytest
 
 from pychain.chain.block import decode_block
 from pychain.consensus.semantic import verify_block
+from pychain.testing import network
+from pychain.testing.forge import forge
 from pychain.wallet.keys import dev_key
 from tests.api.node import SPEC, ApiError, ApiNode, address
 from tests.daemon.process import TIMEOUT_S
@@ -95,6 +97,19 @@ def test_competing_block_is_stored_but_not_activated(node: ApiNode) -> None:
     statuses = {tip["hash"]: tip["status"] for tip in node.call("getchaintips")}
     assert statuses[sha256d(first[:80])[::-1].hex()] == "active"
     assert statuses[sha256d(second[:80])[::-1].hex()] == "valid-headers"
+
+
+def test_branch_is_headers_only_until_all_its_blocks_are_stored() -> None:
+    with network(1, world="virtual") as (node,):
+        node.mine(3)
+        first, second = forge(node, "genesis - a1 - a2").values()
+        node.call("submitheader", first.header.raw.hex())
+
+        node.call("submitblock", second.raw.hex())
+        assert node.call("getchaintips")[1]["status"] == "headers-only"
+
+        node.call("submitblock", first.raw.hex())
+        assert node.call("getchaintips")[1]["status"] == "valid-headers"
 
 
 @pytest.mark.parametrize("hexdata", ["", "zz", "00" * 80, "00" * 81 + "ff"])
