@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -313,7 +314,7 @@ def test_phrase_confirmation_retries_and_ctrl_c_creates_no_wallet(tmp_path: Path
         terminal.type("nonsense")
         terminal.wait_for(f"That is not word {number}.")
         assert terminal.read_number("To confirm, word ") == number
-        assert terminal.interrupt() == 1
+        assert terminal.interrupt() == -signal.SIGINT
     assert "no wallet was created" in terminal.output
     assert not (tmp_path / "node" / "wallets" / "default.json").exists()
 

@@ -1,21 +1,28 @@
-"""Ctrl-C stops every paying command. Nothing is submitted afterwards, and the error names what was sent before."""
+"""Ctrl-C stops every paying command. Nothing is submitted afterwards, and the error names what was sent before.
+
+Any other failure after a payment names it too.
+"""
 
 from __future__ import annotations
 
+import errno
 import itertools
 import json
 import os
 import re
 import signal
 import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import click
 import pytest
 
 from pychain.cli import confirming, secret, sending, stamp
+from pychain.client import UnauthorizedError
 from pychain.client.client import LooplessClient
 from pychain.client.waiting import BlockingScheduler
 from pychain.system.layout import FAUCET_FILE, OUTAGE_FILE
@@ -171,6 +178,71 @@ def test_ctrl_c_at_each_wait_stops_the_command_and_names_what_was_sent(
 
     assert result.code == 0, result
     assert has_sent == {False, True}
+
+
+@pytest.mark.parametrize("code", [errno.ENOSPC, errno.EPIPE], ids=errno.errorcode.get)
+@pytest.mark.parametrize(
+    "name", [name if name == "send" else pytest.param(name, marks=pytest.mark.wide) for name in COMMANDS]
+)
+def test_failure_to_print_the_result_names_what_was_sent(
+    name: str, code: int, alice: Member, node: Daemon, capsys: pytest.CaptureFixture[str]
+) -> None:
+    words = prepare_command(name, alice, node, 0)
+    echo = click.echo
+
+    def echo_only_errors(*args: Any, **options: Any) -> None:
+        if not options.get("err") and user.list_sent():
+            raise OSError(code, os.strerror(code))
+        echo(*args, **options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        user = User(patch, node, waits_before_ctrl_c=sys.maxsize)
+        patch.setattr(click, "echo", echo_only_errors)
+        result = Shell(capsys, *alice.options)(*words, "--json")
+
+    message = json.loads(result.err.splitlines()[-1])["error"]["message"]
+    assert result.code == EXIT_FAILURE
+    assert {message.count(txid) for txid in user.list_sent()} == {1}
+    assert "again" not in message
+
+
+def test_warning_that_cannot_be_printed_does_not_hide_the_txid(
+    alice: Member, node: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    warn = Mock(side_effect=OSError(errno.ENOSPC, "No space left on device"))
+    monkeypatch.setattr(sending, "warn", warn)
+    fund(node, alice.address, 2)
+
+    assert alice.json("send", PAYEE, 1)["txid"] in node.rpc("getrawmempool")
+    assert warn.called
+
+
+def test_traceback_of_a_bug_names_what_was_sent(alice: Member, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sending, "print_result", Mock(side_effect=ZeroDivisionError))
+    fund(node, alice.address, 2)
+
+    with pytest.raises(ZeroDivisionError) as raised:
+        alice("send", PAYEE, 1)
+
+    [txid] = node.rpc("getrawmempool")
+    assert txid in raised.value.__notes__[0]
+
+
+def test_faucet_says_that_it_may_have_paid_if_its_answer_is_lost(
+    online: Shell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call = LooplessClient.call
+
+    async def lose_answer(client: LooplessClient, method: str, *args: Any, **options: Any) -> Any:
+        result = await call(client, method, *args, **options)
+        if method == "dev_fund":
+            raise UnauthorizedError("the node has restarted")
+        return result
+
+    monkeypatch.setattr(LooplessClient, "call", lose_answer)
+    monkeypatch.setattr("pychain.cli.faucet.RETRY_S", 0)
+
+    assert f"may have the payment to {PAYEE}" in online.fails(EXIT_FAILURE, "faucet", PAYEE, "1")
 
 
 @pytest.mark.wide
