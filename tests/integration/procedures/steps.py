@@ -1,0 +1,135 @@
+"""A paying program that follows docs/topics/payments.md step by step."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from pychain.client import BlockingClient
+from pychain.wallet import dev_key
+
+PAYER = dev_key(0)
+SHOP = dev_key(5)
+CONFIRMATIONS = 3
+FEE = 1_000
+
+
+@dataclass
+class Order:
+    """What the program stores about a payment. It has no txid if the answer was lost."""
+
+    memo: str
+    amount: int = 500
+    attempt: int = 0
+    txid: str | None = None
+
+
+def read_outgoing(node: BlockingClient) -> Iterator[dict[str, Any]]:
+    """Yields the payer's pending and mined payments to others. The pages are small, so that there are several."""
+    before = None
+    while page := node.call("getaccounthistory", node.address(PAYER), 2, before, True):
+        yield from (entry for entry in page if entry["direction"] == "out")
+        if not page[-1]["confirmations"]:
+            return
+        before = page[-1]["txid"]
+
+
+def read_paid_memos(node: BlockingClient) -> list[str]:
+    """Returns the sorted memos of the mined payments, so an order that was paid twice appears twice."""
+    return sorted(bytes.fromhex(entry["memo"]).decode() for entry in read_outgoing(node) if entry["confirmations"])
+
+
+def find_payment(node: BlockingClient, order: Order) -> dict[str, Any] | None:
+    return next((entry for entry in read_outgoing(node) if entry["memo"] == order.memo.encode().hex()), None)
+
+
+@dataclass
+class Program:
+    node: BlockingClient
+    archive: BlockingClient
+    """A node that has all blocks."""
+    wait_for_blocks: Callable[[int], object]
+
+    def pay(self, order: Order, *, fee: int = FEE, sequence: int | None = None) -> Order:
+        key = f"{order.memo}/{order.attempt}"
+        order.txid = self.node.pay(
+            PAYER, SHOP, order.amount, fee=fee, memo=order.memo, sequence=sequence, idempotency_key=key
+        )
+        return order
+
+    def settle(self, order: Order) -> None:
+        """Follows "Check the status of a transfer" and "If a transfer is dropped" until the order is confirmed."""
+        if order.txid is None:
+            self.pay(order)
+        for _ in range(10 * CONFIRMATIONS):
+            status = self.node.call("gettransferstatus", order.txid)
+            if status["status"] == "dropped":
+                self._handle_drop(order, status)
+            elif self._is_confirmed(status):
+                return
+            self.wait_for_blocks(1)
+        raise AssertionError(f"{order} is not confirmed: {status}")
+
+    def _is_confirmed(self, status: dict[str, Any]) -> bool:
+        if status["status"] != "mined":
+            return False
+        return bool(self.node.call("getblockheader", status["blockhash"])["confirmations"] >= CONFIRMATIONS)
+
+    def _handle_drop(self, order: Order, status: dict[str, Any]) -> None:
+        if status["conflict_txid"] is None and status["conflict_confirmations"] == 0:
+            self._pay_again(order, status["sequence"])
+        elif status["conflict_confirmations"] < CONFIRMATIONS:
+            return
+        elif status["conflict_kind"] in ("same-payment", "fee-from-amount"):
+            order.txid = status["conflict_txid"]
+        elif status["conflict_kind"] is None and (found := find_payment(self.archive, order)):
+            order.txid = found["txid"]
+        else:
+            self._pay_again(order, None)
+
+    def _pay_again(self, order: Order, sequence: int | None) -> None:
+        order.attempt += 1
+        # This fee is high enough to replace another order, if the steps allowed that.
+        self.pay(order, fee=5 * FEE, sequence=sequence)
+
+    def cancel(self, order: Order) -> bool:
+        """Follows "Cancel a payment". Returns True if the cancellation is confirmed."""
+        status = self.node.call("gettransferstatus", order.txid)
+        if status["status"] == "pending":
+            old = self.node.call("getrawtransaction", order.txid, True)
+        elif status["status"] == "dropped" and not (status["conflict_txid"] or status["conflict_confirmations"]):
+            dropped = self.node.call("getaccountdropped", self.node.address(PAYER))
+            [old] = [each for each in dropped if each["txid"] == order.txid]
+        else:
+            return False
+        fee = old["fee"] + self.node.call("getmempoolinfo")["incrementalrelayfee"]
+        txid = self.node.pay(PAYER, PAYER, 1, sequence=old["sequence"], fee=fee)
+        self.wait_for_blocks(CONFIRMATIONS)
+        return self._is_confirmed(self.node.call("gettransferstatus", txid))
+
+    def take_over(self, unconfirmed: Sequence[Order]) -> None:
+        """Follows "Move to another node" from step 5 on."""
+        missing = [order for order in unconfirmed if not self._adopt(order)]
+        for _ in missing:
+            self.node.pay(PAYER, PAYER, 1, fee=FEE)
+        self.wait_for_blocks(CONFIRMATIONS)
+        for order in missing:
+            if not self._adopt(order):
+                self.pay(order)
+
+    def _adopt(self, order: Order) -> bool:
+        """Stores the txid of the order's payment, and submits it if it is pending. Returns False if there is none."""
+        found = find_payment(self.archive, order)
+        if found is None:
+            return False
+        order.txid = found["txid"]
+        if not found["confirmations"]:
+            self.node.call("sendrawtransaction", self.archive.call("getrawtransaction", order.txid))
+        return True
+
+
+def is_caught_up(node: BlockingClient) -> bool:
+    """Returns True once the wait in step 3 of "Move to another node" is over."""
+    info = node.call("getblockchaininfo")
+    return bool(node.call("getpeerinfo")) and not info["initialblockdownload"] and info["peer_outage"] is None
