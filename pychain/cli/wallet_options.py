@@ -69,7 +69,8 @@ key_option = click.option(
     "key",
     callback=converter(check_key),
     metavar="KEY",
-    help="A name for this payment. For 72 hours, repeating the command shows the first txid and sends nothing.",
+    help="A name for this payment. For 72 hours, repeating the command on the same node shows the first txid and sends "
+    "nothing.",
 )
 yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation (implied without a terminal).")
 
