@@ -189,6 +189,25 @@ def test_dropped_payment_links_to_its_cause(phone: Browser, node: ClosedNetworkN
     phone.wait_for_text("operator removed it")
 
 
+def test_dropped_call_warns_of_a_repetition_and_can_still_arrive(
+    phone: Browser, node: ClosedNetworkNode, shell: Shell
+) -> None:
+    node.generate(1)
+    open_link(phone, shell, "host")
+    outcome = send_form(phone, "open", poll="supper", options="soup")
+    phone.until(lambda: phone.texts(f"{outcome} .badge") == ["pending"])
+    [txid] = node.call("getrawmempool")
+    held_by_a_peer = node.call("getrawtransaction", txid)
+
+    node.call("droptransaction", txid)
+    phone.until(lambda: node.generate(1) and "Not recorded" in phone.text)
+    assert "twice" in phone.text
+
+    node.call("sendrawtransaction", held_by_a_peer)
+    node.generate(1)
+    phone.until(lambda: phone.texts(f"{outcome} .badge") == ["done"])
+
+
 def test_second_link_replaces_the_stored_key_only_after_confirmation(phone: Browser, shell: Shell) -> None:
     first = open_link(phone, shell, "first")
     (second,) = make_links(shell, phone.base, "second")

@@ -12,7 +12,7 @@ const STOPPING = /^(stopping|the node (is stopping|has stopped|stopped before it
  *
  * code: the JSON-RPC error code, or null if there was no answer.
  * status: the HTTP status, or null.
- * txid: null, unless a transfer may have been sent. Look that transfer up before you pay again.
+ * txid: null, unless a transfer may have been sent. Pay again only if the node has no record of it, not even of a drop.
  */
 export class NodeError extends Error {
   name = "NodeError";

@@ -125,7 +125,7 @@ export class Payer {
         const isWorthRepeating = error.isTransient || (isInDoubt && [...NO_ROOM, "bad-login"].includes(error.reason));
         if (isWorthRepeating && (await deadline.pause()) && !deadline.isOver) continue;
         if (!isInDoubt) throw error;
-        const advice = `the node may have the transfer ${txid}, so look it up before you pay again`;
+        const advice = `the node may have the transfer ${txid}, so look it up with include_dropped, and pay again only if it is unknown`;
         throw new NodeError(error.code ?? null, `${error.message}; ${advice}`, { status: error.status, txid });
       }
     }

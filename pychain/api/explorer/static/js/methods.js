@@ -197,7 +197,7 @@ export class ActionItem extends Item {
     const { error } = receipt;
     sent.isUnread = error !== undefined;
     if (!error) sent.receipt = receipt;
-    else if (error.status === 404) sent.receipt = { height: null, doubt: "Not recorded: the node does not have what you sent. Send it again." };
+    else if (error.status === 404) sent.receipt = { height: null, doubt: "Not recorded: the node does not have what you sent. Another node may still have it, so if you send it again, it could count twice." };
     else if (error.status && error.status !== 429 && sent.receipt.height === null) sent.receipt = { height: null, doubt: `Sent, but the outcome is not known yet: ${error.message}` };
     this.#showCall();
   }

@@ -17,7 +17,7 @@ const PASSWORD_ADVICE = identity.needsPassword
   ? "This node shows its chain only to API users."
   : "With a card you need no password. The people who run this site can get in with theirs, which is called an API password.";
 const KEY_ADVICE = "Your key is a list of secret words, also called the recovery phrase. If you have a card, these are the 12 words on it. This browser may forget them, so keep your card or write them down. Nothing else brings your account back.";
-const REVOKED_KEY_ADVICE = "This browser still has the words of the old card (its “recovery phrase”). You do not need them for a new card.";
+const REVOKED_KEY_ADVICE = "This browser still has the words of the old card (its “recovery phrase”). You do not need them for a new card, but keep them if the old account has coins.";
 const ADDRESS_ADVICE = "This is your account address, as a QR code and as text. It is not secret: others use it to send you coins.";
 const MAX_SUGGESTIONS = 5;
 const PAYMENT_WORDS = { pending: "They are on their way.", done: "They have arrived.", unclear: "They may not have arrived." };
@@ -161,7 +161,7 @@ function confirmPayment(page, node, { to, amount, memo, fee }, form, outcome, on
       followPayment(page, outcome, { txid, to, amount });
     } catch (error) {
       const aboutFee = error.reason === "bad-tx-balance" && fee > 0 ? ` The fee of ${coins(fee)} coins is added to the amount.` : "";
-      if (error.txid) outcome.replaceChildren(problem("The node has not answered, so this payment may have been sent. Reload the page, and look it up before you pay again: "), transactionLink(error.txid));
+      if (error.txid) outcome.replaceChildren(problem("The node has not answered, so this payment may have been sent. Open this link and then reload. Pay again only if the node answers that there is no such transaction: "), transactionLink(error.txid));
       else outcome.replaceChildren(problem(`Not sent: ${reasonOf(error)}${aboutFee}`));
     }
   };
