@@ -6,6 +6,7 @@ import asyncio
 import re
 import shlex
 import sqlite3
+import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import closing
@@ -105,6 +106,42 @@ def test_script_of_the_manual_credits_each_payment_once_and_notices_when_it_is_u
         # The new branch has a double spend of the first payment, and the other two again.
         node.rpc("dev_reorg", 1, 1, [], [sign(0, 0, 1)])
         assert credits_after(9) == [(undone, 5, "undone"), (kept, 7, "credited")]
+
+
+@pytest.mark.wide
+def test_catching_up_credits_missed_payments_and_rewards_and_undoes_a_replaced_payment(tmp_path: Path) -> None:
+    """Follows "Catch up after a crash" in operations/monitor.md, on a node that has run no command."""
+    script, database = tmp_path / "paid.py", tmp_path / "credits.db"
+    script.write_text(Document("operations/monitor.md").block("Credit each payment once", "python"))
+
+    def run_command(txid: str) -> None:
+        subprocess.run([sys.executable, script, node.datadir, database, PAYEE, txid], check=True)
+
+    def read_credits() -> dict[str, int]:
+        with closing(sqlite3.connect(database)) as db:
+            return dict(db.execute("SELECT txid, amount FROM credits WHERE state = 'credited'"))
+
+    with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
+        original = node.rpc("sendrawtransaction", sign(0, 1, 5))
+        node.rpc("generatetoaddress", 1, MINER)
+        run_command(original)
+
+        # The shop misses a branch with a fee bump of that payment, another payment and a reward.
+        node.rpc("dev_reorg", 1, 1, [], [sign(0, 1, 5, fee=9)])
+        node.rpc("generateblock", PAYEE, [sign(3, 1, 7)])
+        reward = node.rpc("getrawtransaction", node.rpc("getblock", node.tip)["tx"][0], True)["amount"]
+
+        credited = read_credits()
+        before = None
+        while page := node.rpc("getaccounthistory", PAYEE, 2, before):
+            for entry in page:
+                if entry["direction"] in ("in", "mined") and entry["txid"] not in credited:
+                    run_command(entry["txid"])
+            before = page[-1]["txid"]
+        for txid in credited:
+            run_command(txid)
+
+        assert sorted(read_credits().values()) == [5, 7, reward]
 
 
 def test_failing_command_is_logged(tmp_path: Path) -> None:
