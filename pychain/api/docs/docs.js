@@ -46,21 +46,23 @@ class Schemas {
     return told;
   }
 
-  notes(given) {
-    const schema = this.resolve(given);
-    const isNamed = Boolean(given.$ref);
-    return [isNamed ? "" : schema.description || "", ...this.bounds(schema)].filter(Boolean).join("; ");
+  // The schemas directly inside a schema: its alternatives, its items, its keys and values, or the JSON in its text.
+  parts(schema) {
+    const options = schema.anyOf || schema.oneOf || [];
+    const inner = [schema.items, schema.propertyNames, schema.additionalProperties, schema.contentSchema];
+    return [...options, ...inner.filter((each) => typeof each === "object")];
+  }
+
+  // A named object's own description is not among the notes, because it stands above the object's fields.
+  notes(schema) {
+    const inner = this.parts(schema).map((part) => this.notes(part));
+    return [...new Set([schema.description, ...inner, ...this.bounds(schema)])].filter(Boolean).join("; ");
   }
 
   // The objects inside a schema, also within lists and alternatives.
   objects(given) {
     const schema = this.resolve(given);
-    const options = schema.anyOf || schema.oneOf;
-    if (options) return options.flatMap((option) => this.objects(option));
-    if (schema.type === "array") return this.objects(schema.items || {});
-    if (schema.type === "object" && schema.properties) return [schema];
-    const values = schema.additionalProperties;
-    return values && typeof values === "object" ? this.objects(values) : [];
+    return schema.properties ? [schema] : this.parts(schema).flatMap((part) => this.objects(part));
   }
 
   fields(given, depth = 0) {

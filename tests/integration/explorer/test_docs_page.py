@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from urllib.parse import urlsplit
 
+from tests.api.descriptions import descriptions
 from tests.api.node import ApiNode
 from tests.api.web import get
 from tests.integration.explorer.browser import PHONE, Browser
@@ -30,6 +31,18 @@ def test_docs_page_shows_every_resource_and_method(node: ApiNode, browser: Brows
     assert browser.console_messages() == []
     assert {urlsplit(url).netloc for url in browser.requests()} <= {urlsplit(node.base).netloc}
     assert not browser.find("#fault:not([hidden])")
+
+
+def test_docs_page_shows_every_description_of_the_schemas(node: ApiNode, browser: Browser) -> None:
+    rest, rpc = get(node.base, "/openapi.json").json, get(node.base, "/openrpc.json").json
+    # The page shows no error responses.
+    objects = [schema for name, schema in rest["components"]["schemas"].items() if not name.startswith("Problem")]
+    parameters = [each["get"]["parameters"] for each in rest["paths"].values()]
+    open_docs_page(node, browser)
+
+    for selector, schemas in ("#rest-list", [objects, parameters]), ("#rpc-list", [rpc["components"], rpc["methods"]]):
+        shown = " ".join(browser.texts(selector)[0].split())
+        assert [text for text in descriptions(schemas) if text.replace("`", "") not in shown] == []
 
 
 def test_docs_page_filters_and_fits_a_phone(node: ApiNode, browser: Browser) -> None:
