@@ -66,6 +66,23 @@ def fill_randomly(path: Path) -> MemoryStorage:
     return model
 
 
+def test_rows_are_counted_once_for_all_later_blocks_and_reorganisations(tmp_path: Path) -> None:
+    random = Random(3)
+    statements: list[str] = []
+    with closing(open_storage(tmp_path / "app", GENESIS, FIRST)) as storage:
+        storage._database.set_trace_callback(statements.append)
+        for step in range(60):
+            with storage.transaction():
+                if step % 3 == 2:
+                    storage.pop()
+                else:
+                    storage.append(random_block(random, storage))
+            for table in (b"\x00", b"\x08"), (b"\x08", b"\x10"):
+                assert storage.count(*table) == len(list(storage.scan(*table, reverse=False)))
+
+    assert sum("count(" in each for each in statements) == 2
+
+
 def test_receipt_of_release_0_4_has_no_traceback() -> None:
     stored = [bytes(32), "failed", "a.py:1: KeyError", b"null", "note", b"{}", "sender", 1, 1]
     assert msgpack.decode(msgpack.encode(stored), type=Receipt).traceback is None
