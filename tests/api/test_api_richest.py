@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+from unittest.mock import Mock
+
 from pychain.api.services import richest
 from pychain.api.services.projection import MAX_BLOCKS, project
 from pychain.api.views.codes import qr_code
@@ -31,6 +34,37 @@ def test_richest_list_follows_the_tip_after_a_cooldown() -> None:
     host.api.run_for(lambda: False, 2 * richest.MIN_COOLDOWN_NS / NS)
     after = read(host, "/accounts?limit=1")
     assert after["richest"] == [{"address": address(dev_key(4)), "balance": SPEC.allocations[4][1] + LARGE_AMOUNT}]
+
+
+def test_richest_list_forgets_a_reverted_block_at_once() -> None:
+    host = simulated()
+    snapshot = host.api.call("dev_snapshot")
+    mine(host)
+    assert read(host, "/accounts")["height"] == 1
+
+    host.api.call("dev_revert", snapshot)
+    assert read(host, "/accounts")["height"] == 0
+
+
+def test_block_that_arrives_during_a_scan_causes_another_scan() -> None:
+    old, new = bytes([1]) * 32, bytes([2]) * 32
+    state = {old: richest.Account(5, 0)}
+    backend = Mock(signal=asyncio.Event, run_in_thread=asyncio.to_thread)
+    backend.store.scan_accounts = lambda: iter([dict(state)])
+    backend.store.accounts = lambda keys: [state[key] for key in keys]
+    backend.clock.mono_ns.return_value = 0
+    backend.queries.tip = Mock(hash=b"first", height=1)
+
+    async def connect_block(pause_s: float) -> None:
+        state[new] = richest.Account(9, 0)
+        backend.queries.tip = Mock(hash=b"second", height=2)
+
+    backend.clock.sleep = connect_block  # in the pause after the scan's only batch
+    accounts = richest.RichestAccounts(backend)
+    asyncio.run(accounts.ranking())
+
+    backend.clock.mono_ns.return_value = richest.MIN_COOLDOWN_NS
+    assert asyncio.run(accounts.ranking()).richest == [(9, new), (5, old)]
 
 
 def test_richest_scan_considers_every_account() -> None:
@@ -86,6 +120,18 @@ def test_pending_transfer_reports_its_projected_block() -> None:
     assert entry["seconds"] == read(host, "/mempool")["projected"][0]["seconds"]
     mine(host)
     assert host.api.get(f"/mempool/{txid}").status == 404
+
+
+def test_projection_of_a_small_mempool_has_the_newest_transfer() -> None:
+    host = simulated()
+    for _ in range(20):
+        pay(host, 0, fee=10)
+    read(host, "/mempool")
+
+    txid = pay(host, 1, fee=10)
+
+    assert read(host, f"/mempool/{txid}")["projectedblock"] == 1
+    assert read(host, "/mempool")["projected"][0]["transfers"] == 21
 
 
 def test_qr_code_is_served_for_a_text_that_fits() -> None:

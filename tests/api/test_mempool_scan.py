@@ -33,6 +33,17 @@ def test_recent_scan_is_reused_only_after_a_small_change(backend: Any, changes: 
     assert scan.await_count == scans
 
 
+@pytest.mark.parametrize(("exact_below", "changes", "scans"), [(801, 1, 2), (801, 0, 1), (800, 1, 1)])
+def test_small_mempool_is_scanned_after_any_change(backend: Any, exact_below: int, changes: int, scans: int) -> None:
+    scan = AsyncMock()
+    cache = MempoolScan(backend, scan, 1, exact_below)
+    asyncio.run(cache.result())
+    backend.queries.mempool.revision += changes
+    asyncio.run(cache.result())
+
+    assert scan.await_count == scans
+
+
 def test_waiting_callers_share_one_new_scan_after_a_cancelled_one(backend: Any) -> None:
     runs = 0
 

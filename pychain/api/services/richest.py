@@ -55,6 +55,8 @@ class RichestAccounts:
             if self._found is not None:
                 return self._found
             await self._ended.wait()
+        if self._found is not None and self._backend.queries.entry(self._tip) is None:
+            self._found = None  # `dev_revert` has discarded its block
         is_fresh = self._tip == self._backend.queries.tip.hash or self._backend.clock.mono_ns() < self._next_scan_ns
         if self._found is None or not is_fresh:
             self._is_scanning = True
@@ -69,6 +71,7 @@ class RichestAccounts:
     async def _scan(self) -> Ranking:
         """Scan all accounts, set the earliest time for the next scan, and return the ranking."""
         backend = self._backend
+        first_tip = backend.queries.tip.hash
         began_ns, scan = backend.clock.mono_ns(), _Scan(backend.store.scan_accounts())
         while await backend.run_in_thread(scan.advance):
             await backend.clock.sleep(PAUSE_S)
@@ -77,7 +80,8 @@ class RichestAccounts:
         keys = [key for _, key in scan.best]
         now = [(account.balance, key) for account, key in zip(backend.store.accounts(keys), keys, strict=True)]
         ended_ns = backend.clock.mono_ns()
-        self._tip = queries.tip.hash
+        # Such a block may also have paid an account that is no candidate, so it calls for another scan.
+        self._tip = first_tip
         self._next_scan_ns = ended_ns + max(MIN_COOLDOWN_NS, COOLDOWN_FACTOR * (ended_ns - began_ns))
         return Ranking(queries.tip.height, scan.accounts, sorted(now, reverse=True)[:MAX_RICHEST])
 
