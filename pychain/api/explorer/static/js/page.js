@@ -13,6 +13,8 @@ const TRIES = 3;
 const POLL_S = 3, CROWDED_POLL_S = 30;
 /** The wait before a refresh that has failed is repeated. */
 const RETRY_MS = 3_000;
+/** Longer than the node reuses its projection of a large mempool. */
+const QUIET_MS = 3_000;
 
 /** Calls `read` until `agree` accepts its results as consistent, and returns them. */
 export async function agreeing(read, agree) {
@@ -89,6 +91,17 @@ export class Page {
       this.#kinds.add(kind);
     }
     queueMicrotask(() => this.#selectKinds());
+  }
+
+  /** Call once whenever events of these kinds have ceased: for a cached answer, which may lack the last of them. */
+  onQuiet(kinds, listener) {
+    let timer = 0;
+    const restart = () => {
+      clearTimeout(timer);
+      timer = setTimeout(() => this.isEnded || listener(), QUIET_MS);
+    };
+    this.on(kinds, restart);
+    restart(); // An event may have come just before the page was opened.
   }
 
   /** Call when the width has changed. */
