@@ -11,6 +11,7 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.wallet.keys import dev_key
+from tests.api.simulated import mine, pay, simulated
 
 ADDRESS = encode_address("dpyc", dev_key(9).public_key)
 HEIGHT, PRUNED_BELOW = 30, 20
@@ -72,6 +73,21 @@ def test_history_counts_its_pruned_entries(host: Host) -> None:
     assert (len(page["transactions"]), page["pruned"]) == (11, 4)
     page = host.api.get(f"/account/{ADDRESS}/history?limit=15&before={page['next']}").body
     assert page == {"transactions": [], "pruned": 15, "next": None}
+
+
+def test_getchaintxstats_counts_a_window_whose_blocks_are_stored() -> None:
+    host = simulated()
+    mine(host, HEIGHT - 1)
+    pay(host, 0)
+    mine(host)
+    host.store.prune(PRUNED_BELOW, 0)
+    stored = HEIGHT - PRUNED_BELOW + 1
+
+    stats = host.api.call("getchaintxstats", stored)
+    assert stats["window_tx_count"] == stored + 1
+    assert stats["txrate"] == (stored + 1) / stats["window_interval"]
+    assert "txcount" not in stats
+    assert "window_tx_count" not in host.api.call("getchaintxstats", stored + 1)
 
 
 @pytest.mark.parametrize("level", range(5))
