@@ -20,7 +20,7 @@ const NAMES = {
   active: "active",
   "valid-fork": "stale",
   "valid-headers": "stale, not fully validated",
-  "headers-only": "only its header is known",
+  "headers-only": "it or an earlier block is not downloaded",
   invalid: "invalid",
 };
 
