@@ -12,10 +12,13 @@ from typing import Any
 import pytest
 
 from pychain.api.errors import RpcError
+from pychain.chain import Way
+from pychain.chain.condition import Lock
 from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.memory_store import MemoryStore
 from pychain.sim.host import Host
 from pychain.sim.world import World
+from pychain.testing import network
 from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.node import SPEC, address
@@ -167,3 +170,30 @@ LmdbStore.scan_accounts = scan_when_allowed
 
         assert hashing.result() == expected
         assert began.read_text() == "scan" * 2
+
+
+@pytest.mark.parametrize(
+    ("lock", "until", "is_open"),
+    [(Lock.HEIGHT, 2, True), (Lock.HEIGHT, 3, False), (Lock.TIME, 1, True), (Lock.TIME, 2**32 - 1, False)],
+)
+def test_replacement_is_mined_only_if_its_timelock_is_open(lock: Lock, until: int, is_open: bool) -> None:
+    with network(1, world="virtual") as net:
+        node = net[0]
+        buyer, seller = node.wallet("buyer"), node.wallet("seller")
+        ways = [Way(1, (buyer.public_key,), lock, until), Way(2, (buyer.public_key, seller.public_key))]
+        escrow = node.shared(ways, [buyer, seller])
+        node.wallet(0).send(escrow, 100_000)
+        node.mine()
+        escrow.by(buyer, seller, way=2).send(seller, 90_000)
+        node.mine()
+
+        refund = escrow.by(buyer, way=1).sign(buyer, 90_000, sequence=0)
+        unused = node.call("dev_reorg", 1, 1, [], [refund]).get("unused", [])
+
+        assert [tip["status"] for tip in node.call("getchaintips")] == ["active", "valid-fork"]
+        if is_open:
+            assert (buyer.balance(), unused) == (90_000, [])
+        else:
+            assert buyer.balance() == 0
+            assert "timelocked" in unused[0]["reason"]
+            assert str(until) in unused[0]["reason"]
