@@ -158,3 +158,25 @@ def test_wallet_lock_excludes_other_processes(keystore: Keystore, monkeypatch: p
         import_key(keystore, "savings", "one", "spare", dev_key(1))
         assert other.wait() == 0
     assert [account.label for account in keystore.load("savings").accounts] == ["main", "spare"]
+
+
+def create_with_unchecked_label(keystore: Keystore, label: str) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("pychain.wallet.keystore.accounts.is_safe_line", lambda text: True)
+        keystore.create("savings", "one", wallet_with(dev_key(0), label), CHEAP)
+
+
+def test_wallet_opens_with_a_label_that_only_a_newer_python_can_print(keystore: Keystore) -> None:
+    label = "rent \U00050000"  # unassigned in every version of Unicode so far
+    create_with_unchecked_label(keystore, label)
+
+    import_key(keystore, "savings", "one", "spare", dev_key(1))
+
+    assert keystore.load("savings").unlock("one").keys()[label].seed == dev_key(0).seed
+    assert keystore.load("savings").account(label).public_key == dev_key(0).public_key
+
+
+def test_wallet_with_a_control_code_in_a_label_is_refused(keystore: Keystore) -> None:
+    create_with_unchecked_label(keystore, "rent \x1b[2J")
+    with pytest.raises(KeystoreError, match="printable"):
+        keystore.load("savings")
