@@ -168,6 +168,17 @@ def test_dashboard_uses_only_existing_metrics(pair: tuple[ApiNode, ApiNode]) -> 
     assert referenced <= exported
 
 
+def test_manuals_prometheus_scrapes_twice_in_each_window_of_the_dashboard() -> None:
+    """A rate needs two samples. A new data source of Grafana gives `$__rate_interval` one minute."""
+    unit_s = {"s": 1, "m": 60, "h": 3600}
+    queries = " ".join(expressions(json.loads(DASHBOARD.read_text()))).replace("$__rate_interval", "1m")
+    windows_s = [int(number) * unit_s[unit] for number, unit in re.findall(r"\[(\d+)([smh])\]", queries)]
+    page = (DASHBOARD.parents[1] / "operations" / "monitor.md").read_text("utf-8")
+
+    [(number, unit)] = re.findall(r"scrape_interval: (\d+)([smh])", page)
+    assert 2 * int(number) * unit_s[unit] <= min(windows_s)
+
+
 def expressions(value: Any) -> Iterator[str]:
     """Collect the PromQL expressions of a dashboard, at any depth."""
     if isinstance(value, list):
