@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import warnings
 from collections import Counter
 from pathlib import Path
 
@@ -56,3 +57,20 @@ def test_max_cases_draws_from_the_selected_cases_by_the_seed(tmp_path, monkeypat
     first = collect(1)
     assert Counter(name.partition("[")[0] for name in first) == {"test_many": 3, "test_single": 1}
     assert collect(1) == first != collect(2)
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("has_failed", [True, False])
+def test_only_a_failed_run_without_the_c_core_says_how_to_build_it(tmp_path, monkeypatch, has_failed):
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    test = f"from pychain import native\n\ndef test_one():\n    native.compiled = False\n    assert {not has_failed}\n"
+    (tmp_path / "test_one.py").write_text(test)
+
+    done = run_pytest(tmp_path, "-ptests.conftest", "-ppytest_timeout", "--cold")
+
+    assert (done.returncode, "without the C core" in done.stdout) == (int(has_failed), has_failed)
+
+
+def test_warning_of_a_free_threaded_python_about_lmdb_is_no_error():
+    text = "The global interpreter lock (GIL) has been enabled to load module 'lmdb.cpython'"
+    warnings.warn(text, RuntimeWarning, stacklevel=1)
