@@ -262,3 +262,12 @@ begin()
         [sys.executable, "-c", program, "--help"], env=cold, capture_output=True, text=True, check=False
     )
     assert (done.returncode, done.stdout, done.stderr) == (-signal.SIGINT, "", "")
+
+
+def test_module_runs_beside_a_folder_with_the_name_of_the_package(tmp_path: Path) -> None:
+    (tmp_path / "pychain").mkdir()
+    command = [sys.executable, "-X", "utf8", "-m", "pychain", "--version"]  # `-X` prevents a warm start
+
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+
+    assert result.stdout == f"pychain {__version__}\n", result.stderr
