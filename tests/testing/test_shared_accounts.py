@@ -43,6 +43,19 @@ def test_two_of_three_members_can_pay(pychain_network: MakeNetwork) -> None:
     assert net[0].call("getaccount", treasury.condition.raw.hex())["address"] == treasury.address
 
 
+@pytest.mark.parametrize("numbers", [(0, 1, 2), (2, 1, 0)])
+def test_first_members_sign_by_default(pychain_node: Node, numbers: tuple[int, ...]) -> None:
+    node = pychain_node
+    first, second, third = map(node.wallet, numbers)
+    treasury = node.shared(2, [first, second, third])
+    first.send(treasury, 5_000_000)
+    node.mine()
+
+    txid = treasury.send(third, 500)
+
+    assert set(node.rpc.getrawtransaction(txid, verbose=True).shared.signers) == {first.address, second.address}
+
+
 def funded_htlc(node: Node) -> SharedWallet:
     """Returns an account, funded in block 1. Alice can spend with the preimage, and Bob can spend from block 4 on."""
     alice, bob = node.wallet(0), node.wallet(1)
