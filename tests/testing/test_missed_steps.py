@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from pychain.base.errors import ConfigError
+from pychain.testing.runtime import World
 from pychain.testing.schedule import Expect, Lag, Reorg, Schedule, Step, parse_schedule, planned_links
 from pychain.testing.session import run
 from pychain.testing.shrinking import Failing, shrink
@@ -99,3 +102,33 @@ def test_shrinking_keeps_the_failing_step_and_removes_a_missed_step() -> None:
     partition = Step(time="1s", partition=[[0]])
     smallest = shrink(schedule_of(partition, Step(height=500, kill=[1]), Step(time="6s", stop=True)), Failing(run))
     assert smallest.at == [partition, Step(time="6s", stop=True)]
+
+
+@pytest.mark.parametrize("world", ["virtual", pytest.param("real", marks=pytest.mark.wide)])
+@pytest.mark.parametrize("actions", [{"kill": [1], "restart": [1]}, {"pause": [1], "resume": [1]}])
+def test_failure_and_recovery_in_one_step_warn(world: World, actions: dict[str, Any]) -> None:
+    with pytest.warns(RuntimeWarning, match="node 1 stays down"):
+        report = run(schedule_of(Step(time="0.1s", stop=True, **actions)), world=world)
+    assert report.down == [1]
+
+
+@pytest.mark.filterwarnings("error::RuntimeWarning")
+@pytest.mark.parametrize(
+    ("first", "second", "down"),
+    [
+        ({"kill": [1]}, {"restart": [1]}, []),
+        ({"kill": [1]}, {"restart": [1], "kill": [1]}, [1]),
+        ({"pause": [1]}, {"resume": [1], "pause": [1]}, [1]),
+    ],
+)
+def test_recovery_in_a_second_step_does_not_warn(
+    first: dict[str, Any], second: dict[str, Any], down: list[int]
+) -> None:
+    report = run(schedule_of(Step(time="1s", **first), Step(time="1s", **second), STOP))
+    assert (report.down, report.failures) == (down, [])
+
+
+def test_shrinking_does_not_warn_of_its_own_candidates(recwarn: pytest.WarningsRecorder) -> None:
+    schedule = schedule_of(Step(time="1s", kill=[1]), Step(time="2s", restart=[1], kill=[1]), STOP)
+    assert shrink(schedule, lambda candidate: bool(run(candidate).down) and candidate == schedule) == schedule
+    assert not [each for each in recwarn if each.category is RuntimeWarning]
