@@ -27,7 +27,7 @@ _WORKING_S = 1.0
 class Event(NamedTuple):
     """An event from the node.
 
-    `kind` is `tip`, `reorg`, `tx`, `peer`, `subprotocol` or `reset`. docs/topics/http.md describes the `data`.
+    `kind` is `tip`, `reorg`, `tx`, `peer`, `subprotocol` or `reset`. docs/reference/http.md describes the `data`.
     """
 
     kind: str
