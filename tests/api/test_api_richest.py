@@ -67,6 +67,29 @@ def test_block_that_arrives_during_a_scan_causes_another_scan() -> None:
     assert asyncio.run(accounts.ranking()).richest == [(9, new), (5, old)]
 
 
+def test_richest_list_forgets_a_reverted_block_that_arrived_during_its_scan() -> None:
+    first, second = Mock(hash=b"first", height=1), Mock(hash=b"second", height=2)
+    backend = Mock(signal=asyncio.Event, run_in_thread=asyncio.to_thread)
+    backend.store.scan_accounts = lambda: iter([{}])
+    backend.store.accounts.return_value = []
+    backend.clock.mono_ns.return_value = 0
+    backend.queries.tip = first
+
+    async def connect_block(pause_s: float) -> None:
+        backend.queries.tip = second
+
+    backend.clock.sleep = connect_block
+    accounts = richest.RichestAccounts(backend)
+    assert asyncio.run(accounts.ranking()).height == 2
+
+    # The revert returns to the tip at which the scan began.
+    backend.queries.tip = first
+    backend.queries.entry = {first.hash: first}.get
+    backend.clock.sleep = asyncio.sleep
+    backend.clock.mono_ns.return_value = richest.MIN_COOLDOWN_NS
+    assert asyncio.run(accounts.ranking()).height == 1
+
+
 def test_richest_scan_considers_every_account() -> None:
     """The scan sees more accounts than it keeps, in several batches, with the richest in any batch."""
     keys = [number.to_bytes(32, "big") for number in range(5_000)]

@@ -42,6 +42,8 @@ class RichestAccounts:
         self._backend = backend
         self._found: Ranking | None = None
         self._tip = b""
+        self._is_complete = False
+        """Whether the tip stayed the same during the last scan."""
         self._next_scan_ns = 0
         self._is_scanning = False
         self._ended = backend.signal()
@@ -57,7 +59,8 @@ class RichestAccounts:
             await self._ended.wait()
         if self._found is not None and self._backend.queries.entry(self._tip) is None:
             self._found = None  # `dev_revert` has discarded its block
-        is_fresh = self._tip == self._backend.queries.tip.hash or self._backend.clock.mono_ns() < self._next_scan_ns
+        is_current = self._is_complete and self._tip == self._backend.queries.tip.hash
+        is_fresh = is_current or self._backend.clock.mono_ns() < self._next_scan_ns
         if self._found is None or not is_fresh:
             self._is_scanning = True
             self._ended.clear()
@@ -80,8 +83,9 @@ class RichestAccounts:
         keys = [key for _, key in scan.best]
         now = [(account.balance, key) for account, key in zip(backend.store.accounts(keys), keys, strict=True)]
         ended_ns = backend.clock.mono_ns()
+        self._tip = queries.tip.hash
         # Such a block may also have paid an account that is no candidate, so it calls for another scan.
-        self._tip = first_tip
+        self._is_complete = self._tip == first_tip
         self._next_scan_ns = ended_ns + max(MIN_COOLDOWN_NS, COOLDOWN_FACTOR * (ended_ns - began_ns))
         return Ranking(queries.tip.height, scan.accounts, sorted(now, reverse=True)[:MAX_RICHEST])
 
