@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from pychain.client import BlockingClient
@@ -23,6 +23,7 @@ class Order:
     amount: int = 500
     attempt: int = 0
     txid: str | None = None
+    is_cancelled: bool = False
 
 
 def read_outgoing(node: BlockingClient) -> Iterator[dict[str, Any]]:
@@ -40,16 +41,14 @@ def read_paid_memos(node: BlockingClient) -> list[str]:
     return sorted(bytes.fromhex(entry["memo"]).decode() for entry in read_outgoing(node) if entry["confirmations"])
 
 
-def find_payment(node: BlockingClient, order: Order) -> dict[str, Any] | None:
-    return next((entry for entry in read_outgoing(node) if entry["memo"] == order.memo.encode().hex()), None)
-
-
 @dataclass
 class Program:
     node: BlockingClient
     archive: BlockingClient
     """A node that has all blocks."""
     wait_for_blocks: Callable[[int], object]
+    orders_by_txid: dict[str | None, Order] = field(default_factory=dict)
+    """The order for which each confirmed or found transfer counts."""
 
     def pay(self, order: Order, *, fee: int = FEE, sequence: int | None = None) -> Order:
         key = f"{order.memo}/{order.attempt}"
@@ -67,6 +66,7 @@ class Program:
             if status["status"] == "dropped":
                 self._handle_drop(order, status)
             elif self._is_confirmed(status):
+                self.orders_by_txid[order.txid] = order
                 return
             self.wait_for_blocks(1)
         raise AssertionError(f"{order} is not confirmed: {status}")
@@ -83,10 +83,18 @@ class Program:
             return
         elif status["conflict_kind"] in ("same-payment", "fee-from-amount"):
             order.txid = status["conflict_txid"]
-        elif status["conflict_kind"] is None and (found := find_payment(self.archive, order)):
+        elif status["conflict_kind"] is None and (found := self._find_payment(order)):
             order.txid = found["txid"]
         else:
             self._pay_again(order, None)
+
+    def _find_payment(self, order: Order) -> dict[str, Any] | None:
+        """Returns a transfer with the order's memo that does not count for another order, or None."""
+        for entry in read_outgoing(self.archive):
+            if entry["memo"] == order.memo.encode().hex() and self.orders_by_txid.get(entry["txid"], order) is order:
+                self.orders_by_txid[entry["txid"]] = order
+                return entry
+        return None
 
     def _pay_again(self, order: Order, sequence: int | None) -> None:
         order.attempt += 1
@@ -103,6 +111,7 @@ class Program:
             [old] = [each for each in dropped if each["txid"] == order.txid]
         else:
             return False
+        order.is_cancelled = True
         fee = old["fee"] + self.node.call("getmempoolinfo")["incrementalrelayfee"]
         txid = self.node.pay(PAYER, PAYER, 1, sequence=old["sequence"], fee=fee)
         self.wait_for_blocks(CONFIRMATIONS)
@@ -115,17 +124,19 @@ class Program:
             self.node.pay(PAYER, PAYER, 1, fee=FEE)
         self.wait_for_blocks(CONFIRMATIONS)
         for order in missing:
-            if not self._adopt(order):
+            if not self._adopt(order) and not order.is_cancelled:
                 self.pay(order)
 
     def _adopt(self, order: Order) -> bool:
         """Stores the txid of the order's payment, and submits it if it is pending. Returns False if there is none."""
-        found = find_payment(self.archive, order)
+        found = self._find_payment(order)
         if found is None:
             return False
         order.txid = found["txid"]
         if not found["confirmations"]:
             self.node.call("sendrawtransaction", self.archive.call("getrawtransaction", order.txid))
+            if order.is_cancelled:
+                self.cancel(order)
         return True
 
 

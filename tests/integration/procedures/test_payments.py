@@ -192,6 +192,33 @@ def test_move_pays_relayed_and_unsent_orders_once(scene: Scene, event: str) -> N
     assert scene.finish(relayed, unsent, unanswered) == ["A", "B", "C"]
 
 
+def test_move_does_not_mistake_an_earlier_order_with_the_same_memo(scene: Scene) -> None:
+    scene.finish(scene.program.pay(Order("rent")))
+    scene.net.partition([scene.node])
+    unsent = scene.program.pay(Order("rent", attempt=1))  # `attempt` gives it a key of its own
+    scene.move()
+
+    scene.program.take_over([unsent])
+    assert scene.finish(unsent) == ["rent", "rent"]
+
+
+@pytest.mark.parametrize("is_relayed", [False, True])
+def test_move_does_not_pay_a_cancelled_order(scene: Scene, is_relayed: bool) -> None:
+    order = scene.program.pay(Order("A"))
+    scene.net.wait_converged(mempools=True)
+    if not is_relayed:
+        scene.net.partition([scene.node])
+
+    # The node fails before a block has the cancellation.
+    scene.program.wait_for_blocks = lambda _: scene.net.advance(RELAY_S)
+    assert not scene.program.cancel(order)
+    scene.program.wait_for_blocks = scene.mine
+    scene.move()
+
+    scene.program.take_over([order])
+    assert scene.finish() == []
+
+
 @pytest.mark.parametrize("reachable_after", [0, CONFIRMATIONS])
 def test_move_pays_once_if_a_distant_node_has_a_missing_order(scene: Scene, reachable_after: int) -> None:
     hidden = scene.node.wallet(0).sign(scene.node.wallet(5), 500, fee=FEE, memo=b"A")
