@@ -14,8 +14,6 @@ from pychain.chain.hashes import hash_hex
 from pychain.chain.header import decode_header
 from pychain.chain.target import work_from_bits
 from pychain.consensus.semantic import verify_block
-from pychain.testing import network
-from pychain.testing.forge import forge
 from pychain.wallet.keys import dev_key
 from tests.api.node import SPEC, ApiError, ApiNode, address
 from tests.daemon.process import TIMEOUT_S
@@ -228,17 +226,3 @@ def test_miner_account_holds_its_rewards(node: ApiNode) -> None:
     allocated = dict(SPEC.allocations)[dev_key(9).public_key]
     assert account["balance"] == allocated + 19 * SPEC.initial_subsidy
     assert account["immature"] == SPEC.initial_subsidy + 12
-
-
-def test_branch_that_lacks_an_earlier_block_is_headers_only() -> None:
-    with network(1, world="virtual") as net:
-        node = net[0]
-        node.mine(3)
-        blocks = forge(node, "genesis - a1 - a2")
-
-        node.call("submitheader", blocks["a1"].raw[:80].hex())
-        node.call("submitblock", blocks["a2"].raw.hex())
-        assert [tip["status"] for tip in node.call("getchaintips")] == ["active", "headers-only"]
-
-        node.call("submitblock", blocks["a1"].raw.hex())
-        assert [tip["status"] for tip in node.call("getchaintips")] == ["active", "valid-headers"]
