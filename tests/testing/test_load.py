@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
 from typing import Any
 
 import pytest
 
-from pychain.testing import Network, Node
+from pychain.testing import Network, Node, network
 from pychain.testing.wallet import Wallet
 from tests.testing.runtimes import in_both_runtimes
 
@@ -32,3 +33,9 @@ def test_load_sends_each_transfer_when_it_is_due(pychain_node: Node, monkeypatch
 
     assert sent_at_s == [0, 1, 3.5, 3.75, 4, 5]
     assert sorted(txids) == sorted(pychain_node.call("getrawmempool"))
+
+
+def test_load_accepts_a_decimal_rate() -> None:
+    rate: Any = Decimal(2)
+    with network(1, world="virtual") as net:
+        assert len(net.load(rate, seconds=1)) == 2
