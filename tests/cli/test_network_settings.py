@@ -99,3 +99,13 @@ def test_invalid_setting_does_not_fail_a_finished_change(shell, monkeypatch):
     assert result.code == 0
     assert result.json["network"] == "lab"
     assert "PYCHAIN_P2P_PORT" in result.err
+
+
+def test_invitation_to_a_node_that_accepts_no_peers_warns(shell, tmp_path):
+    configure(tmp_path / "admin", 'proxy = "socks5://127.0.0.1:9050"')
+
+    result = shell("network", "invite", "anna", "--datadir", "admin")
+
+    assert result.code == 0
+    assert "`listen`" in result.err
+    shell.ok("network", "invite", "anna", "--host", "localhost", "--datadir", "admin")
