@@ -84,6 +84,9 @@ class Caller:
     def set_waiting(self, waiting: bool) -> None:
         self.waiting_changes.append(waiting)
 
+    def has_queued_requests(self) -> bool:
+        return False
+
 
 def make_rpc(groups: list[Group], context: Context, *, dev: bool = False) -> JsonRpc:
     return JsonRpc(method_table(groups, dev=dev), context, CallMeter(), Clock())

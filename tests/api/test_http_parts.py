@@ -30,6 +30,9 @@ class NeverWaitingCaller:
     def set_waiting(self, waiting: bool) -> None:
         pytest.fail("the handler must not wait")
 
+    def has_queued_requests(self) -> bool:
+        return False
+
 
 def request(method: str = "GET", target: str = "/", remote: str = "", **headers: str) -> Request:
     sent = {b"host": b"localhost"} | {
