@@ -76,8 +76,8 @@ MAY_DIFFER = [
     Allowance(Cause.TRAFFIC, "getblockchaininfo.size_on_disk", "discarded blocks stay in the block files"),
     Allowance(
         Cause.READMISSION,
-        "getrawmempool*.order /transfers.*.order *account*history*.order getaccountpending.order",
-        "these lists have pending transfers in the order in which they entered the mempool",
+        "*mempool*.order /transfers.*.order *account*history*.order getaccountpending.order getblocktemplate.*.order",
+        "these lists sort pending transfers, or those with equal fee rates, by their entry into the mempool",
     ),
     Allowance(
         Cause.RESTART,

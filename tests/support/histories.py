@@ -80,8 +80,9 @@ class History:
         blocks = [self._mine, self._mine, self._pay_after_timelock, self._reorganise, self._reorganise]
         branches = [self._invalidate, self._add_stale_block, self._add_invalid_block]
         steps = [self._fund] if self.node.tip.height < FUNDING_HEIGHT else []
+        mixed = payments + changes + blocks + branches
         # A round ends without a block, so that each kind of transfer can still be pending.
-        for group in payments, payments + changes + blocks + branches, payments, changes:
+        for group in payments, mixed, [self._close_timelock_again], payments, changes:
             steps += self._random.sample(group, len(group))
 
         self._net.connect(self.node, self._peer)
@@ -156,7 +157,7 @@ class History:
         send(self._draw_payment(self._multisig))
 
     def _pay_after_timelock(self) -> None:
-        """Spend from a new account as soon as its timelock opens. Undoing a block can lock or unfund it again."""
+        """Spend from a new account as soon as its timelock opens."""
         owner = self._random.choice(self._payers)
         opens_at = self.node.tip.height + MAX_DEPTH + 1
         vault = self.node.shared([Way(1, (owner.public_key,), Lock.HEIGHT, opens_at)], [owner])
@@ -166,6 +167,11 @@ class History:
         self._net.wait_converged()
         for send in self._random.sample([self._submit, self._relay], 2):
             send(self._draw_payment(vault))
+
+    def _close_timelock_again(self) -> None:
+        """Leave transfers waiting outside the mempool, by shortening the chain. Their funding may be undone too."""
+        self._pay_after_timelock()
+        self._invalidate_from(self.node.tip.height - self._random.randrange(1, MAX_DEPTH))
 
     def _call_app(self) -> None:
         """Vote. A voter's second call fails, and leaves only a receipt."""
@@ -201,11 +207,7 @@ class History:
         self._subjects.blocks += self.node.call("dev_reorg", len(blocks), 1, txids[:1], double_spends)["blocks"]
 
     def _invalidate(self) -> None:
-        block = self.node.call("getblockhash", self._draw_height())
-        for node in self._net:
-            node.call("invalidateblock", block)
-        # Without a further block, the nodes might stay on two branches with equal work.
-        self._subjects.blocks += self.node.mine(txs=[])
+        self._invalidate_from(self._draw_height())
 
     def _add_stale_block(self) -> None:
         self._submit_block(self._draw_height(), reward=self._net.spec.initial_subsidy)
@@ -256,6 +258,13 @@ class History:
 
     def _send_call(self, key: int, action: str, **arguments: Any) -> None:
         self._subjects.txids.append(self.node.call("dev_callapp", APP, action, {"poll": POLL, **arguments}, key))
+
+    def _invalidate_from(self, height: int) -> None:
+        block = self.node.call("getblockhash", height)
+        for node in self._net:
+            node.call("invalidateblock", block)
+        # Without a further block, the nodes might stay on two branches with equal work.
+        self._subjects.blocks += self.node.mine(txs=[])
 
     def _submit_block(self, height: int, reward: int) -> None:
         """Submit an empty block whose parent is in the active chain."""
