@@ -10,6 +10,7 @@ import pytest
 from pychain.chain.condition import Lock, Way
 from pychain.testing import Network, Node, RpcError
 from pychain.testing.wallet import SharedWallet
+from pychain.wallet.errors import WalletError
 from tests.testing.runtimes import in_both_runtimes
 
 pytestmark = [in_both_runtimes, pytest.mark.usefixtures("_world")]
@@ -103,3 +104,17 @@ def test_disconnected_payment_is_mined_again_only_after_its_timelock(pychain_nod
     assert account.balance() == 5_000_000
     node.mine()
     assert node.rpc.gettransferstatus(txid).status == "mined"
+
+
+@pytest.mark.pychain(world="virtual")
+def test_wrong_spending_path_names_the_right_ones(pychain_node):
+    ann, ben, rescuer = members = [pychain_node.wallet(number) for number in range(3)]
+    ways = [Way(2, (ann.public_key, ben.public_key)), Way(1, (rescuer.public_key,))]
+    vault = pychain_node.shared(ways, members)
+
+    for way in (0, 3):
+        with pytest.raises(ValueError, match=f"1 to 2, not {way}"):
+            vault.by(way=way).transfer(ann, 1, sequence=0)
+    with pytest.raises(WalletError, match="sorts its paths"):
+        vault.by(ann, ben).transfer(ann, 1, sequence=0)
+    assert vault.by(ann, ben, way=2).transfer(ann, 1, sequence=0).sender == vault.public_key
