@@ -16,7 +16,7 @@ from prometheus_client.registry import Collector
 
 from pychain.api.context import Context
 from pychain.api.http.message import NO_SNIFF, Counters, Request, Response
-from pychain.api.jsonrpc import UNKNOWN
+from pychain.api.meters import UNKNOWN
 from pychain.api.method import method_table
 from pychain.api.methods.control import node_groups
 from pychain.api.metrics.families import families
