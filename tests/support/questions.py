@@ -55,7 +55,10 @@ def list_calls(subjects: Subjects) -> Calls:
 
 
 def list_targets(subjects: Subjects) -> dict[str, list[str]]:
-    """Returns the URLs to request for each REST route, relative to the API's root."""
+    """Returns the URLs to request for each REST route, relative to the API's root.
+
+    No page has only a part of the mempool, because a start or a revert may change the order of its transfers.
+    """
     blocks = ["0", "tip", *subjects.blocks, UNKNOWN]
     txids = [*subjects.txids, UNKNOWN]
     accounts = [*subjects.accounts, BAD_ADDRESS]
@@ -76,7 +79,7 @@ def list_targets(subjects: Subjects) -> dict[str, list[str]]:
         "/tree": ["/tree", "/tree?depth=10&contents=true"],
         "/reorgs": ["/reorgs"],
         "/series": ["/series", "/series?points=7&blocks=30", "/series?points=7&contents=true"],
-        "/transfers": ["/transfers?limit=50"],  # a shorter page would depend on the order of the mempool
+        "/transfers": ["/transfers?limit=50"],
         "/tx/{txid}": _fill("/tx/{}?include_dropped=true", txids) + _fill("/tx/{}", txids + subjects.absent_txids),
         "/tx/{txid}/raw": _fill("/tx/{}/raw", txids),
         "/accounts": ["/accounts", "/accounts?limit=3"],
@@ -85,7 +88,7 @@ def list_targets(subjects: Subjects) -> dict[str, list[str]]:
         "/account/{address}": _fill("/account/{}", accounts),
         "/account/{address}/history": _fill("/account/{}/history?{}", accounts, ["limit=9", "include_pending=true"]),
         "/mempool/{txid}": _fill("/mempool/{}", txids),
-        "/mempool": ["/mempool", "/mempool?limit=2&offset=1", "/mempool?nothing=1"],
+        "/mempool": ["/mempool", "/mempool?limit=2&offset=100", "/mempool?nothing=1"],
         "/apps": ["/apps"],
         "/apps/{name}": [f"/apps/{APP}"],
         "/apps/{name}/views/{view}": [f"/apps/{APP}/views/result?poll={POLL}"],
