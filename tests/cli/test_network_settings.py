@@ -109,3 +109,23 @@ def test_invitation_to_a_node_that_accepts_no_peers_warns(shell, tmp_path):
     assert result.code == 0
     assert "`listen`" in result.err
     shell.ok("network", "invite", "anna", "--host", "localhost", "--datadir", "admin")
+
+
+@pytest.mark.wide
+def test_invitation_warns_if_a_flag_keeps_the_running_node_from_listening(shell, tmp_path):
+    with SocksServer({}) as proxy, Daemon(tmp_path / "admin", proxy=proxy.url, listen=None).wait_ready():
+        result = shell("network", "invite", "anna", "--datadir", "admin")
+
+    assert result.code == 0
+    assert "`listen`" in result.err
+
+
+@pytest.mark.wide
+def test_invitation_follows_the_settings_after_the_node_was_killed(shell, admin):
+    admin.kill()
+    configure(admin.datadir, "listen = []\np2p_port = 25555")
+
+    result = shell("network", "invite", "anna", "--datadir", "admin")
+
+    assert "@127.0.0.1:25555/" in result.out
+    assert "`listen`" in result.err
