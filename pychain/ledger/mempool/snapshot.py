@@ -1,4 +1,4 @@
-"""What a development snapshot keeps of the transfers that are not in the chain."""
+"""What a development snapshot keeps of the transfers that are not deep in the chain."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from pychain.chain.transaction import Transfer
-from pychain.ledger.mempool.local import DroppedTransfer
+from pychain.ledger.mempool.local import DroppedTransfer, MinedIn
 from pychain.ledger.mempool.orphans import Orphan
 
 
@@ -24,15 +24,17 @@ class AcceptedTransfer(Struct, frozen=True, gc=False):
 
 
 class TransferSnapshot(Struct, frozen=True):
-    """The unmined transfers of a node at one moment.
+    """The transfers that a node tracks at one moment.
 
     accepted: in an order in which the mempool can accept them.
     orphans: only those that no peer has sent, because a peer announces its transfers again when it reconnects.
+    mined: the local transfers in recent blocks, by block hash. The node forgets them as later blocks arrive.
     """
 
     accepted: list[AcceptedTransfer]
     orphans: list[Orphan]
     dropped: list[DroppedTransfer]
+    mined: dict[bytes, MinedIn]
 
 
 def order_by_sequence(accepted: Sequence[AcceptedTransfer]) -> list[AcceptedTransfer]:
