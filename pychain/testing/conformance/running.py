@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import secrets
 import signal
 import socket
 import subprocess
 import tempfile
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -22,6 +24,9 @@ STOP_S = 30.0
 TIP_TIMEOUT_S = 5.0
 """How long the tip may take to change after `submitblock` has returned."""
 POLL_S = 0.02
+PORTS = range(20_000, 32_768)
+"""The ports for JSON-RPC. They are below the ephemeral ports of Linux and macOS."""
+PORT_ATTEMPTS = 100
 DEVELOPMENT = "\n[node]\ndev = true\n"
 """Appended to the chain spec so that `pychain` allows `setmocktime`.
 
@@ -61,9 +66,7 @@ def run_case(implementation: Implementation, case: Case) -> Outcome:
         spec, datadir = Path(directory, "network.toml"), Path(directory, "data")
         spec.write_text(story.network.toml() + DEVELOPMENT, "utf-8")
         datadir.mkdir()
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
-        names = {"spec": str(spec), "port": str(port), "datadir": str(datadir)}
+        names = {"spec": str(spec), "port": str(_find_free_port()), "datadir": str(datadir)}
         with (
             Path(directory, "output").open("w+b") as output,
             subprocess.Popen(
@@ -82,6 +85,20 @@ def run_case(implementation: Implementation, case: Case) -> Outcome:
                 return Outcome(case.name, "FAILED", f"{error}; its last output: {last_line or 'nothing'}")
             finally:
                 _stop(process)
+
+
+def _find_free_port() -> int:
+    """Returns a free port of PORTS. Raises OSError if it finds none.
+
+    The system could give an ephemeral port to another socket while the implementation starts. Holding the port until
+    then would lock out an implementation that does not set SO_REUSEADDR.
+    """
+    for _ in range(PORT_ATTEMPTS):
+        port = secrets.choice(PORTS)
+        with socket.socket() as probe, suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            return port
+    raise OSError(f"found no free port of 127.0.0.1 from {PORTS[0]} to {PORTS[-1]}")
 
 
 def _substitute(word: str, names: dict[str, str]) -> str:
