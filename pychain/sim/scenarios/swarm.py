@@ -94,10 +94,10 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     # Phase 3: recovery. All faults end, and the nodes must converge and mine the accepted payments.
     payers.crashes = False
     with payments.comparing_statuses():
-        faults.end()
+        faults.end(layout.paying)  # the payers stop nodes too
     world.run_for(writing_s(world))
     with payments.comparing_statuses():
-        faults.end()  # some nodes were about to stop
+        faults.end(layout.paying)  # some nodes were about to stop
     for name in (LIAR, SPOILER):
         if name in world.hosts:
             world.hosts[name].stop()

@@ -31,13 +31,13 @@ class Faults:
         self.injected += 1
         return name
 
-    def end(self) -> None:
-        """Undo all link and disk faults, and resume or restart every host."""
+    def end(self, hosts: Sequence[Host]) -> None:
+        """Undo all link faults. Repair the disks of `hosts`, and resume or restart these hosts."""
         self._world.network.reset_links()
         for (source, target), link in self._planned_links.items():
             self._world.network.set_one_way_link(source, target, link)
         self._world.heal()
-        for host in self._hosts:
+        for host in hosts:
             host.disk.calm()
             host.resume()
             if not host.is_running:
