@@ -16,9 +16,16 @@ from pychain.testing.netview.site import ViewSite
 from tests.integration.explorer.browser import DESKTOP, PHONE, Browser
 from tests.testing.netview.recorded import Recorded, recorded
 
-SET_SLIDER = "const time = document.getElementById('time'); time.value = arguments[0] * time.max;"
-SCRUB = SET_SLIDER + "time.dispatchEvent(new Event('input'))"
-"""Moves the time slider to a position between 0 and 1."""
+PAUSE_AT = """
+    const [position, done] = arguments;
+    const time = document.getElementById('time');
+    document.getElementById('step').click();  // this stops the playback
+    requestAnimationFrame(() => {  // the slider gets its range from the first frame
+        time.value = position * time.max;
+        time.dispatchEvent(new Event('input'));
+        requestAnimationFrame(done);
+    });
+"""
 CLICK_TIP = """
     const tree = document.getElementById('tree');
     const box = tree.getBoundingClientRect();
@@ -57,12 +64,17 @@ def browser(chromium: Browser) -> Iterator[Browser]:
     assert chromium.console_messages() == []
 
 
+def pause_at(browser: Browser, position: float) -> None:
+    """Stop the playback, move the time slider to a position between 0 and 1, and wait until the page is redrawn."""
+    browser.driver.execute_async_script(PAUSE_AT, position)
+
+
 def test_single_file_shows_a_whole_run(browser: Browser, page: str) -> None:
     browser.driver.get(page)
-    browser.js(SCRUB, 0.5)
+    pause_at(browser, 0.5)
     browser.wait_for_text("Nodes by tip")
     assert len(browser.find(".branches li")) == 2
-    browser.js(SCRUB, 1)
+    pause_at(browser, 1)
     browser.wait_for_text("All nodes agree")
     browser.js(CLICK_TIP)
     browser.wait_for_text("all after")
@@ -83,8 +95,7 @@ def test_buttons_step_between_blocks_and_to_the_next_fork(browser: Browser, page
         if block_hash in chain:
             chain.add(parent)
     browser.driver.get(page)
-    browser.one("#step").click()  # this stops the playback
-    browser.js(SCRUB, 0)
+    pause_at(browser, 0)
     found_s = [at_s for at_s, *_ in blocks if at_s]
     for time_s in found_s[:3]:
         browser.one("#step").click()
@@ -98,7 +109,7 @@ def test_buttons_step_between_blocks_and_to_the_next_fork(browser: Browser, page
 def test_page_fits_a_phone_screen(browser: Browser, page: str) -> None:
     browser.view(PHONE)
     browser.driver.get(page)
-    browser.js(SCRUB, 0.5)
+    pause_at(browser, 0.5)
     browser.wait_for_text("Nodes by tip")
     assert browser.overflow == 0
     box = "return document.querySelector(arguments[0]).getBoundingClientRect().toJSON()"
