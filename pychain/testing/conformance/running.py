@@ -25,7 +25,7 @@ TIP_TIMEOUT_S = 5.0
 """How long the tip may take to change after `submitblock` has returned."""
 POLL_S = 0.02
 PORTS = range(20_000, 30_000)
-"""The ports for JSON-RPC. They are below pychain's default ports, and the ephemeral ports of Linux and macOS."""
+"""The ports for JSON-RPC. They are below pychain's default ports and below the ephemeral ports of Linux and macOS."""
 PORT_ATTEMPTS = 100
 DEVELOPMENT = "\n[node]\ndev = true\n"
 """Appended to the chain spec so that `pychain` allows `setmocktime`.
