@@ -26,6 +26,7 @@ from pychain.p2p.connections.framing import FrameReader, frame
 from pychain.p2p.limits import frame_limit
 from pychain.p2p.messages import Fields, decode, encode
 from pychain.p2p.netaddress import NetAddress
+from pychain.sim.errors import blame_host
 from pychain.sim.host import Host
 from pychain.sim.miner import Miner
 from pychain.sim.participants.announcements import PeerRequests, announced_block
@@ -154,6 +155,18 @@ class DrivenHost(Host):
 
         After a commit, also run the `once_here` callbacks of the blocks that the node now has.
         """
+        try:
+            self._observe(incoming)
+            super().feed(incoming)
+            if self._awaited and isinstance(incoming, CommitDone) and self.is_running:
+                for block_hash in list(self._awaited):
+                    self._run_block_callbacks(block_hash)
+        except Exception as error:
+            blame_host(error, self.name)
+            raise
+
+    def _observe(self, incoming: Input) -> None:
+        """Track the connections, and pass each received message to the participant."""
         match incoming:
             case PeerOpened():
                 limit = frame_limit(self._config.rulebook.spec.largest_block_bytes)
@@ -166,10 +179,6 @@ class DrivenHost(Host):
                         self._peer_requests.record_request(connection.name, message)
                         self.participant.received(connection.name, message)
                         self._report_announced(announced_block(message))
-        super().feed(incoming)
-        if self._awaited and isinstance(incoming, CommitDone) and self.is_running:
-            for block_hash in list(self._awaited):
-                self._run_block_callbacks(block_hash)
 
     def _report_announced(self, block_hash: bytes | None) -> None:
         """Call `Participant.hears_of` once for an announced block, after the node has processed the announcement."""
