@@ -1,4 +1,4 @@
-"""A paused node answers nothing, on any path and in both runtimes."""
+"""A paused node answers nothing, on any path and in both runtimes. After `resume`, its peers reconnect."""
 
 from __future__ import annotations
 
@@ -75,3 +75,67 @@ def test_pause_from_outside_is_looked_for_only_after_a_call_has_waited(
 
     process.resume()
     assert net[0].tip.height == 1
+
+
+@pytest.mark.parametrize("paused", [0, 1], ids=["listener", "dialler"])
+@pytest.mark.parametrize("seed", range(3))
+def test_resume_ends_the_backoff_of_peers(paused: int, seed: int) -> None:
+    with network(2, world="virtual", seed=seed) as net:
+        net[paused].pause()
+        net.advance(900)
+        net[1 - paused].mine()
+
+        net[paused].resume()
+        net.sleep(2)
+
+        assert net[paused].tip.height == 1
+
+
+def test_resume_starts_no_dial_into_a_silent_partition() -> None:
+    """A later `heal` would have to wait for the timeout of that dial."""
+    with network(2, world="virtual") as net:
+        net.partition([0], [1])
+        net.advance(900)
+        net[0].mine()
+        net[0].pause()
+
+        net[0].resume()
+        net.sleep(1)
+        net.heal()
+        net.sleep(1)
+
+        assert net[1].tip.height == 1
+
+
+@pytest.mark.wide
+def test_resumed_real_node_redials_once_it_has_its_clock_offset(monkeypatch: pytest.MonkeyPatch) -> None:
+    redials = []
+
+    async def record_redial(devnet, links):
+        time_s = (await devnet.nodes[1].client.call("getblocktemplate"))["curtime"]
+        redials.append(([link.nodes for link in links], time_s >= advanced_s))
+
+    with network(3, world="real") as net, monkeypatch.context() as patch:
+        net.partition([0, 1], [2])
+        net[1].pause()
+        net.advance(86_400)
+        advanced_s = net[0].call("getblocktemplate")["curtime"]
+        patch.setattr("pychain.devnet.network.Devnet._redial", record_redial)
+
+        net[1].resume()
+        net[0].resume()  # it is not paused
+
+    assert redials == [([(0, 1)], True)]
+
+
+@in_virtual_and_wide_real
+@pytest.mark.usefixtures("_world")
+def test_resume_leaves_networking_off(pychain_network: Callable[..., Network]) -> None:
+    net = pychain_network(2)
+    net[1].call("setnetworkactive", False)
+
+    for node in net:
+        node.pause()
+        node.resume()
+
+    assert not net[1].call("getnetworkinfo")["networkactive"]
