@@ -8,6 +8,7 @@ import socket
 import stat
 import threading
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -196,6 +197,18 @@ def test_concurrent_writers_of_one_file_never_mix(tmp_path: Path) -> None:
     with pytest.raises(OSError, match="another process writes this file too"):
         write_concurrently()
     assert (tmp_path / "file").read_bytes() == b"fast"
+
+
+def test_later_writer_succeeds_although_the_earlier_one_ends_first(tmp_path: Path) -> None:
+    earlier = ExitStack()
+    earlier.enter_context(atomic_replace(tmp_path / "file")).write(b"earlier")
+
+    with atomic_replace(tmp_path / "file") as later:
+        later.write(b"later")
+        with pytest.raises(OSError, match="another process"):
+            earlier.close()
+
+    assert [path.read_bytes() for path in tmp_path.iterdir()] == [b"later"]
 
 
 def test_internal_files_never_follow_a_symlink(tmp_path: Path) -> None:

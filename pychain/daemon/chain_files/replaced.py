@@ -8,7 +8,7 @@ from pychain.base.text import counted
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.ledger.entry import Entry
-from pychain.ledger.store import DamagedBlockError, Store
+from pychain.ledger.store import DamagedBlockError, Store, UnreadableBlockError
 from pychain.node.queries import Queries
 
 NAMED_TRANSFERS = 5
@@ -65,7 +65,7 @@ def find_replaced(chain: Queries, store: Store, old_tip: Entry) -> Replaced | No
     for at in range(height, old_tip.height + 1):
         try:
             raw = store.body(old_tip.ancestor_hash(at))
-        except DamagedBlockError:
+        except (DamagedBlockError, UnreadableBlockError):
             raw = None
         if raw is None:
             unreadable += 1
