@@ -9,6 +9,8 @@ from __future__ import annotations
 from pychain.chain.spec import ChainSpec
 from pychain.chain.upgrades import HeightRules as HeightRules
 
+_RULES_THAT_IGNORE_BITS = ("bitcoin", "bip54")
+
 
 def rules_at(spec: ChainSpec, height: int) -> HeightRules:
     """Returns the rules that apply to the block at a height, after all upgrades up to that height."""
@@ -17,3 +19,18 @@ def rules_at(spec: ChainSpec, height: int) -> HeightRules:
         if since <= height:
             return rules
     raise AssertionError("the last rules are those from genesis on")
+
+
+def describe_ignored_bits(spec: ChainSpec, height: int) -> list[str]:
+    """Returns a warning for each upgrade above `height` that has `bits` and a retarget rule that ignores them."""
+    warnings = []
+    for upgrade in spec.upgrades.all:
+        new = upgrade.retarget
+        if upgrade.height > height and new is not None and new.bits and new.rule in _RULES_THAT_IGNORE_BITS:
+            warnings.append(
+                f"the `bits` of the hard fork at block {upgrade.height} have no effect, because the rule `{new.rule}` "
+                "ignores them. If no node has reached that block, give all nodes a spec with two retarget upgrades "
+                f"instead: `fixed` with these bits at height {upgrade.height}, and `{new.rule}` without bits at height "
+                f"{upgrade.height + 1}"
+            )
+    return warnings

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from pychain.base.errors import ConfigError
+from pychain.consensus.retarget import RETARGET_RULES
 from pychain.ledger.template import BlockTemplate
 from pychain.node.requests import GetTemplate, SubmitBlock
 from pychain.testing.conformance.network import Network
@@ -204,3 +205,33 @@ def test_moved_upgrade_calls_neither_side_outdated() -> None:
         node.connect_peer(ready=False).greet(named=other_hello)
         (warning,) = node.queries.warnings()
         assert warning.startswith("peers with other rules than this node from block 5 on: 1. Compare [upgrades]")
+
+
+def retarget_upgrade(height: int, rule: str, bits: int = 0) -> dict[str, Any]:
+    return {"height": height, "retarget": {"rule": rule, "bits": bits, "half_life_s": 7200, "params": {}}}
+
+
+@pytest.mark.parametrize("rule", sorted(RETARGET_RULES.built_in))
+def test_node_warns_until_the_fork_if_its_rule_ignores_the_bits(rule: str) -> None:
+    network = replace(OLD_RULES, upgrades=(retarget_upgrade(2, rule, bits=0x201FFFFF),))
+    node, blocks = NodeWithChain(network), Blocks("genesis - a1", network)
+    node.submit_blocks(blocks.up_to("a1"))
+
+    bits = node.request(GetTemplate()).bits
+    assert bits == (network.genesis_bits if rule in ("bitcoin", "bip54") else 0x201FFFFF)
+    for warnings in (node.queries.warnings(), node.logged_warnings()):
+        assert any("`bits`" in each for each in warnings) == (bits != 0x201FFFFF)
+
+    node.submit_blocks([blocks.add("a2", on="a1", bits=bits)])
+    assert node.queries.warnings() == []
+
+
+@pytest.mark.parametrize("rule", ["bitcoin", "bip54"])
+def test_fixed_one_block_earlier_sets_the_bits_for_a_rule_that_ignores_them(rule: str) -> None:
+    network = replace(OLD_RULES, upgrades=(retarget_upgrade(2, "fixed", bits=0x201FFFFF), retarget_upgrade(3, rule)))
+    node, blocks = NodeWithChain(network), Blocks("genesis - a1", network)
+    assert node.queries.warnings() == []
+
+    node.submit_blocks([blocks["a1"], blocks.add("a2", on="a1", bits=0x201FFFFF)])
+
+    assert node.request(GetTemplate()).bits == 0x201FFFFF
