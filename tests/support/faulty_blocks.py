@@ -1,27 +1,27 @@
-"""Hypothesis strategies for blocks with at most one fault, for differential tests.
+"""Draws blocks with at most one fault, for differential tests.
 
 A block is built from its parent's bytes only, so the parent may be invalid.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from random import Random
 from typing import Any
 
-from hypothesis import strategies as st
-
+from pychain.chain.transaction import TRANSFER_BYTES
 from pychain.consensus.specification.branch import median_time
 from pychain.consensus.specification.encoding import Reader
-from pychain.consensus.specification.headers import Header, read_header
-from pychain.consensus.specification.network import read_network
-from pychain.consensus.specification.retarget import next_bits
+from pychain.consensus.specification.headers import Header, read_header, work_of
+from pychain.consensus.specification.retarget import least_time, next_bits
+from pychain.consensus.specification.transactions import MAX_EXTRA_BYTES, SIGNATURE_BYTES
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.forge import FEES, MINER, Forged, forge, genesis
-from pychain.testing.conformance.keys import signer
-from pychain.testing.conformance.network import Network
+from pychain.testing.conformance.network import EASY_BITS, Network
+from tests.support.chain_specs import FUNDS, REACHABLE_SIZES, SIGNERS, network_of
 
-SIGNERS = [signer(name) for name in ("alice", "bob", "carol")]
-FUNDS = 1000
+MAX_HASHES = 1000
+"""A branch ends when its next block would need more hashes than this."""
 HARDER_BITS = 0x201FFFFF
 
 Fault = Callable[["DrawnBlock", "World", list[bytes]], dict[str, Any]]
@@ -29,12 +29,12 @@ Fault = Callable[["DrawnBlock", "World", list[bytes]], dict[str, Any]]
 
 
 class World:
-    """A network, the reference's reading of its spec, and the initial time of the clock."""
+    """The reference's reading of a spec, the initial time of the clock, and the source of all drawn values."""
 
-    def __init__(self, network: Network, clock: int) -> None:
-        self.network = network
-        self.specified = read_network(network.toml())
-        self.clock = clock
+    def __init__(self, spec_toml: str, random: Random) -> None:
+        self.network = network_of(spec_toml)
+        self.clock = self.network.genesis_time + 100 * self.network.spacing_s
+        self.random = random
 
 
 class DrawnBlock:
@@ -64,12 +64,19 @@ def root(network: Network) -> DrawnBlock:
     return DrawnBlock(block, (read_header(Reader(block.header)),), {}, block.raw, block.name)
 
 
-def _draw_transfers(draw: st.DrawFn, network: Network, sequences: dict[bytes, int]) -> list[bytes]:
-    """Draw signed transfers with correct sequences. Their senders may lack the funds."""
+def _free_bytes(network: Network, parent: DrawnBlock, limit: int) -> int:
+    """Returns the room for transfers in a block of `limit` bytes on `parent`."""
+    return limit - len(forge(network, "empty", parent.block, bits=EASY_BITS).raw)
+
+
+def _draw_transfers(world: World, parent: DrawnBlock, sequences: dict[bytes, int], max_amount: int) -> list[bytes]:
+    """Draw signed transfers that have correct sequences, and fit into the block."""
+    network, random = world.network, world.random
+    room = _free_bytes(network, parent, network.rules_at(parent.block.height + 1).max_block_bytes)
     raws = []
-    for _ in range(draw(st.integers(0, 2))):
-        sender, recipient = draw(st.sampled_from(SIGNERS[:2])), draw(st.sampled_from(SIGNERS))
-        amount, fee = draw(st.integers(0, FUNDS // 4)), draw(st.integers(0, 5))
+    for _ in range(min(random.randint(0, 2), room // TRANSFER_BYTES)):
+        sender, recipient = random.choice(SIGNERS[:2]), random.choice(SIGNERS)
+        amount, fee = (random.randint(0, max_amount), random.randint(0, 5)) if network.allocations else (0, 0)
         sequence = sequences.get(sender.key, 0)
         raws.append(sender.transfer(network.genesis_hash, sequence, recipient.key, amount, fee))
         sequences[sender.key] = sequence + 1
@@ -100,7 +107,7 @@ def _wrong_reward(change: int) -> Fault:
 
     def fault(parent: DrawnBlock, world: World, transfers: list[bytes]) -> dict[str, Any]:
         fees = sum(int.from_bytes(transfer[FEES[transfer[0]]], "little") for transfer in transfers)
-        return {"claim": world.network.subsidy(parent.block.height + 1) + fees + change}
+        return {"claim": abs(world.network.subsidy(parent.block.height + 1) + fees + change)}
 
     return fault
 
@@ -119,10 +126,53 @@ def _forged_signature(network: Network, sequence: int) -> bytes:
     return pay[:-64] + bytes([pay[-64] ^ 1]) + pay[-63:]
 
 
+def _with_size(excess: int) -> Fault:
+    """Returns a fault that fills a block to `excess` bytes above its limit, or above a smaller size if that is huge."""
+
+    def fault(parent: DrawnBlock, world: World, transfers: list[bytes]) -> dict[str, Any]:
+        limit = min(world.network.rules_at(parent.block.height + 1).max_block_bytes, max(REACHABLE_SIZES))
+        memo = bytes(max(0, _free_bytes(world.network, parent, limit + excess) - TRANSFER_BYTES))
+        return {"transfers": [_pay(world.network, parent.sequences.get(SIGNERS[0].key, 0), 0, memo=memo)]}
+
+    return fault
+
+
+def _with_other_mark(parent: DrawnBlock, world: World, transfers: list[bytes]) -> dict[str, Any]:
+    """A fault in which the coinbase has the mark of the previous or the next height, or else one of zeros."""
+    mark = world.network.rules_at(parent.block.height).mark or world.network.rules_at(parent.block.height + 2).mark
+    return {"extra": mark.ljust(MAX_EXTRA_BYTES + 1, b"\0"), "transfers": []}
+
+
+def _with_multisig_payment(parent: DrawnBlock, world: World, transfers: list[bytes]) -> dict[str, Any]:
+    """A fault in which a new multisig account pays nothing."""
+    way = wire.Way(needed=1, keys=(SIGNERS[0].key,), lock=0, until=0, digest=b"")
+    condition = wire.condition(way, salt=parent.block.height)
+    bitmap = b"\1\0"
+    body = wire.shared_body(condition, 0, len(bitmap) + SIGNATURE_BYTES, 0, MINER, 0, fee=0)
+    signature = SIGNERS[0].sign(wire.shared_signing_message(world.network.genesis_hash, body))
+    return {"transfers": [body + bitmap + signature]}
+
+
+def _earliest_time(network: Network, parent: DrawnBlock) -> int:
+    return max(median_time(parent.headers) + 1, least_time(network, parent.headers), network.start_time)
+
+
+UPGRADE_FAULTS: dict[str, Fault] = {
+    "no mark": _with_arguments({"extra": bytes(32), "transfers": []}),
+    "another mark": _with_other_mark,
+    "multisig payment": _with_multisig_payment,
+    "full block": _with_size(0),
+    "one byte too many": _with_size(1),
+    "the parent's bits": lambda parent, world, transfers: {"bits": parent.block.bits, "transfers": []},
+    "one second too early": lambda parent, world, transfers: {"time": _earliest_time(world.network, parent) - 1},
+}
+"""Variations that are faults only at some heights, depending on the upgrades."""
+
 FAULTS: dict[str, Fault] = {
+    **UPGRADE_FAULTS,
     "none": _with_arguments({}),
     "high-hash": _with_arguments({"solved": False}),
-    "bad-diffbits": lambda parent, world, transfers: {"bits": _other_bits(next_bits(world.specified, parent.headers))},
+    "bad-diffbits": lambda parent, world, transfers: {"bits": _other_bits(next_bits(world.network, parent.headers))},
     "time-too-old": lambda parent, world, transfers: {"time": median_time(parent.headers)},
     "time-before-start": lambda parent, world, transfers: {"time": world.network.start_time - 1},
     "time-too-new": lambda parent, world, transfers: {"time": world.clock + world.network.max_future_s + 1},
@@ -158,26 +208,34 @@ def _other_bits(expected: int) -> int:
     return expected - 1 if expected == HARDER_BITS else HARDER_BITS
 
 
-@st.composite
-def blocks_with_faults(draw: st.DrawFn, world: World, parents: Sequence[DrawnBlock], number: int) -> DrawnBlock:
-    """Draw a block on one of the last `parents`.
+def can_extend(world: World, parent: DrawnBlock) -> bool:
+    """Returns True if a block on `parent` is easy enough to solve in a test."""
+    return work_of(next_bits(world.network, parent.headers)) <= MAX_HASHES
 
-    Most blocks extend the very last one, are valid, and are sent intact.
-    """
-    parent = draw(st.sampled_from([*parents[-4:], parents[-1], parents[-1]]))
-    fault = draw(st.sampled_from(["none"] * 3 * len(FAULTS) + sorted(FAULTS)))
+
+def draw_any_block(world: World, parent: DrawnBlock) -> DrawnBlock:
+    """Draw a block on `parent`. Most blocks are valid and are sent intact, but their senders may lack the funds."""
+    fault = world.random.choice(["none"] * 3 * len(FAULTS) + sorted(FAULTS))
+    body = world.random.choice(["its own"] * 5 * len(BODIES) + sorted(BODIES))
+    return draw_block(world, parent, fault, body, max_amount=FUNDS // 4)
+
+
+def draw_block(
+    world: World, parent: DrawnBlock, fault: str = "none", body: str = "its own", max_amount: int = 10
+) -> DrawnBlock:
+    """Draw a block on `parent`, with one of `FAULTS` and one of `BODIES`. With the defaults, it is valid."""
+    network, random = world.network, world.random
     sequences = dict(parent.sequences)
-    transfers = _draw_transfers(draw, world.network, sequences)
-    earliest = max(parent.block.time + 1, world.network.start_time)
+    transfers = _draw_transfers(world, parent, sequences, max_amount)
+    solve_time = random.randint(-network.spacing_s, 3 * network.spacing_s)
     choices: dict[str, Any] = {
         "transfers": transfers,
-        "miner": draw(st.sampled_from(SIGNERS)).key,
-        "time": earliest + draw(st.integers(0, 3 * world.network.spacing_s)),
-        "bits": next_bits(world.specified, parent.headers),
+        "miner": random.choice(SIGNERS).key,
+        "time": max(parent.block.time + solve_time, _earliest_time(network, parent)),
+        "bits": next_bits(network, parent.headers),
     }
     choices |= FAULTS[fault](parent, world, transfers)
-    block = forge(world.network, f"b{number}", parent.block, **choices)
-    body = draw(st.sampled_from(["its own"] * 5 * len(BODIES) + sorted(BODIES)))
+    block = forge(network, f"{parent.block.height + 1}-{random.getrandbits(32):08x}", parent.block, **choices)
     header = read_header(Reader(block.header))
     about = f"{block.name} on {parent.block.name}, fault: {fault}, body: {body}"
     return DrawnBlock(block, (*parent.headers, header), sequences, BODIES[body](block), about)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from itertools import count
 
 from pychain import native
 from pychain.base.time import Now
@@ -13,6 +14,7 @@ from pychain.consensus.rules import RuleError
 from pychain.consensus.semantic import check_strict_signatures, verify_blocks
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import DamagedBlockError
+from pychain.ledger.template import BlockTemplate
 from pychain.node.config import NodeConfig
 from pychain.node.effects import (
     Commit,
@@ -36,7 +38,7 @@ from pychain.node.inputs import (
     TransfersVerified,
 )
 from pychain.node.node import Node
-from pychain.node.requests import Answer, InvalidateBlock, ReconsiderBlock, Request, SubmitBlock
+from pychain.node.requests import Answer, GetTemplate, InvalidateBlock, ReconsiderBlock, Request, SubmitBlock
 from pychain.sim.entropy import SeededEntropy
 from pychain.testing.conformance.driver import ACCEPTED, Verdict, pending, rejected
 from tests.support.transfers import check_transfer
@@ -157,6 +159,14 @@ class NodeDriver:
         except RuleError as error:
             return rejected(error.rule.code)
         return ACCEPTED
+
+    def solve_template(self) -> bytes:
+        """Returns the raw block that the node would mine next, without submitting it."""
+        template = self._runtime.request(GetTemplate())
+        assert isinstance(template, BlockTemplate), template
+        coinbase = template.coinbase(bytes(32), bytes(32))
+        attempts = (template.block(coinbase, template.time, nonce) for nonce in count())
+        return next(block.raw for block in attempts if int.from_bytes(block.hash, "little") <= template.target)
 
     def tip(self) -> bytes:
         return self._runtime.node.queries.tip.hash
