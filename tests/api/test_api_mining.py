@@ -5,18 +5,23 @@ from __future__ import annotations
 import hashlib
 import struct
 import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from pychain.api.services.waiting import SAME_TIP_S
 from pychain.chain.block import decode_block
 from pychain.consensus.semantic import verify_block
 from pychain.testing import network
 from pychain.testing.forge import forge
 from pychain.wallet.keys import dev_key
+from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.node import SPEC, ApiError, ApiNode, address
 from tests.daemon.process import TIMEOUT_S
+from tests.support.waiting import wait_until
 
 MINER = address(dev_key(8))
 
@@ -178,6 +183,23 @@ def test_long_poll_ends_when_the_tip_is_invalidated(node: ApiNode) -> None:
     waiter.join(TIMEOUT_S)
     second_connection.close()
     assert templates[0]["height"] == first["height"] - 1
+    node.call("reconsiderblock", block_hash)
+
+
+def test_long_poll_ends_while_the_transfers_of_an_undone_block_return(node: ApiNode) -> None:
+    payer = dev_key(1)
+    first = node.call("getaccount", address(payer))["pending_sequence"]
+    payment = Payment(payer.public_key, 1, 1000)
+    raws = [sign_transfer(payer, SPEC.genesis_hash, first + number, payment).raw.hex() for number in range(1200)]
+    block_hash = node.call("generateblock", MINER, raws)["hash"]
+    request = {"longpollid": node.call("getblocktemplate")["longpollid"]}
+
+    with closing(node.another()) as second_connection, ThreadPoolExecutor() as threads:
+        poll = threads.submit(second_connection.call, "getblocktemplate", request)
+        wait_until(lambda: "getblocktemplate" in str(node.call("getrpcinfo")["active_commands"]))
+        node.call("invalidateblock", block_hash)
+        # After `SAME_TIP_S`, the poll would end because of the mempool.
+        assert poll.result(SAME_TIP_S / 2)["previousblockhash"] == node.call("getbestblockhash")
     node.call("reconsiderblock", block_hash)
 
 
