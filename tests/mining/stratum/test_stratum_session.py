@@ -704,3 +704,15 @@ def test_arbitrary_input_gets_only_well_formed_answers(lines: list[bytes], logge
             assert "method" in message or set(message) == {"id", "result", "error"}
     assert miner.solved == []
     assert miner.registry.total.accepted == 0
+
+
+@pytest.mark.parametrize("factor", [1, 1.5, 8])
+def test_hash_rate_counts_the_difficulty_at_which_a_device_reports(factor: float) -> None:
+    """The device reports only hashes that are `factor` times as good as its job demands."""
+    miner = logged_in_miner()
+
+    for _ in range(200):
+        miner.submit(miner.client.search(int(miner.client.work.share_target / factor)))
+
+    # At the job's difficulty, a share takes 16 hashes.
+    assert miner.registry.total.meter.rate(NOW.mono_ns + NS) == pytest.approx(200 * 16 * factor, rel=0.1)

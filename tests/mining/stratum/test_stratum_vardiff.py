@@ -22,6 +22,7 @@ from pychain.mining.stratum.server.limits import (
     START_DIFFICULTY,
 )
 from pychain.mining.stratum.server.registry import Registry, ShareMeter
+from pychain.mining.stratum.server.share_credit import ShareCredit
 from pychain.mining.stratum.server.vardiff import VarDiff
 from tests.support.examples import examples
 
@@ -152,3 +153,13 @@ def test_registry_evicts_the_longest_disconnected_workers_first() -> None:
     assert len(registry.workers) == MAX_WORKERS
     assert registry.workers[0] is connected_worker
     assert registry.workers[-1].user == f"w{2 * MAX_WORKERS - 1}"
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_ordinary_miner_is_credited_with_the_difficulties_of_its_jobs(seed: int) -> None:
+    random, credit = Random(seed), ShareCredit()
+    difficulties = [2.0**exponent for exponent in (0, 4, 8, 1, -6, 3) for _ in range(100)]
+
+    credited = [credit.add_share(each, each / (1 - random.unit())) for each in difficulties]
+
+    assert credited == pytest.approx(difficulties, rel=0.2)
