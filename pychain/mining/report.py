@@ -66,8 +66,8 @@ def summary_line(miner: PoolMiner, hash_rate: float) -> str:
 
 
 def _counts(miner: PoolMiner) -> str:
-    """Format the counts of shares and blocks."""
-    return f"{_shares(miner)}, {counted(miner.tally.blocks, 'block')}"
+    """Format the counts of shares and block candidates."""
+    return f"{_shares(miner)}, {counted(miner.tally.blocks, 'block candidate')}"
 
 
 def _shares(miner: PoolMiner) -> str:
@@ -151,7 +151,7 @@ def _sections(miner: PoolMiner, recent: Iterable[str], columns: int) -> list[Sec
                 [
                     ("hash rate", WAITING if miner.is_waiting else rate_text(rate, miner.threads)),
                     ("shares", _shares(miner)),
-                    ("blocks", f"{tally.blocks}, {wait}" if wait else f"{tally.blocks}"),
+                    ("candidates", f"{tally.blocks}, {wait}" if wait else f"{tally.blocks}"),
                 ]
             ),
             wraps=True,
