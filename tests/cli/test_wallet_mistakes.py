@@ -16,6 +16,7 @@ import pytest
 from pychain.wallet.keys import dev_key
 from tests.cli.members import Member
 from tests.cli.payer import MINER, PASSWORD, PAYEE, fund, mine
+from tests.cli.run import EXIT_USAGE, Shell
 from tests.daemon.process import Daemon
 
 MemberFactory = Callable[..., Member]
@@ -273,3 +274,7 @@ def test_transfer_with_a_duplicate_json_key_is_not_signed(new_member: MemberFact
     path = alice.folder / alice.json("send", MINER, 1, *OFFLINE)["file"]
     path.write_text(path.read_text().replace('"signature"', '"amount": 2000000000, "signature"'))
     assert "the key 'amount' appears twice" in alice.refused("sign", path, "--yes")
+
+
+def test_history_explains_a_shortened_txid(offline: Shell) -> None:
+    assert "--json shows it in full" in offline.fails(EXIT_USAGE, "wallet", "history", "--before", "5f1c…9a")
