@@ -34,6 +34,16 @@ def hash_count(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) 
     return 300
 
 
+@pytest.mark.parametrize("length", [0, 1, 31, 33])
+def test_hash_of_another_length_finds_no_row(monkeypatch: pytest.MonkeyPatch, length: int) -> None:
+    monkeypatch.setattr(hash_table, "hash", lambda block_hash: 0, raising=False)
+    rows = b"".join(HASHES[:2])
+    table = HashTable(bytearray(rows))
+    table.extend(HASHES[:2])
+
+    assert table.find(rows[:length]) is None
+
+
 def test_rows_are_found_while_the_table_grows(hash_count: int) -> None:
     table = HashTable(bytearray(b"".join(HASHES)))
 
