@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from pychain import native
 from pychain.base.errors import ConfigError, PychainError, format_os_error
+from pychain.base.shortage import is_shortage
 from pychain.daemon.settings import Settings
-
-_NO_THREAD = "can't start new thread"
-"""The message of Python's RuntimeError when the system's thread limit is reached."""
 
 
 class SetupError(ConfigError):
@@ -29,6 +27,6 @@ def describe_failure(error: Exception) -> str | None:
         return str(error)
     if isinstance(error, OSError):
         return format_os_error(error)
-    if isinstance(error, MemoryError) or (isinstance(error, RuntimeError) and str(error) == _NO_THREAD):
+    if isinstance(error, MemoryError) or is_shortage(error):
         return "out of memory or threads: raise the limits of this process (see `ulimit -a`)"
     return None

@@ -16,10 +16,14 @@ from contextlib import AbstractContextManager, AsyncExitStack, suppress
 from functools import partial
 from typing import Any, Literal, NamedTuple, ParamSpec, TypeVar
 
+from pychain.base.log import get_logger
+from pychain.base.shortage import is_shortage
 from pychain.system.interrupts import INTERRUPTS
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+_log = get_logger(__name__)
 
 MAX_ATTEMPTS = 3
 """How often an interrupted cleanup is started. The limit is for a cleanup that raises the interrupt itself."""
@@ -123,7 +127,10 @@ class CleanupStack(AsyncExitStack):
 
 
 class Pool(ThreadPoolExecutor):
-    """A thread pool that runs nothing in a forked child, and still takes jobs after the main thread has ended."""
+    """A thread pool that runs nothing in a forked child, and still takes jobs after the main thread has ended.
+
+    After `start`, a shortage of threads fails no job. The jobs wait for the threads that the pool already has.
+    """
 
     def __init__(self, threads: int | None, name: str, initializer: Callable[[], object]) -> None:
         super().__init__(threads, name, initializer)
@@ -132,6 +139,30 @@ class Pool(ThreadPoolExecutor):
         """True after `shutdown`. At its exit, Python shuts a pool down without that method."""
         self.is_inline = False
         """True once Python has ended the threads of all pools. A job then runs in the thread that submits it."""
+        self._unassigned = 0
+        """The number of jobs for which the base class has neither started a thread nor counted an idle one as busy."""
+
+    def start(self) -> None:
+        """Start the first thread. Raises RuntimeError if that fails."""
+        self.submit(lambda: None)
+
+    def _adjust_thread_count(self) -> None:
+        """The base class calls this under its lock after it has queued a job, so the job runs even if this raises."""
+        was_short = self._unassigned > 0
+        self._unassigned += 1
+        try:
+            # The failed calls are repeated. Otherwise the base class would count too many idle threads, and not grow.
+            while self._unassigned:
+                super()._adjust_thread_count()
+                self._unassigned -= 1
+        except RuntimeError as error:
+            if not (is_shortage(error) and self._threads):
+                raise
+            if not was_short:
+                _log.warning(
+                    "cannot create a thread, so some work takes longer. "
+                    "Raise the limit on threads (`ulimit -u`, or TasksMax in systemd)."
+                )
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         self._is_closed = True

@@ -9,6 +9,8 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pychain.system.descriptors import has_free_descriptor
+
 _STRICT_CODES: Final = frozenset((78, *range(80, 95)))
 """The errors that OpenSSL reports only with `VERIFY_X509_STRICT`, which Python sets from version 3.13."""
 
@@ -40,7 +42,10 @@ def load_authorities() -> Authorities:
     file, modified_ns = os.environ.get("SSL_CERT_FILE"), None
     with suppress(OSError):
         modified_ns = os.stat(file).st_mtime_ns if file else None
-    return _load(file, modified_ns)
+    authorities = _load(file, modified_ns)
+    if not has_free_descriptor():  # OpenSSL has skipped the files that it could not open
+        _load.cache_clear()
+    return authorities
 
 
 @lru_cache(maxsize=1)

@@ -10,6 +10,7 @@ A listener must not be shut down while an event loop polls it, because libuv the
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import io
 import os
@@ -35,6 +36,15 @@ _held: dict[int, tuple[HasDescriptor, object]] = {}
 
 class _Process:
     has_forked = False
+
+
+def has_free_descriptor() -> bool:
+    """Returns False if the process cannot open another file or socket now."""
+    try:
+        os.close(os.open(os.devnull, os.O_RDONLY))
+    except OSError as error:
+        return error.errno not in (errno.EMFILE, errno.ENFILE)
+    return True
 
 
 def hold(resource: HasDescriptor | None, *, is_listener: bool = False) -> None:

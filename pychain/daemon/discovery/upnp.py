@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import secrets
 from typing import Any, Final
 
 from pychain.daemon.discovery.mapping import Mapping, MappingError
+from pychain.system.threads import run_in_new_thread
 
 DISCOVER_MS: Final = 1000
 """How long to wait for routers to answer the search."""
@@ -34,7 +34,10 @@ class UpnpRouter:
 
     async def map(self, external_port: int, lifetime_s: int) -> Mapping:
         """Request a mapping, or remove it with a lifetime of 0. Raises MappingError if that fails."""
-        return await asyncio.to_thread(self._map, external_port, lifetime_s)
+        try:
+            return await run_in_new_thread("upnp", lambda: self._map(external_port, lifetime_s))
+        except OSError as error:
+            raise MappingError(f"UPnP cannot be used now: {error.strerror}") from error
 
     def _map(self, external_port: int, lifetime_s: int) -> Mapping:
         """Add or remove the mapping, discovering the router first if needed. This blocks, so it runs on a thread."""

@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-import errno
-
 from pychain.base.errors import ConfigError
-
-NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
-"""The errno values of a write that ran out of space: full disk, quota and file size limit."""
 
 
 class StoreRefusedError(ConfigError):
