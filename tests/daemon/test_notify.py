@@ -110,7 +110,7 @@ def test_script_of_the_manual_credits_each_payment_once_and_notices_when_it_is_u
 
 @pytest.mark.wide
 def test_catching_up_credits_missed_payments_and_rewards_and_undoes_a_replaced_payment(tmp_path: Path) -> None:
-    """Follows "Catch up after a crash" in operations/monitor.md, on a node that has run no command."""
+    """Follows "Catch up on missed payments" in operations/monitor.md, on a node that has run no command."""
     script, database = tmp_path / "paid.py", tmp_path / "credits.db"
     script.write_text(Document("operations/monitor.md").block("Credit each payment once", "python"))
 

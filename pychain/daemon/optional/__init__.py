@@ -10,6 +10,7 @@ from pychain.base.text import shell_path
 from pychain.daemon.closed import is_closed
 from pychain.daemon.service import Service
 from pychain.daemon.settings import Settings
+from pychain.system.layout import NOTIFIED_FILE
 from pychain.system.networks import is_spec_path
 
 _log = get_logger(__name__)
@@ -34,7 +35,9 @@ def services_of(settings: Settings) -> Iterator[type[Service]]:
         from pychain.daemon.optional.stratum import StratumService
 
         yield StratumService
-    if options.blocknotify is not None or options.walletnotify is not None:
+    # After a crash, the service saves the unfinished work of `walletnotify` even if that setting is gone.
+    has_crashed = (settings.datadir / NOTIFIED_FILE).exists()
+    if options.blocknotify is not None or options.walletnotify is not None or has_crashed:
         from pychain.daemon.optional.notify import NotifyService
 
         yield NotifyService
