@@ -109,6 +109,8 @@ def test_error_after_a_lost_response_names_the_pending_payment(
     if isinstance(error, UnreachableError):
         [key] = re.findall(r"--idempotency-key (\S+)", lost.err)
         assert alice.json("send", PAYEE, 1, "--idempotency-key", key)["txid"] == txid
+    else:
+        assert f"`pychain chain tx {txid} " in lost.err
 
 
 def test_send_all_repeated_with_its_idempotency_key_returns_the_first_payment(alice: Member, node: Daemon) -> None:
