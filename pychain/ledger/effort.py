@@ -23,7 +23,7 @@ class Effort:
         """The share of the time in which the miner searches, until a block is late."""
         self.has_peer = False
         self.must_catch_up = False
-        """Whether the node was restored from a backup, and must not search until it has a peer's blocks."""
+        """Whether the node has lost blocks in a recovery, and must not search until it has a peer's blocks."""
         self.full_load_ns: int | None = None
         """The monotonic time at which the running search must switch to full load, or None if it need not."""
         self._mines_alone = mines_alone

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import shutil
+from itertools import product
 from pathlib import Path
 
 import pytest
 
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
+from pychain.daemon.closed import holds_network_key
 from pychain.daemon.closed.files import read_manifest
-from pychain.daemon.closed.restored import mark_restored, read_backup, record_behind
+from pychain.daemon.closed.restored import mark_restored, must_catch_up, read_backup, record_behind
 from pychain.daemon.closed_start import load_membership
 from pychain.daemon.settings import load_settings
 from pychain.ledger.mining import WAITS_FOR_MEMBER
@@ -20,6 +22,7 @@ from pychain.wallet.keys import dev_key
 from tests.cli.run import EXIT_FAILURE, Shell
 from tests.daemon.process import Daemon
 from tests.support.applications import write_office_spec
+from tests.support.kills import states_after_each_write
 from tests.support.stratum import Miner
 
 ADMIN = ("--datadir", "admin")
@@ -93,6 +96,49 @@ def test_marker_without_contents_still_makes_the_node_wait(shell: Shell, content
     Path("admin", CATCH_UP_MARKER).write_bytes(content)
     assert waits("admin")
     assert read_backup(Path("admin")) == Backup()
+
+
+def test_restore_from_the_key_waits_and_names_the_option_for_a_network_of_one_node(shell: Shell) -> None:
+    shown = shell("network", "restore", "admin/network.key", "--datadir", "new").out
+
+    assert "--mine-alone" in shown
+    assert [waits("new"), waits("new", mine_alone=True)] == [True, False]
+
+
+def test_restore_from_the_key_into_a_copy_from_before_the_first_invitation_warns(shell: Shell) -> None:
+    assert "--no-mine-alone" in shell("network", "restore", "admin/network.key", *ADMIN).out
+
+
+def test_killed_restore_from_the_key_leaves_no_administrator_that_mines_alone(shell: Shell, tmp_path: Path) -> None:
+    restore = ("network", "restore", "admin/network.key", "--datadir")
+    Path("new").mkdir()
+
+    states = states_after_each_write(tmp_path / "new", lambda: shell(*restore, "new"))
+
+    assert {holds_network_key(state) for state in states} == {False, True}
+    for state in states:
+        assert must_catch_up(state) == holds_network_key(state)
+        assert shell(*restore, str(state)).code == 0
+        assert waits(str(state))
+
+
+@pytest.mark.wide
+def test_repair_that_keeps_the_chain_neither_begins_nor_ends_a_wait(shell: Shell, tmp_path: Path) -> None:
+    shell.ok(*INVITE)
+    with Daemon(tmp_path / "admin").wait_ready() as node:
+        node.stop()
+    shutil.copytree("admin", "other")
+
+    with Daemon(tmp_path / "other").wait_ready() as member:
+        for is_waiting in (False, True):
+            if is_waiting:
+                mark_restored(Path("admin"))
+            for name, options in product(["member.key", "network.key", "manifest.json"], [[], ["--host", member.p2p]]):
+                Path("admin", name).write_text("damaged")
+                assert shell("network", "restore", "other/network.key", *options, *ADMIN).code == 0
+                assert waits("admin") == is_waiting, (name, options)
+            shell.ok("chain", "reindex", "--allow-loss", *ADMIN)
+            assert waits("admin") == is_waiting
 
 
 def test_refusal_names_the_directory_behind_a_link(shell: Shell, tmp_path: Path) -> None:

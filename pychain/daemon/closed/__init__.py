@@ -6,7 +6,7 @@
 | `manifest.json` | the current signed manifest, or several during a conflict | always |
 | `network.key` | the secret network key and the genesis hash; mode 0600 | only for the administrator |
 | `invited.json` | the names that were invited | only for the administrator |
-| `.catching-up` | nothing | for the administrator, from a restore until the node has caught up with a member |
+| `.catching-up` | see `restored` | for an administrator that has lost blocks, until it has caught up with a member |
 
 Every command imports this module, so it only checks which files exist. `files` reads and writes them, `spec`
 chooses the chain spec, and `fetch` gets a new member's manifest. `daemon.closed_start` checks a node's settings.

@@ -1,4 +1,6 @@
-"""Decides when a node that was restored from a backup has caught up with its network.
+"""Decides when a node that has lost blocks has caught up with its network.
+
+The *backup* is what the node had left after its recovery, which may also be a restore from the key or a reindex.
 
 Only an *informed* member can show what happened after the backup. That is one whose chain was at least as heavy as the
 backup's when it connected, and whose newest manifest was not older. Any other member is *behind*.
@@ -90,7 +92,7 @@ class CatchUp(Manager):
                 self._candidates.clear()
                 self._on_done()
                 self._ledger.outbox.publish(CaughtUp(name))
-                self._ledger.outbox.publish(Notice("info", f"this restored node has caught up with the member {name}"))
+                self._ledger.outbox.publish(Notice("info", f"this node has caught up with the member {name}"))
                 return
 
     def _is_online_with_less(self, report: MemberReport) -> bool:
@@ -101,5 +103,5 @@ class CatchUp(Manager):
         if name not in self._behind:
             self._behind[name] = None
             self._ledger.outbox.publish(MemberBehind(name))
-            text = f"the member {name} knows less than the backup, so this restored node cannot catch up with it"
+            text = f"the member {name} knows less than this node, so the wait for a member goes on"
             self._ledger.outbox.publish(Notice("info", text))

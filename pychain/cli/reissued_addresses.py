@@ -1,0 +1,31 @@
+"""The warning that a restored wallet can give out addresses a second time.
+
+That cannot be prevented, because no file or chain shows which addresses were given out after a backup.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from pychain.wallet.keystore import SealedWallet
+
+
+def can_reissue(wallet: SealedWallet) -> bool:
+    """Returns True if the wallet derives its accounts from a recovery phrase."""
+    return any(account.path for account in wallet.accounts)
+
+
+def advise_on_later_accounts(name: str, options: str = "") -> list[str]:
+    """Returns the lines of the warning.
+
+    name: the value of --wallet in the advised command.
+    options: the options that select the data directory, with a leading space.
+    """
+    return [
+        "If a restored wallet lacks later accounts, it will give out their addresses again.",
+        "If the old wallet still unlocks, move the restored file out of wallets/, and copy the old file in its place.",
+        "Otherwise add all later accounts again in their original order, including the unused accounts:",
+        f"  `pychain wallet address --new LABEL --wallet {name}{options}`",
+        f"Before you add a new account, check that `pychain wallet list{options}` has the last address you gave out.",
+    ]
