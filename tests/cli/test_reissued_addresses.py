@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 from pathlib import Path
 
 import pytest
@@ -25,20 +27,39 @@ def shell(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, t
 
 @pytest.mark.parametrize(
     "restore",
-    ["restore node.tar", "wallet restore copy.json", "wallet restore --mnemonic-file phrase --kdf interactive"],
+    [
+        "restore node.tar",
+        "wallet restore copy.json shop",
+        "wallet restore shop --mnemonic-file phrase --kdf interactive",
+    ],
 )
 def test_restore_warns_of_later_accounts_and_its_advice_brings_them_back(shell: Shell, restore: str) -> None:
-    def add_accounts(*options: str) -> list[str]:
-        labels = ("unused", "customer")
-        return [shell.ok("wallet", "address", "--new", label, "--json", *options).json["address"] for label in labels]
+    def add_accounts(command: str) -> list[str]:
+        lines = [command.replace("LABEL", label) for label in ("unused", "customer")]
+        return [shell.ok(*shlex.split(line), "--json").json["address"] for line in lines]
 
-    Path("phrase").write_text(shell.ok("wallet", "create", "--kdf", "interactive", "--json", *OLD).json["mnemonic"])
+    created = shell.ok("wallet", "create", "shop", "--kdf", "interactive", "--json", *OLD).json
+    Path("phrase").write_text(created["mnemonic"])
+    shell.ok("wallet", "backup", "copy.json", "--wallet", "shop", *OLD)
+    shell.ok("backup", "node.tar", *OLD)
+    given_out = add_accounts(f"wallet address --new LABEL --wallet shop {shlex.join(OLD)}")
+
+    shown = shell.ok(*restore.split(), *NEW).out
+
+    assert WARNING in shown
+    add, check = re.findall(r"`pychain (wallet (?:address|list) .*?)`", shown)
+    assert given_out[-1] not in shell.ok(*shlex.split(check)).out
+    assert add_accounts(add) == given_out
+    assert given_out[-1] in shell.ok(*shlex.split(check)).out
+
+
+@pytest.mark.parametrize("restore", ["restore node.tar", "wallet restore copy.json"])
+def test_wallet_without_a_recovery_phrase_gets_no_warning(shell: Shell, restore: str) -> None:
+    shell.ok("wallet", "import", "funded", "--dev-key", "9", *OLD)
     shell.ok("wallet", "backup", "copy.json", *OLD)
     shell.ok("backup", "node.tar", *OLD)
-    given_out = add_accounts(*OLD)
 
-    assert WARNING in shell.ok(*restore.split(), *NEW).out
-    assert add_accounts(*NEW) == given_out
+    assert WARNING not in shell.ok(*restore.split(), *NEW).out
 
 
 def test_restore_without_a_wallet_does_not_warn_of_accounts(shell: Shell) -> None:
