@@ -11,6 +11,7 @@ from tests.testing.runtimes import run_pytest
 
 PROJECT = Path(__file__).parents[2] / "examples" / "swap"
 HOSTILE_CASES = "(flood and alice) or refused or continues"
+RESTART_CASES = "late_restart or parts or activation or peers or (bob-alice_claimed and chain_ and deadline)"
 
 
 @pytest.mark.parametrize(
@@ -23,7 +24,8 @@ HOSTILE_CASES = "(flood and alice) or refused or continues"
             "virtual",
             marks=pytest.mark.wide,
         ),
-        pytest.param("", 122, "virtual", marks=pytest.mark.long),
+        pytest.param(RESTART_CASES, 7, "virtual", marks=pytest.mark.wide),
+        pytest.param("", 277, "virtual", marks=pytest.mark.long),
         pytest.param("cheats and None or agreed and None", 5, "real", marks=pytest.mark.long),
     ],
 )
