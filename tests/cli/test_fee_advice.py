@@ -19,7 +19,7 @@ from tests.cli.run import Shell
 from tests.cli.test_dropped_payments import SMALL_LIMITS
 from tests.daemon.process import Daemon
 
-SMALL_BLOCKS = "\n[upgrades]\nmax_block_bytes = { height = 1, value = 3000 }\n"
+SMALL_BLOCKS = "\n[upgrades]\nmax_block_bytes = { height = 1, value = 10000 }\n"
 
 
 def sign_at_rate(dev_number: int, sequence: int, rate: int) -> str:
@@ -30,6 +30,7 @@ def sign_at_rate(dev_number: int, sequence: int, rate: int) -> str:
 @pytest.fixture
 def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
+    monkeypatch.chdir(tmp_path)
     return Shell(capsys, "--datadir", str(tmp_path / "node"))
 
 
@@ -45,19 +46,28 @@ def node(tmp_path: Path) -> Iterator[Daemon]:
 def test_bump_names_the_fee_that_makes_up_for_earlier_payments(shell: Shell, node: Daemon, account: str) -> None:
     main = create_funded_wallet(shell, node, "default")
     fund(node, shell("wallet", "shared", "create", "treasury", "--of", "1", main, PAYEE, "--json").json["address"], 10)
-    for memo in ("x" * 300, "last"):
+    # The earlier payments need more room than an estimate leaves for one transfer.
+    for memo in [*[digit * 500 for digit in "1234567"], "last"]:
         txid = shell.ok("wallet", "send", PAYEE, "1", "--memo", memo, "--account", account, "--json").json["txid"]
-    node.rpc("sendnewtransactions", [sign_at_rate(1, sequence, 20_000) for sequence in range(60)])
+    for rival in (1, 2, 3):
+        node.rpc("sendnewtransactions", [sign_at_rate(rival, number, 20_000 - 100 * number) for number in range(60)])
 
     first = shell("wallet", "bump", txid, "--json")
     assert node.rpc("getmempoolentry", first.json["txid"])["feerate"] < 21_000, "it pays only for its own bytes"
-    mine(node)
-    assert node.rpc("gettransferstatus", first.json["txid"])["status"] == "pending"
+    assert first.json["txid"] not in str(node.rpc("getblocktemplate")["transactions"])
 
     advice = re.search(r"--fee \d+\.\d+", first.err)[0].split()
     second = shell.ok("wallet", "bump", first.json["txid"], *advice, "--json")
     mine(node)
     assert node.rpc("gettransferstatus", second.json["txid"])["status"] == "mined"
+
+
+def test_bump_gives_no_advice_after_the_congestion_has_ended(shell: Shell, node: Daemon) -> None:
+    create_funded_wallet(shell, node, "default")
+    txids = [shell.ok("wallet", "send", PAYEE, amount, "--json").json["txid"] for amount in ("1", "2")]
+    node.rpc("generateblock", PAYEE, [sign_at_rate(1, sequence, 20_000) for sequence in range(60)])
+
+    assert shell.ok("wallet", "bump", txids[1], "--json").err == ""
 
 
 def test_full_mempool_shows_the_minimum_fee_that_it_demands(shell: Shell, tmp_path: Path) -> None:
