@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pychain.consensus.specification.blocks import decode_header
 from pychain.testing.conformance.driver import Verdict
 from pychain.testing.conformance.reference import ReferenceChain
 from tests.support.node_driver import NodeDriver
@@ -44,6 +45,11 @@ class DifferentialDriver:
         return self.reference.account(key)
 
     def set_clock(self, wall_s: int) -> None:
+        # The node retries its early blocks by itself, before their descendants are submitted again. The reference must
+        # retry them in that order too, because the order of arrival decides a tie.
+        chain = self.reference.specification
+        for raws in (chain.waiting, self._pending):
+            raws.sort(key=lambda raw: decode_header(raw).prev_hash not in chain.nodes)
         self.reference.set_clock(wall_s)
         self.node.set_clock(wall_s)
         self._resubmit_pending()

@@ -14,7 +14,7 @@ from pychain.consensus.specification.branch import median_time
 from pychain.consensus.specification.encoding import Reader
 from pychain.consensus.specification.headers import Header, read_header, work_of
 from pychain.consensus.specification.retarget import least_time, next_bits
-from pychain.consensus.specification.transactions import MAX_EXTRA_BYTES, SIGNATURE_BYTES
+from pychain.consensus.specification.transactions import MAX_EXTRA_BYTES, MAX_MARK_BYTES, SIGNATURE_BYTES
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.forge import FEES, MINER, Forged, forge, genesis
 from pychain.testing.conformance.network import EASY_BITS, Network
@@ -143,6 +143,12 @@ def _with_other_mark(parent: DrawnBlock, world: World, transfers: list[bytes]) -
     return {"extra": mark.ljust(MAX_EXTRA_BYTES + 1, b"\0"), "transfers": []}
 
 
+def _with_longest_extra(parent: DrawnBlock, world: World, transfers: list[bytes]) -> dict[str, Any]:
+    """A fault in which an empty block is as large as it can be. With a mark, it exceeds the smallest limit."""
+    mark = world.network.rules_at(parent.block.height + 1).mark
+    return {"extra": mark.ljust(MAX_MARK_BYTES if mark else MAX_EXTRA_BYTES, b"\0"), "transfers": []}
+
+
 def _with_multisig_payment(parent: DrawnBlock, world: World, transfers: list[bytes]) -> dict[str, Any]:
     """A fault in which a new multisig account pays nothing."""
     way = wire.Way(needed=1, keys=(SIGNERS[0].key,), lock=0, until=0, digest=b"")
@@ -161,6 +167,7 @@ UPGRADE_FAULTS: dict[str, Fault] = {
     "no mark": _with_arguments({"extra": bytes(32), "transfers": []}),
     "another mark": _with_other_mark,
     "multisig payment": _with_multisig_payment,
+    "longest extra": _with_longest_extra,
     "full block": _with_size(0),
     "one byte too many": _with_size(1),
     "the parent's bits": lambda parent, world, transfers: {"bits": parent.block.bits, "transfers": []},
