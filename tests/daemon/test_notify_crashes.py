@@ -34,11 +34,12 @@ class Shop:
 
     def start(self, prelude: str = "", **settings: Any) -> None:
         # A command of an earlier process reports nothing, like a script that cannot reach its node.
+        prelude += "import os; os.environ['NODE'] = str(os.getpid())"
         command = (
             f"cd '{self._directory}'; "
             "while test -e hold-all -o -e hold-%s; do "
-            f"kill -0 $PPID && kill -0 {os.getpid()} || exit; sleep 0.05; done; "
-            "test $PPID != 1 && kill -0 $PPID && echo %s >> reports"
+            f"kill -0 $NODE && kill -0 {os.getpid()} || exit; sleep 0.05; done; "
+            "kill -0 $NODE && echo %s >> reports"
         )
         settings |= {"network": "dev", "watch": [PAYEE], "walletnotify": command}
         self.node = Daemon(self._directory / "node", prelude, **settings)
@@ -83,8 +84,15 @@ class Shop:
         node.wait_until(lambda: all(txid in self.reports[count:] for txid, count in self._owed.items()))
         node.wait_until(lambda: not (node.datadir / "walletnotify.json").exists())
         node.wait_until(lambda: (node.datadir / CHECKPOINT).read_bytes()[::-1].hex() == node.tip)
-        children = Path(f"/proc/{node.process.pid}/task/{node.process.pid}/children")
-        node.wait_until(lambda: not children.read_text())  # the checkpoint does not wait for a pending transfer
+        node.wait_until(lambda: not self._has_commands())  # the checkpoint does not wait for a pending transfer
+
+    def _has_commands(self) -> bool:
+        """A command leads its own session, unlike the child that a warm start leaves."""
+        pid = self.node.process.pid
+        children = map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())
+        with suppress(ProcessLookupError):
+            return any(os.getsid(child) == child for child in children)
+        return True
 
     def restart(self, number: signal.Signals) -> list[str]:
         """Returns the reports of the new process."""
