@@ -26,7 +26,7 @@ class DifferentialDriver:
 
     def submit(self, raw: bytes) -> Verdict:
         expected, verdict = self.reference.submit(raw), self.node.submit(raw)
-        assert verdict == expected
+        assert verdict == expected, f"the node gives {verdict}, and the reference {expected}"
         if verdict.state == "pending":
             self._pending.append(raw)
         self._resubmit_pending()
@@ -47,9 +47,8 @@ class DifferentialDriver:
     def set_clock(self, wall_s: int) -> None:
         # The node retries its early blocks by itself, before their descendants are submitted again. The reference must
         # retry them in that order too, because the order of arrival decides a tie.
-        chain = self.reference.specification
-        for raws in (chain.waiting, self._pending):
-            raws.sort(key=lambda raw: decode_header(raw).prev_hash not in chain.nodes)
+        self.reference.specification.waiting.sort(key=self._retry_order)
+        self._pending.sort(key=self._retry_order)
         self.reference.set_clock(wall_s)
         self.node.set_clock(wall_s)
         self._resubmit_pending()
@@ -64,6 +63,11 @@ class DifferentialDriver:
         self.reference.reconsider(block_hash)
         self.node.reconsider(block_hash)
         self._compare()
+
+    def _retry_order(self, raw: bytes) -> tuple[bool, int]:
+        header = decode_header(raw)
+        is_orphan = header.prev_hash not in self.reference.specification.nodes
+        return is_orphan, header.time
 
     def _resubmit_pending(self) -> None:
         """Submit the pending blocks to the node again, until none of them makes progress."""

@@ -146,7 +146,8 @@ class NodeDriver:
             return pending(str(answer))
         if answer in ("duplicate", "duplicate-inconclusive"):
             # The node knows the hash, but these bytes may still be invalid.
-            (result,) = verify_blocks(self._runtime.rulebook.spec, [raw])
+            height = self._runtime.node.queries.entry(native.sha256d(raw[:80])).height
+            (result,) = verify_blocks(self._runtime.rulebook.spec, [raw], heights=[height])
             return rejected(result.rule.code) if isinstance(result, RuleError) else ACCEPTED
         if answer in (None, "inconclusive"):
             return ACCEPTED
