@@ -1,5 +1,6 @@
 """`pychain doctor` fails for a directory that a node would refuse, and changes nothing."""
 
+import os
 from pathlib import Path
 
 import pytest
@@ -16,20 +17,26 @@ UPGRADE = "max_block_bytes = { height = 2, value = 3000000 }\n"
 NOTIFY_SETTINGS = f'network = "dev"\nwalletnotify = "true"\nwatch = ["{MINER}"]'
 NEWER_BACKLOG = '{"format": "pychain-walletnotify", "version": 99}'
 SPEC_TEXT = (Path(__file__).parents[2] / "pychain/chain/networks/dev.toml").read_text()
+LAB_RULES = SPEC_TEXT.replace('"dev"', '"lab"').replace("pychain dev", "lab").partition("[upgrades]")[0]
 
 
 @pytest.fixture
 def refusals(capsys, tmp_path, monkeypatch):
-    """Returns a function that runs `doctor` on the directory `node`, and returns why no node would start there."""
+    """Returns a function that runs `doctor` on the directory `node`, and returns why no node would start there.
+
+    With `notes`, that function returns the remarks about the start that are no failure.
+    """
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYCHAIN_P2P_PORT", "0")
     monkeypatch.setenv("PYCHAIN_API_PORT", "0")
     Path("node").mkdir(mode=0o700)
 
-    def run(*options):
+    def run(*options, notes=False):
         before = read_tree(tmp_path / "node")
         findings = Shell(capsys)("doctor", "--json", "--datadir", "node", *options).json
         assert read_tree(tmp_path / "node") == before
+        if notes:
+            return " ".join(each["message"] for each in findings if each["check"] == "start" and each["ok"])
         return " ".join(each["advice"] for each in findings if each["check"] == "start" and not each["ok"])
 
     return run
@@ -61,18 +68,18 @@ def test_doctor_reports_a_file_that_the_node_refuses(refusals, files, reason):
 
 
 def test_doctor_reports_a_setting_that_would_open_a_closed_network(refusals, capsys):
-    Shell(capsys).ok("network", "create", "office", "--datadir", "node")
+    Path("lab.toml").write_text(LAB_RULES)
+    Shell(capsys).ok("network", "close", "--network", "./lab.toml", "--datadir", "node")
     assert not refusals()
 
-    Path("node/pychain.toml").write_text('api_host = "0.0.0.0"')
+    Path("node/pychain.toml").write_text("relay_server = true")
 
-    assert "api_open_reads" in refusals()
+    assert "closed networks never use" in refusals()
 
 
 @pytest.mark.wide
 def test_doctor_compares_the_stored_chain_with_the_directory(refusals, tmp_path):
-    rules = SPEC_TEXT.replace('"dev"', '"lab"').replace("pychain dev", "lab").partition("[upgrades]")[0]
-    text = f"{rules}\n[upgrades]\n{UPGRADE}"
+    text = f"{LAB_RULES}\n[upgrades]\n{UPGRADE}"
     spec = Path("node/spec.toml")
     spec.write_text(text)
     with Daemon(tmp_path / "node").wait_ready() as node:
@@ -100,3 +107,53 @@ def test_doctor_passes_a_node_that_gets_its_rules_on_the_command_line(refusals, 
 
     assert not refusals()
     assert not refusals("--plugin", rules)
+
+
+@pytest.mark.parametrize("has_other_plugin", [False, True])
+def test_doctor_only_names_a_rule_that_the_command_line_may_add(refusals, tmp_path, has_other_plugin):
+    fork = f'retarget = {{ height = 9, rule = "{user_rules.NAME}" }}'
+    Path("node/spec.toml").write_text(f"{LAB_RULES}\n[upgrades]\n{fork}\n")
+    if has_other_plugin:
+        Path("node/other.py").write_text(user_rules.SOURCE.replace("-v1", "-v0"))
+        Path("node/pychain.toml").write_text('plugins = ["other.py"]')
+
+    assert not refusals()
+    assert user_rules.NAME in refusals(notes=True)
+    assert not refusals("--plugin", str(user_rules.write_rules(tmp_path)), notes=True)
+
+
+def test_doctor_only_names_the_choice_of_reads_that_the_command_line_may_add(refusals, capsys):
+    Shell(capsys).ok("network", "create", "office", "--datadir", "node")
+    Path("node/pychain.toml").write_text('api_host = "0.0.0.0"')
+    assert not refusals()
+    assert "api_open_reads" in refusals(notes=True)
+
+    Path("node/pychain.toml").write_text('api_host = "0.0.0.0"\nweb_dir = "gone"')
+    assert "web_dir" in refusals()
+
+
+def test_output_of_a_plugin_stays_out_of_the_report(refusals):
+    Path("node/rules.py").write_text(f"{user_rules.SOURCE}\nprint('loaded')")
+    Path("node/pychain.toml").write_text('plugins = ["rules.py"]')
+
+    assert not refusals()
+
+
+@pytest.mark.parametrize("setting", ["plugins", "apps"])
+@pytest.mark.parametrize("writer", ["owner", "group"])
+def test_doctor_executes_no_code_that_another_user_can_choose(refusals, tmp_path, setting, writer):
+    trace = tmp_path / "executed"
+    Path("node/own.py").write_text(f"open({str(trace)!r}, 'w').close()")
+    Path("node/pychain.toml").write_text(f'{setting} = ["own.py"]')
+    if writer == "group":
+        Path("node").chmod(0o770)
+    elif os.geteuid() == 0:
+        os.chown("node", 12345, 12345)
+    else:
+        pytest.skip("only root can give a directory away")
+
+    notes = refusals(notes=True)
+
+    assert not trace.exists()
+    assert "not loaded" in notes
+    assert not refusals()
