@@ -105,6 +105,29 @@ def test_restore_from_the_key_waits_and_names_the_option_for_a_network_of_one_no
     assert [waits("new"), waits("new", mine_alone=True)] == [True, False]
 
 
+def invite_and_revoke(shell: Shell, datadir: Path) -> None:
+    with Daemon(datadir).wait_ready() as node:
+        assert shell("network", "invite", "guest", "--host", node.p2p, "--datadir", str(datadir)).code == 0
+        revoked = shell("network", "revoke", "guest", "--datadir", str(datadir))
+        assert revoked.code == 0, revoked.err
+        node.stop()
+
+
+@pytest.mark.wide
+def test_revoking_all_listed_names_rules_out_members_only_if_the_list_is_complete(shell: Shell, tmp_path: Path) -> None:
+    shell("network", "restore", "admin/network.key", "--manifest", "admin/manifest.json", "--datadir", "new")
+    invite_and_revoke(shell, tmp_path / "new")
+    assert waits("new")
+
+    Path("new", CATCH_UP_MARKER).unlink()  # as when it has caught up
+    back_up_and_restore(shell, "new", "newer")
+    assert waits("newer")
+
+    invite_and_revoke(shell, tmp_path / "admin")
+    back_up_and_restore(shell, "admin", "alone")
+    assert not waits("alone")
+
+
 def test_restore_from_the_key_into_a_copy_from_before_the_first_invitation_warns(shell: Shell) -> None:
     assert "--no-mine-alone" in shell("network", "restore", "admin/network.key", *ADMIN).out
 
