@@ -185,7 +185,11 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--spies", choices=("listening", "colluding"))
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument(ONE_ROUND, action="store_true", help=argparse.SUPPRESS)
-    return parser.parse_args()
+    arguments = parser.parse_args()
+    # Python would otherwise import the installed pychain, and compare it with itself.
+    if arguments.against is not None and not (arguments.against / "pychain" / "__init__.py").is_file():
+        parser.error(f"--against: {arguments.against} has no package pychain. Name a checkout or a site-packages")
+    return arguments
 
 
 def main() -> None:

@@ -10,6 +10,7 @@ import pytest
 
 HOP = Path(__file__).parents[2] / "bench" / "hop.py"
 RELEASE = HOP.with_name("release.py")
+SIMULATE = HOP.with_name("simulate.py")
 
 
 @pytest.mark.wide
@@ -44,3 +45,10 @@ def test_release_checks_each_program_before_it_measures(arguments: list[str], me
     assert message in done.stderr
     assert "Traceback" not in done.stderr
     assert "accelerators" not in done.stdout
+
+
+def test_simulate_refuses_to_compare_with_a_folder_that_lacks_pychain(tmp_path: Path) -> None:
+    command = [sys.executable, SIMULATE, "--nodes", "2", "--rounds", "1", "--against", tmp_path]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode, done.stdout
+    assert f"{tmp_path} has no package pychain" in done.stderr
