@@ -7,9 +7,12 @@ import errno
 import hashlib
 import json
 import os
+import select
 import signal
 import socket
 import ssl
+import subprocess
+import sys
 import urllib.request
 from collections.abc import Callable, Generator
 from contextlib import ExitStack, closing, suppress
@@ -316,3 +319,32 @@ def test_published_application_is_not_given_up_if_no_process_can_start(
             asyncio.run(application.open(lambda: None))
 
     assert application.description.error is None
+
+
+def test_dial_through_a_proxy_needs_no_thread(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as proxy:
+        address = f"127.0.0.1:{proxy.getsockname()[1]}"
+        with LimitedDaemon(tmp_path / "node", proxy=f"socks5://{address}").wait_ready() as node, node.lacking(THREADS):
+            node.try_rpc("addnode", address, "add")
+            node.wait_until(lambda: select.select([proxy], [], [], 0)[0])
+
+
+def test_request_to_the_router_needs_no_thread() -> None:
+    """uvloop starts its threads once in a process, and aborts the process if that fails."""
+    program = """
+import asyncio, os, socket
+from pychain.daemon.discovery.router import Router
+from pychain.daemon.loop import loop_factory
+
+async def count_threads(router):
+    request = asyncio.create_task(Router(1, *router.getsockname()).map(1, 60))
+    await asyncio.get_running_loop().sock_recv(router, 1)
+    request.cancel()
+    return len(os.listdir("/proc/self/task"))
+
+with socket.socket(type=socket.SOCK_DGRAM) as router, asyncio.Runner(loop_factory=loop_factory()) as runner:
+    router.bind(("127.0.0.1", 0))
+    router.setblocking(False)
+    print(runner.run(count_threads(router)))
+"""
+    assert subprocess.check_output([sys.executable, "-c", program], timeout=TIMEOUT_S) == b"1\n"

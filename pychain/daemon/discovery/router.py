@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import socket
 from collections.abc import Callable
 from ipaddress import IPv4Address
 from pathlib import Path
@@ -66,7 +67,8 @@ class Router:
         host = self._host or default_router()
         loop = asyncio.get_running_loop()
         try:
-            transport, exchange = await loop.create_datagram_endpoint(_Exchange, remote_addr=(host, self._service_port))
+            udp = _connect(host, self._service_port)
+            transport, exchange = await loop.create_datagram_endpoint(_Exchange, sock=udp)
         except OSError as error:
             raise MappingError(f"the router {host} cannot be reached: {error.strerror}") from None
         try:
@@ -94,6 +96,17 @@ class Router:
         host = await exchange.ask(natpmp.ADDRESS_REQUEST, natpmp.decode_address_response)
         request = natpmp.map_request(self._port, external_port, lifetime_s)
         return Mapping(host, *await exchange.ask(request, lambda data: natpmp.decode_map_response(data, self._port)))
+
+
+def _connect(host: str, port: int) -> socket.socket:
+    """Returns a connected UDP socket. uvloop would start threads for this, and abort the process if that fails."""
+    udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    try:
+        udp.connect((host, port))
+    except OSError:
+        udp.close()
+        raise
+    return udp
 
 
 class _Exchange(asyncio.DatagramProtocol):
