@@ -58,7 +58,8 @@ class Supervisor:
         """Report that the node is stopping. If it hangs for `MAX_STOP_S`, dump all threads to the log and exit."""
         stream = self._log.stream  # None after a rotation that failed
         # The descriptor is duplicated, so that it stays valid if the log is rotated or closed before the dump.
-        self._output = os.dup(stream.fileno()) if stream else os.open(os.devnull, os.O_WRONLY)
+        with suppress(OSError):  # no descriptor is left, so the dump goes to standard error
+            self._output = os.dup(stream.fileno()) if stream else os.open(os.devnull, os.O_WRONLY)
         with suppress(RuntimeError):  # no thread is left
             faulthandler.dump_traceback_later(MAX_STOP_S, exit=True, file=self._output)
         self._notify(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={MAX_STOP_S * 1_000_000}")

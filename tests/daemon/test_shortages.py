@@ -7,6 +7,7 @@ import errno
 import hashlib
 import json
 import os
+import resource
 import select
 import signal
 import socket
@@ -348,3 +349,13 @@ with socket.socket(type=socket.SOCK_DGRAM) as router, asyncio.Runner(loop_factor
     print(runner.run(count_threads(router)))
 """
     assert subprocess.check_output([sys.executable, "-c", program], timeout=TIMEOUT_S) == b"1\n"
+
+
+def test_node_without_a_free_descriptor_stops_cleanly(tmp_path: Path) -> None:
+    with LimitedDaemon(tmp_path / "node").wait_ready() as node:
+        node.wait_until(lambda: "log file:" in node.log)
+        used = set(map(int, os.listdir(f"/proc/{node.process.pid}/fd")))
+        first_free = min(set(range(len(used) + 1)) - used)
+        resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (first_free, first_free))
+
+        assert node.stop() == 0
