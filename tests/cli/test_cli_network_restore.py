@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -293,3 +294,16 @@ def test_node_keeps_its_spec_if_the_published_one_lacks_an_active_upgrade(shell:
         assert "lacks an upgrade" in node.rpc("getnetworkinfo")["warnings"]
         assert (node.rpc("getblockcount"), node.rpc("getnetworkinfo")["manifest_serial"]) == (4, late.serial)
     assert (datadir / "spec.toml").read_text() == upgraded
+
+
+def test_advice_leads_through_a_restore_while_no_member_runs(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fetch, "JOIN_TIMEOUT_S", 0.05)
+    shell.ok("network", "create", "office", "--datadir", "old")
+    copy_files(Path("old"), "backup", "network.key")
+    restore = ("network", "restore", "backup/network.key", "--datadir", "new")
+
+    assert "give --manifest" in shell.fails(EXIT_USAGE, *restore)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        host = f"127.0.0.1:{silent.getsockname()[1]}"
+        assert "leave out --host, and give --manifest" in shell(*restore, "--host", host).err
+    assert "first restore the wallet" in shell(*restore, "--manifest", "old/manifest.json").out

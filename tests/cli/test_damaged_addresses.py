@@ -6,6 +6,7 @@ import pytest
 
 from pychain.chain.address import encode_address
 from pychain.wallet.keys import dev_key
+from pychain.wallet.keystore.errors import DAMAGED_WALLET_ADVICE
 from tests.cli.run import EXIT_FAILURE, Shell
 
 INTACT = encode_address("dpyc", dev_key(2).public_key)
@@ -61,6 +62,13 @@ def test_other_addresses_stay_readable(shell):
 def test_backup_and_doctor_report_a_damaged_account(shell):
     assert "default.json is damaged" in shell.fails(EXIT_FAILURE, "backup", "b.tar")
     assert "default.json is damaged" in shell("doctor").out
+
+
+@pytest.mark.parametrize("line", ["doctor", "backup b.tar", "wallet address --account old", "wallet address --new x"])
+def test_commands_give_the_same_remedy(shell, line):
+    result = shell(*line.split())
+
+    assert DAMAGED_WALLET_ADVICE in " ".join((result.out + result.err).split())
 
 
 @pytest.mark.wide

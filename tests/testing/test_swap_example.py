@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -35,3 +37,11 @@ def test_swap_example_passes_its_tests(selection: str, passed: int, world: str, 
     result = run_pytest(project, f"--pychain-world={world}", "-k", selection, timeout_s=3600)
     assert result.returncode == 0, result.stdout
     assert f"{passed} passed" in result.stdout
+
+
+@pytest.mark.parametrize("arguments", [["--help"], ["terms.json", "key.txt"]])
+def test_wrong_arguments_print_the_usage(arguments: list[str]) -> None:
+    command = [sys.executable, str(PROJECT / "swap.py"), *arguments]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode == 1
+    assert result.stderr.startswith("usage: ")

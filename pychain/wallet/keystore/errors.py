@@ -5,6 +5,11 @@ from __future__ import annotations
 from pychain.base.errors import DecodeError
 from pychain.wallet.errors import WalletError
 
+DAMAGED_WALLET_ADVICE = (
+    "move the damaged file away and keep it. Then restore the wallet from an intact backup or its recovery phrase, "
+    "and add any missing accounts again in their original order"
+)
+
 
 class KeystoreError(DecodeError):
     """A wallet file cannot be read, decrypted or written, or a change to it is invalid."""
