@@ -153,5 +153,6 @@ def _blocks_after(checkpoint: Entry, queries: Queries, min_height: int) -> Itera
         if end.descends_from(fork):
             lowest = max(first, queries.fork_point(end, queries.tip).height + 1)
             entries = map(end.ancestor, range(end.height, lowest - 1, -1))
-            yield from (entry.hash for entry in entries if Status.CONNECTED in entry.status)
+            # A reindex forgets which side branches were once connected, so every stored block counts.
+            yield from (entry.hash for entry in entries if entry.has_body or Status.CONNECTED in entry.status)
     yield from map(queries.tip.ancestor_hash, range(first, queries.tip.height + 1))

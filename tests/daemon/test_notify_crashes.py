@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from tests.cli.run import Shell
 from tests.daemon.process import Daemon, RpcFailedError
 from tests.daemon.test_notify import MINER, PAYEE, read_words
 from tests.daemon.test_notify_restart import SMALL_STORE
@@ -220,3 +221,14 @@ def test_damaged_checkpoint_is_logged_and_repeats_nothing(shop: Shop) -> None:
 
     assert shop.restart(signal.SIGKILL) == []
     shop.node.wait_until(lambda: f"{CHECKPOINT} names no block" in shop.node.log)
+
+
+def test_undone_payment_is_reported_after_a_crash_and_a_reindex(shop: Shop, capsys: pytest.CaptureFixture[str]) -> None:
+    payment = shop.pay()
+    shop.settle()
+    shop.hold()
+    changed = shop.change_chain("dev_reorg", 1)
+    shop.node.kill()
+    assert Shell(capsys)("chain", "reindex", "--network", "dev", "--datadir", str(shop.node.datadir)).code == 0
+
+    assert set(shop.restart(signal.SIGKILL)) == {payment, *changed}
