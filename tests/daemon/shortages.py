@@ -92,3 +92,9 @@ class LimitedDaemon(DaemonProcess):
         """Returns the result of a call during the shortage, or None if the node answers with an error."""
         self.send_rpc(method, *params)
         return json.load(self._connection.getresponse()).get("result")
+
+    def fetch_status(self, path: str) -> int:
+        """Returns the HTTP status of a GET request during the shortage."""
+        self._connection.request("GET", path)
+        with self._connection.getresponse() as response:
+            return response.status

@@ -359,3 +359,13 @@ def test_node_without_a_free_descriptor_stops_cleanly(tmp_path: Path) -> None:
         resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (first_free, first_free))
 
         assert node.stop() == 0
+
+
+def test_file_of_the_site_is_unavailable_during_a_shortage_and_not_missing(tmp_path: Path) -> None:
+    (tmp_path / "site").mkdir()
+    (tmp_path / "site" / "index.html").touch()
+    (tmp_path / "site" / "index.html").chmod(0o644)
+    with LimitedDaemon(tmp_path / "node", web=True, web_dir=str(tmp_path / "site")).wait_ready() as node:
+        for shortage, status in ((THREADS, 503), (DESCRIPTORS, 503), (DISK, 200)):
+            with node.lacking(shortage):
+                assert node.fetch_status("/site/") == status

@@ -21,6 +21,7 @@ from pychain.api.http.message import Audience, Header, Outcome, Request, Respons
 from pychain.base.errors import ConfigError
 from pychain.base.log import get_logger
 from pychain.base.rolling import drop_oldest
+from pychain.base.shortage import is_shortage
 
 _log = get_logger(__name__)
 
@@ -33,6 +34,7 @@ STALL_S = 120.0
 MAX_REPORTED = 1_024
 """How many private files are remembered, so that each is logged only once."""
 _NOT_FOUND = text_response(HTTPStatus.NOT_FOUND, "the site has no such file")
+_UNAVAILABLE = text_response(HTTPStatus.SERVICE_UNAVAILABLE, "the node is short of resources; try again later")
 _OTHERS_READ, _OTHERS_ENTER = stat.S_IRGRP | stat.S_IROTH, stat.S_IXGRP | stat.S_IXOTH
 
 
@@ -78,8 +80,12 @@ class SiteFiles:
         except _PrivateError as error:
             self._report_private(error.args[0])
             return _NOT_FOUND
-        except (OSError, ValueError):  # A path with a null byte raises ValueError.
-            return _NOT_FOUND
+        except (OSError, ValueError) as error:  # A path with a null byte raises ValueError.
+            return _UNAVAILABLE if is_shortage(error) else _NOT_FOUND
+        except RuntimeError as error:
+            if not is_shortage(error):
+                raise
+            return _UNAVAILABLE
         if file.size <= PIECE_BYTES:
             return Asset(name, first, SITE_POLICY).serve(request)
         tag = b'"%x-%x-%x"' % file.version
