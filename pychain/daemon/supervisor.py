@@ -8,6 +8,7 @@ from __future__ import annotations
 import faulthandler
 import os
 import socket
+import sys
 import threading
 from contextlib import suppress
 from logging import StreamHandler
@@ -61,7 +62,7 @@ class Supervisor:
         with suppress(OSError):  # no descriptor is left, so the dump goes to standard error
             self._output = os.dup(stream.fileno()) if stream else os.open(os.devnull, os.O_WRONLY)
         with suppress(RuntimeError):  # no thread is left
-            faulthandler.dump_traceback_later(MAX_STOP_S, exit=True, file=self._output)
+            faulthandler.dump_traceback_later(MAX_STOP_S, exit=True, file=self._output or sys.stderr)
         self._notify(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={MAX_STOP_S * 1_000_000}")
 
     def _extend_start_timeout(self) -> None:
