@@ -27,6 +27,7 @@ from pychain.system.layout import (
     COOKIE_FILE,
     LOCK_FILE,
     LOG_FILE,
+    NOTIFIED_FILE,
     READY_FILE,
     STATE_DIRECTORY,
     STORE_LOCK,
@@ -56,6 +57,8 @@ def check_own_files(settings: Settings) -> None:
         from pychain.daemon.web.tls import read_own_certificate
 
         read_own_certificate(datadir)
+    with suppress(FileNotFoundError):
+        (datadir / NOTIFIED_FILE).read_bytes()
     if settings.options.walletnotify is not None:
         from pychain.daemon.notify_backlog import read_backlog
 

@@ -49,6 +49,7 @@ def refusals(capsys, tmp_path, monkeypatch):
         ({"node.key": "short"}, "not a node key"),
         ({"blocks": ""}, "blocks must be a directory"),
         ({".cookie/other": ""}, ".cookie must not"),
+        ({".notified/other": ""}, ".notified"),
         ({"node.log/other": ""}, "node.log"),
         ({"pychain.toml": 'plugins = ["gone.py"]'}, "gone.py"),
         ({"pychain.toml": 'web_dir = "gone"'}, "web_dir"),
