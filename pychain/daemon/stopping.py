@@ -141,38 +141,27 @@ class Pool(ThreadPoolExecutor):
         """True once Python has ended the threads of all pools. A job then runs in the thread that submits it."""
         self._unassigned = 0
         """The number of jobs for which the base class has neither started a thread nor counted an idle one as busy."""
+        self._warned_at_threads = 0
+        """How many threads the pool had at its last warning, so that one shortage is logged once."""
+        self._queued: set[Future[Any]] = set()
+        """The futures of the jobs that have not begun."""
 
     def start(self) -> None:
         """Start the first thread. Raises RuntimeError if that fails."""
         self.submit(lambda: None)
 
-    def _adjust_thread_count(self) -> None:
-        """The base class calls this under its lock after it has queued a job, so the job runs even if this raises."""
-        was_short = self._unassigned > 0
-        self._unassigned += 1
-        try:
-            # The failed calls are repeated. Otherwise the base class would count too many idle threads, and not grow.
-            while self._unassigned:
-                super()._adjust_thread_count()
-                self._unassigned -= 1
-        except RuntimeError as error:
-            if not (is_shortage(error) and self._threads):
-                raise
-            if not was_short:
-                _log.warning(
-                    "cannot create a thread, so some work takes longer. "
-                    "Raise the limit on threads (`ulimit -u`, or TasksMax in systemd)."
-                )
-
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         self._is_closed = True
+        if cancel_futures:
+            for result in self._queued.copy():
+                result.cancel()
         super().shutdown(wait, cancel_futures=cancel_futures)
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         if os.getpid() != self._pid:
             return Future()
         try:
-            return super().submit(fn, *args, **kwargs)
+            return self._enqueue(partial(fn, *args, **kwargs))
         except RuntimeError as error:
             if self._is_closed or "shutdown" not in str(error):
                 raise
@@ -184,6 +173,44 @@ class Pool(ThreadPoolExecutor):
         except Exception as error:
             result.set_exception(error)
         return result
+
+    def _enqueue(self, job: Callable[[], T]) -> Future[T]:
+        """Queue a job with a future of our own.
+
+        If no thread can start, the base class queues the job, but raises instead of returning its future. We handle
+        that here and not in one of its hooks, because those run under a lock that `os.fork` and all other pools need.
+        """
+        # A thread counts as idle once more after each unassigned job, which would keep the pool from growing.
+        while self._unassigned > 0 and self._idle_semaphore.acquire(blocking=False):
+            self._unassigned -= 1
+        result: Future[T] = Future()
+        self._queued.add(result)
+        try:
+            super().submit(self._run, job, result)
+        except RuntimeError as error:
+            if not (is_shortage(error) and self._threads):
+                self._queued.discard(result)
+                raise
+            self._unassigned += 1
+            if self._warned_at_threads != len(self._threads):
+                self._warned_at_threads = len(self._threads)
+                _log.warning(
+                    "cannot create a thread, so some work takes longer. "
+                    "Raise the limit on threads (`ulimit -u`, or TasksMax in systemd)."
+                )
+        return result
+
+    def _run(self, job: Callable[[], T], result: Future[T]) -> None:
+        self._queued.discard(result)
+        if not result.set_running_or_notify_cancel():
+            return
+        try:
+            value = job()
+        except BaseException as error:
+            result.set_exception(error)
+            del result  # the error's traceback holds this frame, so they would form a cycle
+        else:
+            result.set_result(value)
 
 
 async def join_pools(*pools: ThreadPoolExecutor) -> None:
