@@ -36,7 +36,9 @@ async def find_package_fee(node: Client, spec: ChainSpec, draft: Draft) -> int |
             queues[entry.sender].append((entry.fee, entry.size))
     earlier = queues.pop(address, [])
     rivals, _ = best_rates(queues.values())
-    room = capacity - payment.size - sum(size for _, size in earlier)
+    package_bytes = payment.size + sum(size for _, size in earlier)
+    # Rivals may use what the package leaves free. No fee gets a package that needs several blocks into fewer.
+    room = -package_bytes % capacity
     rate = overtaking_rate(rivals, room, info.minrelaytxfee)
 
     shortfall = 0
