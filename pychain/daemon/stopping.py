@@ -153,9 +153,10 @@ class Pool(ThreadPoolExecutor):
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         self._is_closed = True
         if cancel_futures:
+            super().shutdown(wait=False, cancel_futures=True)  # first, so that no further job is queued or begins
             for result in self._queued.copy():
                 result.cancel()
-        super().shutdown(wait, cancel_futures=cancel_futures)
+        super().shutdown(wait)
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         if os.getpid() != self._pid:
@@ -186,7 +187,7 @@ class Pool(ThreadPoolExecutor):
         result: Future[T] = Future()
         self._queued.add(result)
         try:
-            super().submit(self._run, job, result)
+            super().submit(self._run, job, result).add_done_callback(partial(_forward_error, result))
         except RuntimeError as error:
             if not (is_shortage(error) and self._threads):
                 self._queued.discard(result)
@@ -211,6 +212,12 @@ class Pool(ThreadPoolExecutor):
             del result  # the error's traceback holds this frame, so they would form a cycle
         else:
             result.set_result(value)
+
+
+def _forward_error(result: Future[T], queued: Future[None]) -> None:
+    """Fail a job that the executor could not run, because the initializer of a thread has raised."""
+    if not result.done() and not queued.cancelled():
+        result.set_exception(queued.exception())
 
 
 async def join_pools(*pools: ThreadPoolExecutor) -> None:

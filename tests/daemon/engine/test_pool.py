@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from concurrent.futures import BrokenExecutor
 from unittest.mock import Mock
 
 import pytest
@@ -27,3 +28,20 @@ def test_pool_runs_each_job_once_during_a_shortage_and_grows_afterwards(monkeypa
         both = threading.Barrier(2, timeout=TIMEOUT_S)
         waits = [pool.submit(both.wait), pool.submit(both.wait)]
         assert {each.result() for each in waits} == {0, 1}
+
+
+def test_shutdown_cancels_the_jobs_that_have_not_begun() -> None:
+    is_released = threading.Event()
+    with Pool(1, "test", lambda: None) as pool:
+        pool.submit(is_released.wait, TIMEOUT_S)
+        waiting = pool.submit(int)
+
+        pool.shutdown(wait=False, cancel_futures=True)
+        is_released.set()
+
+    assert waiting.cancelled()
+
+
+def test_job_fails_if_its_thread_cannot_be_initialised() -> None:
+    with Pool(1, "test", Mock(side_effect=ValueError)) as pool, pytest.raises(BrokenExecutor):
+        pool.submit(int).result(TIMEOUT_S)
