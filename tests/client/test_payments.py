@@ -33,9 +33,10 @@ from pychain.client import (
     UnreachableError,
 )
 from pychain.client.arguments import replace_keys
+from pychain.client.blocks import follow_chain
 from pychain.client.payments import Order, Payer
 from pychain.client.transport import run_without_loop
-from pychain.client.waiting import BlockingScheduler, PlainCaller
+from pychain.client.waiting import BlockingScheduler, Deadline, PlainCaller
 from pychain.testing import Node
 from pychain.wallet import dev_key
 from tests.daemon.process import TIMEOUT_S, Daemon
@@ -367,6 +368,26 @@ def test_unknown_cursor_is_an_error(node: Node, client: BlockingClient) -> None:
     for cursor in (lost, "17"):
         with pytest.raises(CursorError, match=cursor):
             next(client.follow(cursor))
+
+
+@pytest.mark.parametrize("calls_before", range(4))
+def test_follow_raises_only_a_cursor_error_whenever_a_revert_ends(node: Node, calls_before: int) -> None:
+    snapshot = node.snapshot()
+    [lost] = node.mine()
+    node.call("invalidateblock", lost)  # a revert does this first, and then forgets the block
+    methods = []
+
+    def call(method: str, *params: Any, timeout_s: float | None) -> Any:
+        if len(methods) == calls_before:
+            node.revert(snapshot)
+        methods.append(method)
+        return node.call(method, *params)
+
+    payer = Payer(PlainCaller(node.call), BlockingScheduler())
+    run_without_loop(payer.identity())
+    events = follow_chain(Deadline(PlainCaller(call), BlockingScheduler(), TIMEOUT_S), payer, lost)
+    with pytest.raises(CursorError, match=lost):
+        run_without_loop(anext(events))
 
 
 def test_wrong_login_is_raised_at_once(node: Node) -> None:
