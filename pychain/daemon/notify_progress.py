@@ -37,11 +37,13 @@ class Work(Struct, gc=False):
     """The scan and the commands of one block, or the commands for the txids of a saved backlog.
 
     checkpoint: the height of the highest checkpoint from which a node would find this work again.
+    depth: how many blocks it needs, counted back from the tip at which it was added.
     jobs: the number of its scans and commands that have not finished.
     on_done: is called when this work and all earlier work has finished.
     """
 
     checkpoint: int
+    depth: int
     jobs: int = 1
     on_done: Callable[[], None] | None = None
 
@@ -52,31 +54,33 @@ class Progress:
     def __init__(self, tip: bytes) -> None:
         self.tip = tip
         """The hash of the last tip whose work was added."""
+        self.depth = 0
+        """The unfinished work needs at most this many blocks, counted back from the tip."""
         self._queue: deque[Work] = deque()
-
-    def __len__(self) -> int:
-        return len(self._queue)
 
     @property
     def checkpoint(self) -> int | None:
         """The height of the checkpoint, or None if all work has finished."""
         return self._queue[0].checkpoint if self._queue else None
 
-    def add(self, checkpoint: int) -> Work:
+    def add(self, checkpoint: int, depth: int = 1) -> Work:
         """Add work with one job. After a reorganisation, this moves the earlier work's checkpoints to the fork."""
         for earlier in reversed(self._queue):
             if earlier.checkpoint <= checkpoint:
                 break
             earlier.checkpoint = checkpoint
-        work = Work(checkpoint)
+        work = Work(checkpoint, depth)
         self._queue.append(work)
+        self.depth += depth
         return work
 
     def finish_job(self, work: Work) -> None:
         work.jobs -= 1
         while self._queue and not self._queue[0].jobs:
-            if (on_done := self._queue.popleft().on_done) is not None:
-                on_done()
+            finished = self._queue.popleft()
+            self.depth -= finished.depth
+            if finished.on_done is not None:
+                finished.on_done()
 
 
 class CheckpointFile:

@@ -205,6 +205,26 @@ def test_block_is_not_pruned_before_its_command_has_finished(shop: Shop) -> None
     assert shop.restart(signal.SIGKILL) == [payment]
 
 
+def test_block_is_not_pruned_before_a_command_that_a_clean_stop_has_saved(shop: Shop) -> None:
+    shop.node.stop()
+    shop.start(SMALL_STORE, prune_mb=1)
+    shop.node.rpc("generatetoaddress", 20, MINER)
+    payment = shop.pay_slowly()
+    shop.node.rpc("generatetoaddress", 40, MINER)
+    last = shop.pay()
+    shop.node.wait_until(lambda: last in shop.reports)  # all blocks are scanned, so the stop saves only txids
+    shop.node.stop()
+    shop.start(SMALL_STORE, prune_mb=1)
+
+    assert shop.node.rpc("pruneblockchain", 50) > 0, "the earlier blocks are not needed"
+    assert shop.node.rpc("getrawtransaction", payment)
+
+    shop.settle()
+    shop.node.rpc("pruneblockchain", 50)
+    with pytest.raises(RpcFailedError, match="pruned data"):
+        shop.node.rpc("getrawtransaction", payment)
+
+
 def test_stop_on_a_full_disk_loses_no_command(shop: Shop) -> None:
     payment = shop.pay_slowly()
     resource.prlimit(shop.node.process.pid, resource.RLIMIT_FSIZE, (0, 0))
