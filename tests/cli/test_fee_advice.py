@@ -62,6 +62,20 @@ def test_bump_names_the_fee_that_makes_up_for_earlier_payments(shell: Shell, nod
     assert node.rpc("gettransferstatus", second.json["txid"])["status"] == "mined"
 
 
+@pytest.mark.wide
+def test_bump_does_not_outbid_a_rival_that_fits_into_the_blocks_of_a_large_package(shell: Shell, node: Daemon) -> None:
+    create_funded_wallet(shell, node, "default")
+    for number in range(20):  # they fill one block and a third
+        txid = shell.ok("wallet", "send", PAYEE, "0.1", "--memo", f"{number:500}", "--json").json["txid"]
+    node.rpc("sendnewtransaction", sign_at_rate(1, 0, 500_000))
+
+    bumped = shell.ok("wallet", "bump", txid, "--json")
+
+    assert bumped.err == ""
+    node.rpc("generatetoaddress", 2, PAYEE)
+    assert node.rpc("gettransferstatus", bumped.json["txid"])["status"] == "mined"
+
+
 def test_bump_gives_no_advice_after_the_congestion_has_ended(shell: Shell, node: Daemon) -> None:
     create_funded_wallet(shell, node, "default")
     txids = [shell.ok("wallet", "send", PAYEE, amount, "--json").json["txid"] for amount in ("1", "2")]
