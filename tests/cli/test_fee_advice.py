@@ -63,15 +63,19 @@ def test_bump_names_the_fee_that_makes_up_for_earlier_payments(shell: Shell, nod
 
 
 @pytest.mark.wide
-def test_bump_does_not_outbid_a_rival_that_fits_into_the_blocks_of_a_large_package(shell: Shell, node: Daemon) -> None:
+def test_bump_names_no_fee_if_the_earlier_payments_fill_a_block(shell: Shell, node: Daemon) -> None:
     create_funded_wallet(shell, node, "default")
-    for number in range(20):  # they fill one block and a third
-        txid = shell.ok("wallet", "send", PAYEE, "0.1", "--memo", f"{number:500}", "--json").json["txid"]
-    node.rpc("sendnewtransaction", sign_at_rate(1, 0, 500_000))
+    memos = [f"{number:500}" for number in range(17)]
+    *earlier, last = [shell.ok("wallet", "send", PAYEE, "0.1", "--memo", memo, "--json").json["txid"] for memo in memos]
+    for rival in (1, 2, 3):
+        node.rpc("sendnewtransactions", [sign_at_rate(rival, number, 20_000) for number in range(60)])
 
-    bumped = shell.ok("wallet", "bump", txid, "--json")
+    bumped = shell("wallet", "bump", last, "--json")
+    assert "--fee" not in bumped.err
+    assert "the oldest first" in bumped.err
 
-    assert bumped.err == ""
+    for txid in earlier:
+        assert shell("wallet", "bump", txid, "--json").code == 0
     node.rpc("generatetoaddress", 2, PAYEE)
     assert node.rpc("gettransferstatus", bumped.json["txid"])["status"] == "mined"
 

@@ -18,10 +18,15 @@ from pychain.wallet.document import Draft
 from pychain.wallet.payment import fee_for, replacement_fee
 
 
+class LargePackageError(Exception):
+    """The package exceeds a block. Miners rank the part that fits by its own fees, so a later fee cannot help."""
+
+
 async def find_package_fee(node: Client, spec: ChainSpec, draft: Draft) -> int | None:
     """Returns the fee that gets a pending payment and its earlier ones ahead of enough of the mempool.
 
-    Returns None if they do not hold `draft` back. The fee is also high enough to replace `draft`.
+    Returns None if they do not hold `draft` back. The fee is also high enough to replace `draft`. Raises
+    LargePackageError if no fee suffices.
     """
     address = encode_address(spec.hrp, draft.sender)
     payment = draft.payment
@@ -37,9 +42,9 @@ async def find_package_fee(node: Client, spec: ChainSpec, draft: Draft) -> int |
     earlier = queues.pop(address, [])
     rivals, _ = best_rates(queues.values())
     package_bytes = payment.size + sum(size for _, size in earlier)
-    # Rivals may use what the package leaves free. No fee gets a package that needs several blocks into fewer.
-    room = -package_bytes % capacity
-    rate = overtaking_rate(rivals, room, info.minrelaytxfee)
+    if package_bytes > capacity:
+        raise LargePackageError
+    rate = overtaking_rate(rivals, capacity - package_bytes, info.minrelaytxfee)
 
     shortfall = 0
     for fee, size in earlier:
