@@ -27,5 +27,6 @@ def advise_on_later_accounts(name: str, options: str = "") -> list[str]:
         "If the old wallet still unlocks, move the restored file out of wallets/, and copy the old file in its place.",
         "Otherwise add all later accounts again in their original order, including the unused accounts:",
         f"  `pychain wallet address --new LABEL --wallet {name}{options}`",
-        f"Before you add a new account, check that `pychain wallet list{options}` has the last address you gave out.",
+        "Before you add a new account, check that the restored wallet has the last address that you gave out:",
+        f"  `pychain wallet list{options}`",
     ]
