@@ -135,6 +135,7 @@ class Pool(ThreadPoolExecutor):
     def __init__(self, threads: int | None, name: str, initializer: Callable[[], object]) -> None:
         super().__init__(threads, name, initializer)
         self._pid = os.getpid()
+        self._max_threads = threads
         self._is_closed = False
         """True after `shutdown`. At its exit, Python shuts a pool down without that method."""
         self.is_inline = False
@@ -144,7 +145,7 @@ class Pool(ThreadPoolExecutor):
         self._warned_at_threads = 0
         """How many threads the pool had at its last warning, so that one shortage is logged once."""
         self._queued: set[Future[Any]] = set()
-        """The futures of the jobs that have not begun."""
+        """The futures from `_enqueue` whose jobs have not begun."""
 
     def start(self) -> None:
         """Start the first thread. Raises RuntimeError if that fails."""
@@ -162,6 +163,8 @@ class Pool(ThreadPoolExecutor):
         if os.getpid() != self._pid:
             return Future()
         try:
+            if len(self._threads) == self._max_threads:  # no thread must start, so a shortage cannot fail this job
+                return super().submit(fn, *args, **kwargs)
             return self._enqueue(partial(fn, *args, **kwargs))
         except RuntimeError as error:
             if self._is_closed or "shutdown" not in str(error):

@@ -30,11 +30,14 @@ def test_pool_runs_each_job_once_during_a_shortage_and_grows_afterwards(monkeypa
         assert {each.result() for each in waits} == {0, 1}
 
 
-def test_shutdown_cancels_the_jobs_that_have_not_begun() -> None:
+@pytest.mark.parametrize("threads", [1, 2])
+def test_shutdown_cancels_the_jobs_that_have_not_begun(threads: int, monkeypatch: pytest.MonkeyPatch) -> None:
     is_released = threading.Event()
-    with Pool(1, "test", lambda: None) as pool:
+    with Pool(threads, "test", lambda: None) as pool:
         pool.submit(is_released.wait, TIMEOUT_S)
-        waiting = pool.submit(int)
+        with monkeypatch.context() as patch:
+            patch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError("can't start new thread")))
+            waiting = pool.submit(int)
 
         pool.shutdown(wait=False, cancel_futures=True)
         is_released.set()
