@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import fcntl
+import io
 import json
 import os
 import signal
 import stat
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from pychain.base.errors import ConfigError
+from pychain.daemon import datadir
 from pychain.daemon.datadir import DataDirectory, DirectoryInUseError, Ready
 from pychain.daemon.reporting.log import set_up_log
 
@@ -101,6 +105,40 @@ def test_stale_files_of_a_killed_node_are_removed(tmp_path: Path) -> None:
     assert not (tmp_path / ".cookie").exists()
     assert (tmp_path / ".lock").read_text() == f"{os.getpid()}\n"
     directory.close()
+
+
+@pytest.fixture
+def inherited_lock(tmp_path: Path) -> Iterator[io.FileIO]:
+    """The lock of a killed node, as a child holds it between `fork` and `exec`."""
+    with start_lock_holder(tmp_path) as holder:
+        holder.kill()
+    with io.FileIO(tmp_path / ".lock") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield lock
+
+
+def test_next_node_waits_for_a_child_that_a_killed_node_was_starting(
+    tmp_path: Path, inherited_lock: io.FileIO, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(datadir, "sleep_blocking", lambda _: inherited_lock.close())
+    DataDirectory(tmp_path).close()
+    assert inherited_lock.closed
+
+
+@pytest.mark.usefixtures("inherited_lock")
+def test_lock_holds_if_its_process_is_invisible_as_in_another_container(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(datadir, "sleep_blocking", lambda _: None)
+    with pytest.raises(DirectoryInUseError, match=r"^another node \(pid \d+\) is using "):
+        DataDirectory(tmp_path)
+    assert (tmp_path / "ready.json").exists()
+
+
+def test_refusal_does_not_wait_while_the_holder_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(datadir, "sleep_blocking", lambda _: pytest.fail("the refusal has waited"))
+    with start_lock_holder(tmp_path), pytest.raises(DirectoryInUseError):
+        DataDirectory(tmp_path)
 
 
 def test_ready_file_has_the_documented_fields_and_is_removed(tmp_path: Path) -> None:
