@@ -100,11 +100,51 @@ def test_outage_ends_although_a_peer_withholds_its_headers_or_blocks():
 # --- the peer's pending transfers
 
 
-def connect_peer_that_knows_get_mempool(node: NodeWithChain) -> ChainPuppet:
-    """Connect a peer without blocks, so that only its mempool is left to download. The test answers for it."""
-    peer = node.connect_chain_peer([], ready=False)
+def connect_peer_that_knows_get_mempool(node: NodeWithChain, chain=()) -> ChainPuppet:
+    """Connect a peer that serves its blocks by itself. The test answers `get_mempool` for it."""
+    peer = node.connect_chain_peer(chain, ready=False)
     peer.greet(named={"transfer_recovery": True})
     return peer
+
+
+def send_mempool(node: NodeWithChain, peer: ChainPuppet, *transfers) -> None:
+    """Answer the last `get_mempool`, and let the node check its progress."""
+    if transfers:
+        peer.send_transfers(*transfers)
+    peer.say("mempool_end", *peer.all("get_mempool")[-1])
+    node.wait(0.1)
+
+
+@pytest.mark.parametrize("other_tip", ["a1", "b2"], ids=["behind", "rival branch"])
+def test_mempool_of_a_peer_with_another_tip_does_not_end_the_outage(other_tip):
+    """That peer may have mined the payment on its branch, or have ignored it during its own sync."""
+    node = NodeWithChain(connect=A_PEER_TO_DIAL)
+    blocks = Blocks("""
+        genesis - a1 - a2
+                  a1 - b2
+    """)
+    peer = connect_peer_that_knows_get_mempool(node, blocks.up_to("a2"))
+    other = connect_peer_that_knows_get_mempool(node, blocks.up_to(other_tip))
+
+    send_mempool(node, other)
+    assert node.queries.peer_outage() is not None
+
+    payment = ALICE.pay(SHOP)
+    send_mempool(node, peer, payment)
+    assert node.queries.peer_outage() is None
+    assert node.mempool() == [payment]
+
+
+def test_any_mempool_ends_the_outage_if_no_peer_with_our_tip_can_send_one():
+    node, chain = NodeWithChain(connect=A_PEER_TO_DIAL), Blocks("genesis - a1..a2").up_to("a2")
+    node.connect_chain_peer(chain)  # this peer does not know `get_mempool`
+    silent = connect_peer_that_knows_get_mempool(node, chain)
+    send_mempool(node, connect_peer_that_knows_get_mempool(node))
+    assert node.queries.peer_outage() is not None
+
+    silent.leave()
+    node.wait(0.1)
+    assert node.queries.peer_outage() is None
 
 
 def test_outage_lasts_until_the_transfers_before_the_end_mark_are_checked():

@@ -4,6 +4,9 @@ A replay of a mempool is a series of `inv` messages without a visible end. So a 
 `get_mempool` with a nonce, and the peer follows the replay with `mempool_end`. The download is complete when the
 transfers that were announced before that mark have been fetched and checked.
 
+A mempool is complete only together with its own chain. A peer on a rival branch lacks the transfers that its branch has
+mined, and a peer that is syncing ignores transfers. So their answers count only if no peer with our tip can answer.
+
 A peer of version 0.5 ignores the nonce and sends no mark, and a hostile peer may stay silent. A time limit covers both.
 """
 
@@ -47,6 +50,7 @@ class MempoolDownload(Manager):
         self._recovery = recovery
         self.on_done: Callable[[Now], None] = lambda now: None
         """Called when `is_done` has become True."""
+        self.peers_with_our_tip: Callable[[], list[int]] = list
         self.is_done = False
         self._requests: dict[int, _Request] = {}
         self._last_nonce = 0
@@ -113,10 +117,12 @@ class MempoolDownload(Manager):
         if self._check_ns is None or now.mono_ns < self._check_ns:
             return False
         self._check_ns = None
+        preferred = [peer_id for peer_id in self.peers_with_our_tip() if self._recovery.can_request(peer_id)]
         for peer_id, request in list(self._requests.items()):
             if request.awaited is None:
                 continue
-            if not self._transfers.is_settled or any(map(self._is_under_way, request.awaited)):
+            is_eligible = peer_id in preferred or not preferred
+            if not is_eligible or not self._transfers.is_settled or any(map(self._is_under_way, request.awaited)):
                 self._check_ns = now.mono_ns + _CHECK_NS
             elif request.misses == self._recovery.count_misses(peer_id):
                 return True
