@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from pychain.daemon.datadir import is_in_use
-from pychain.devnet.identity import is_suspended
+from pychain.system.identity import is_suspended
 from pychain.system.layout import LOCK_FILE
 
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from pychain.client import UnreachableError, endpoint_of
-from pychain.devnet.identity import Identity
 from pychain.devnet.record import NodeRecord, Record, write_record
 from pychain.system import starting
+from pychain.system.identity import Identity
 from pychain.system.starting import advise_restart, advise_start
 from tests.cli.run import Shell
 from tests.cli.terminal import PYCHAIN

@@ -11,7 +11,7 @@ from pychain.cli.context import Context
 from pychain.cli.suspended import find_suspended_node
 from pychain.client import Client, ClientError
 from pychain.daemon.datadir import DataDirectory
-from pychain.devnet.identity import is_suspended
+from pychain.system.identity import is_suspended
 from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 from tests.daemon.process import Daemon
 from tests.support.waiting import wait_until

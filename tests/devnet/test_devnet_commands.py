@@ -17,8 +17,8 @@ import pytest
 from pychain.cli.devnet.common import directory_of
 from pychain.cli.devnet.life import absolute_network
 from pychain.devnet.directory import is_up, running_nodes
-from pychain.devnet.identity import identify
 from pychain.devnet.record import require_record
+from pychain.system.identity import identify
 from tests.devnet.output import STATUS_LINE, read_until
 from tests.support.user_rules import write_network, write_rules
 from tests.support.waiting import wait_until

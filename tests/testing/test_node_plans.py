@@ -14,9 +14,9 @@ import pytest
 from pychain.base.errors import ConfigError
 from pychain.base.registry import Plugin
 from pychain.devnet.errors import DevnetError
-from pychain.devnet.identity import identify
 from pychain.devnet.programs import detect_features, write_plain_spec
 from pychain.sim.participants import Participant
+from pychain.system.identity import identify
 from pychain.system.processes import isolated_python
 from pychain.testing.runtime import World
 from pychain.testing.schedule import Expect, NodePlan, Schedule, Step, parse_schedule

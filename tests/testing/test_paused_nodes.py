@@ -64,7 +64,7 @@ def test_pause_from_outside_is_looked_for_only_after_a_call_has_waited(
     process = net._runtime._devnet.nodes[0].process  # type: ignore[attr-defined]
     with monkeypatch.context() as patch:
         patch.setattr("pychain.devnet.node.PAUSE_CHECK_S", 60)
-        patch.delattr("pychain.devnet.identity._read_state")
+        patch.delattr("pychain.system.identity._read_state")
         net[0].mine()
         net.wait_converged()
 
