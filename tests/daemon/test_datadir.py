@@ -19,6 +19,8 @@ from pychain.base.errors import ConfigError
 from pychain.daemon import datadir
 from pychain.daemon.datadir import DataDirectory, DirectoryInUseError, Ready
 from pychain.daemon.reporting.log import set_up_log
+from pychain.system.identity import identify
+from tests.support.waiting import wait_until
 
 READY = Ready(
     pid=1,
@@ -107,12 +109,14 @@ def test_stale_files_of_a_killed_node_are_removed(tmp_path: Path) -> None:
     directory.close()
 
 
-@pytest.fixture
-def inherited_lock(tmp_path: Path) -> Iterator[io.FileIO]:
+@pytest.fixture(params=["reaped", "zombie"])
+def inherited_lock(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[io.FileIO]:
     """The lock of a killed node, as a child holds it between `fork` and `exec`."""
-    with start_lock_holder(tmp_path) as holder:
+    with start_lock_holder(tmp_path) as holder, io.FileIO(tmp_path / ".lock") as lock:
         holder.kill()
-    with io.FileIO(tmp_path / ".lock") as lock:
+        if request.param == "reaped":
+            holder.wait()
+        wait_until(lambda: identify(holder.pid) is None)
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield lock
 
