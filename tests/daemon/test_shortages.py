@@ -352,6 +352,7 @@ with socket.socket(type=socket.SOCK_DGRAM) as router, asyncio.Runner(loop_factor
 
 
 def test_node_without_a_free_descriptor_stops_cleanly(tmp_path: Path) -> None:
+    store_blocks(tmp_path / "node", 1)  # a new node may still be storing genesis, and stops if it cannot
     with LimitedDaemon(tmp_path / "node").wait_ready() as node:
         node.wait_until(lambda: "log file:" in node.log)
         used = set(map(int, os.listdir(f"/proc/{node.process.pid}/fd")))
@@ -365,6 +366,7 @@ def test_file_of_the_site_is_unavailable_during_a_shortage_and_not_missing(tmp_p
     (tmp_path / "site").mkdir()
     (tmp_path / "site" / "index.html").touch()
     (tmp_path / "site" / "index.html").chmod(0o644)
+    store_blocks(tmp_path / "node", 1)  # a new node may still be storing genesis, and stops if it cannot
     with LimitedDaemon(tmp_path / "node", web=True, web_dir=str(tmp_path / "site")).wait_ready() as node:
         for shortage, status in ((THREADS, 503), (DESCRIPTORS, 503), (DISK, 200)):
             with node.lacking(shortage):
