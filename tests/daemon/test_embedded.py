@@ -153,6 +153,16 @@ def test_logs_command_explains_the_missing_file(tmp_path: Path, capsys: pytest.C
     assert "open_node" in capsys.readouterr().err
 
 
+def test_advice_to_stop_the_other_node_names_its_directory(run: Run[Any], tmp_path: Path) -> None:
+    async def open_twice() -> None:
+        async with open_node(datadir=tmp_path):
+            await open_node(datadir=tmp_path)
+
+    with pytest.raises(NodeError) as caught:
+        run(open_twice())
+    assert f"`pychain stop --datadir {tmp_path}`" in str(caught.value)
+
+
 def test_node_is_opened_and_closed_in_different_tasks(run: Run[Any]) -> None:
     node = open_node()
     with pytest.raises(NodeError, match="await open_node"):
