@@ -135,6 +135,23 @@ def test_mempool_of_a_peer_with_another_tip_does_not_end_the_outage(other_tip):
     assert node.mempool() == [payment]
 
 
+def test_peer_with_the_next_block_stays_preferred_while_that_block_is_stored():
+    node, blocks = NodeWithChain(connect=A_PEER_TO_DIAL), Blocks("genesis - a1..a3")
+    peer = connect_peer_that_knows_get_mempool(node, blocks.up_to("a2"))
+    send_mempool(node, connect_peer_that_knows_get_mempool(node))
+
+    node.hold(Commit)
+    peer.follow(blocks.up_to("a3"))
+    peer.announce(blocks["a3"])
+    node.wait(0.1)
+    node.release()
+    node.wait(0.1)
+    assert node.queries.peer_outage() is not None
+
+    send_mempool(node, peer)
+    assert node.queries.peer_outage() is None
+
+
 def test_any_mempool_ends_the_outage_if_no_peer_with_our_tip_can_send_one():
     node, chain = NodeWithChain(connect=A_PEER_TO_DIAL), Blocks("genesis - a1..a2").up_to("a2")
     node.connect_chain_peer(chain)  # this peer does not know `get_mempool`

@@ -5,7 +5,7 @@ A replay of a mempool is a series of `inv` messages without a visible end. So a 
 transfers that were announced before that mark have been fetched and checked.
 
 A mempool is complete only together with its own chain. A peer on a rival branch lacks the transfers that its branch has
-mined, and a peer that is syncing ignores transfers. So their answers count only if no peer with our tip can answer.
+mined, and a peer that is syncing ignores transfers. So the answer of a peer with our tip is preferred.
 
 A peer of version 0.5 ignores the nonce and sends no mark, and a hostile peer may stay silent. A time limit covers both.
 """
@@ -50,7 +50,8 @@ class MempoolDownload(Manager):
         self._recovery = recovery
         self.on_done: Callable[[Now], None] = lambda now: None
         """Called when `is_done` has become True."""
-        self.peers_with_our_tip: Callable[[], list[int]] = list
+        self.current_peers: Callable[[], list[int]] = list
+        """Returns the ids of the peers that are neither behind us nor on a rival branch."""
         self.is_done = False
         self._requests: dict[int, _Request] = {}
         self._last_nonce = 0
@@ -117,7 +118,7 @@ class MempoolDownload(Manager):
         if self._check_ns is None or now.mono_ns < self._check_ns:
             return False
         self._check_ns = None
-        preferred = [peer_id for peer_id in self.peers_with_our_tip() if self._recovery.can_request(peer_id)]
+        preferred = [peer_id for peer_id in self.current_peers() if self._recovery.can_request(peer_id)]
         for peer_id, request in list(self._requests.items()):
             if request.awaited is None:
                 continue
