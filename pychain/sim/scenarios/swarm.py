@@ -21,7 +21,7 @@ from pychain.sim.host import Host
 from pychain.sim.scenario import Parameters, Scenario
 from pychain.sim.stage import TRAVEL_S, Stage, one_tip, reward_key, writing_s
 from pychain.sim.swarm.coverage import Coverage
-from pychain.sim.swarm.faults import FAULTS, Faults
+from pychain.sim.swarm.faults import FAULTS, Faults, import_lost_blocks
 from pychain.sim.swarm.hostile import Forger
 from pychain.sim.swarm.latecomer import sync_latecomer
 from pychain.sim.swarm.layout import LIAR, SPOILER, Layout
@@ -113,6 +113,7 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     payers.is_over = True
     if traffic is not None:
         traffic.is_over = True
+    import_lost_blocks(world, hosts)
     stage.settle(miners, PATIENCE * plan.interval_s, [host for host in hosts if host not in miners])
     mine_waiting_payments(stage, hosts, miners[-1], max(plan.interval_s, MIN_STEP_S))
     stage.inspector.orders.check_final(stage.inspector.chains.tip(miners[-1]))

@@ -7,7 +7,10 @@ from dataclasses import replace
 from types import MappingProxyType
 
 from pychain.base.entropy import Random
+from pychain.ledger.store import Batch
+from pychain.sim.checkers.chains import has_intact_body
 from pychain.sim.host import Host
+from pychain.sim.stage import TRAVEL_S
 from pychain.sim.world import World
 
 
@@ -94,6 +97,29 @@ class Faults:
         link = self._world.network.link
         slow = replace(link, latency_ns=10 * link.latency_ns, loss=0.05 * self._random.below(3), bytes_per_s=50_000)
         self._world.network.set_one_way_link(host.name, other.name, slow)
+
+
+def import_lost_blocks(world: World, hosts: Sequence[Host]) -> None:
+    """Stop each node that has lost the only copy of a block, import that block, and start it, as its warning advises.
+
+    No peer could follow its chain otherwise. A block that another node has is left to the node's own repair.
+    """
+    running = [host for host in hosts if host.is_running]
+    for host in running:
+        for block_hash, raw in host.disk.torn_blocks.items():
+            queries = host.node.queries
+            entry = queries.entry(block_hash)
+            is_lost = not any(has_intact_body(each, block_hash) for each in running)
+            if is_lost and entry is not None and queries.is_active(entry):
+                _import_block(world, host, block_hash, raw)
+
+
+def _import_block(world: World, host: Host, block_hash: bytes, raw: bytes) -> None:
+    host.stop()
+    world.run_until(lambda: not host.is_running, TRAVEL_S)
+    host.disk.mount()
+    host.store.commit(Batch(bodies={block_hash: raw}))
+    host.start()
 
 
 FAULTS: Mapping[str, Callable[[Faults, Host], None]] = MappingProxyType(
