@@ -51,7 +51,7 @@ class MempoolDownload(Manager):
         self.on_done: Callable[[Now], None] = lambda now: None
         """Called when `is_done` has become True."""
         self.current_peers: Callable[[], list[int]] = list
-        """Returns the ids of the peers that are neither behind us nor on a rival branch."""
+        """Returns the ids of the peers that have our tip or claim a heavier chain."""
         self.is_done = False
         self._requests: dict[int, _Request] = {}
         self._last_nonce = 0

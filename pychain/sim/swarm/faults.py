@@ -7,6 +7,7 @@ from dataclasses import replace
 from types import MappingProxyType
 
 from pychain.base.entropy import Random
+from pychain.base.warnings import WarningCode
 from pychain.ledger.store import Batch
 from pychain.sim.checkers.chains import has_intact_body
 from pychain.sim.host import Host
@@ -100,12 +101,12 @@ class Faults:
 
 
 def import_lost_blocks(world: World, hosts: Sequence[Host]) -> None:
-    """Stop each node that has lost the only copy of a block, import that block, and start it, as its warning advises.
+    """Follow the advice of each node that warns of a damaged block, if a torn commit has corrupted the only copy.
 
-    No peer could follow its chain otherwise. A block that another node has is left to the node's own repair.
+    No peer could follow that chain otherwise. A block that another node has is left to the node's own repair.
     """
     running = [host for host in hosts if host.is_running]
-    for host in running:
+    for host in filter(_warns_of_damage, running):
         for block_hash, raw in host.disk.torn_blocks.items():
             queries = host.node.queries
             entry = queries.entry(block_hash)
@@ -114,9 +115,15 @@ def import_lost_blocks(world: World, hosts: Sequence[Host]) -> None:
                 _import_block(world, host, block_hash, raw)
 
 
+def _warns_of_damage(host: Host) -> bool:
+    return any(warning.code is WarningCode.DAMAGED_BLOCK for warning in host.node.queries.coded_warnings())
+
+
 def _import_block(world: World, host: Host, block_hash: bytes, raw: bytes) -> None:
+    """Stop the node, write the block to its store as `pychain chain import` would, and restart the node."""
     host.stop()
     world.run_until(lambda: not host.is_running, TRAVEL_S)
+    assert host.fault is None, host.fault  # the start would forget it
     host.disk.mount()
     host.store.commit(Batch(bodies={block_hash: raw}))
     host.start()
