@@ -24,6 +24,7 @@ import pytest
 from pychain.cli import confirming, secret, sending, stamp
 from pychain.client import UnauthorizedError
 from pychain.client.client import LooplessClient
+from pychain.client.outages import OutageWait
 from pychain.client.waiting import BlockingScheduler
 from pychain.system.layout import FAUCET_FILE, OUTAGE_FILE
 from pychain.wallet.keys import dev_key
@@ -63,10 +64,18 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
 @pytest.fixture
 def alice(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, node: Daemon, tmp_path: Path) -> Member:
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
-    monkeypatch.setattr(sending, "OUTAGE_WAIT_S", 0.05)
     member = Member(capsys, tmp_path / "alice", node)
     monkeypatch.chdir(member.folder)
     return member
+
+
+@pytest.fixture(autouse=True)
+def counted_outage_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Ends the wait for the peer after two pauses, so that a payment has the same waits on a busy machine."""
+    monkeypatch.setattr(sending, "OUTAGE_WAIT_S", 2500)
+    monkeypatch.setattr(
+        sending, "OutageWait", lambda _, grant_s: OutageWait(itertools.count(step=1000).__next__, grant_s)
+    )
 
 
 @pytest.fixture(autouse=True)
