@@ -230,6 +230,31 @@ def test_peer_is_grafted_again_after_its_backoff() -> None:
     assert sent_rpc(router).graft == [TOPIC]
 
 
+def reconnect(router: Gossipsub) -> None:
+    router.connected(PEER.peer_id, "192.0.2.1", PROTOCOLS[0], outbound=False)
+
+
+def test_graft_is_repeated_once_when_a_reconnected_peer_sends_again() -> None:
+    """A PRUNE may have been lost with the old connection. The peer then penalises each GRAFT, until it graylists us."""
+    router = new_router()
+    for _ in range(3):
+        reconnect(router)
+        assert not sent_rpc(router).graft
+    for expected in ([TOPIC], []):
+        receive(router, Rpc(subscriptions=[(TOPIC, True)]))
+        assert sent_rpc(router).graft == expected
+
+
+@pytest.mark.parametrize(
+    "rpc", [Rpc(prune=[Prune(TOPIC, 60)]), Rpc(subscriptions=[(TOPIC, False)])], ids=["prune", "unsubscribe"]
+)
+def test_graft_is_not_repeated_if_the_reconnected_peer_leaves_the_mesh(rpc: Rpc) -> None:
+    router = new_router()
+    reconnect(router)
+    receive(router, rpc)
+    assert not sent_rpc(router).graft
+
+
 def test_router_waits_slightly_longer_than_its_own_backoff() -> None:
     """The peer's backoff starts later, when it receives the PRUNE."""
     router = new_router()
