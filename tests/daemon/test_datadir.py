@@ -16,9 +16,9 @@ from pathlib import Path
 import pytest
 
 from pychain.base.errors import ConfigError
-from pychain.daemon import datadir
 from pychain.daemon.datadir import DataDirectory, DirectoryInUseError, Ready
 from pychain.daemon.reporting.log import set_up_log
+from pychain.system import locks
 from pychain.system.identity import identify
 from tests.support.waiting import wait_until
 
@@ -124,7 +124,7 @@ def inherited_lock(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[i
 def test_next_node_waits_for_a_child_that_a_killed_node_was_starting(
     tmp_path: Path, inherited_lock: io.FileIO, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(datadir, "sleep_blocking", lambda _: inherited_lock.close())
+    monkeypatch.setattr(locks, "sleep_blocking", lambda _: inherited_lock.close())
     DataDirectory(tmp_path).close()
     assert inherited_lock.closed
 
@@ -133,14 +133,14 @@ def test_next_node_waits_for_a_child_that_a_killed_node_was_starting(
 def test_lock_holds_if_its_process_is_invisible_as_in_another_container(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(datadir, "sleep_blocking", lambda _: None)
+    monkeypatch.setattr(locks, "sleep_blocking", lambda _: None)
     with pytest.raises(DirectoryInUseError, match=r"^another node \(pid \d+\) is using "):
         DataDirectory(tmp_path)
     assert (tmp_path / "ready.json").exists()
 
 
 def test_refusal_does_not_wait_while_the_holder_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(datadir, "sleep_blocking", lambda _: pytest.fail("the refusal has waited"))
+    monkeypatch.setattr(locks, "sleep_blocking", lambda _: pytest.fail("the refusal has waited"))
     with start_lock_holder(tmp_path), pytest.raises(DirectoryInUseError):
         DataDirectory(tmp_path)
 
