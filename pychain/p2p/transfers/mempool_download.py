@@ -50,7 +50,7 @@ class MempoolDownload(Manager):
         self._recovery = recovery
         self.on_done: Callable[[Now], None] = lambda now: None
         """Called when `is_done` has become True."""
-        self.current_peers: Callable[[], list[int]] = list
+        self.synced_peers: Callable[[], list[int]] = list
         """Returns the ids of the peers that have our tip or claim a heavier chain."""
         self.is_done = False
         self._requests: dict[int, _Request] = {}
@@ -118,7 +118,7 @@ class MempoolDownload(Manager):
         if self._check_ns is None or now.mono_ns < self._check_ns:
             return False
         self._check_ns = None
-        preferred = [peer_id for peer_id in self.current_peers() if self._recovery.can_request(peer_id)]
+        preferred = [peer_id for peer_id in self.synced_peers() if self._recovery.can_request_mempool(peer_id)]
         for peer_id, request in list(self._requests.items()):
             if request.awaited is None:
                 continue
