@@ -1,7 +1,7 @@
 """After damage to its files, a store gives the answers of an intact one, or says what is damaged.
 
 The model is a store in memory that got the same blocks. The other files of a node have such tests too:
-`test_local_transfers.py` for the log of local transfers, and `test_sqlite_storage.py` for applications' tables.
+`test_local_transfer_crashes.py` for the log of local transfers, and `test_sqlite_storage.py` for applications' tables.
 """
 
 from __future__ import annotations
