@@ -19,14 +19,14 @@ def can_reissue(wallet: SealedWallet) -> bool:
 def advise_on_later_accounts(name: str, options: str = "") -> list[str]:
     """Returns the lines of the warning.
 
-    name: the value of --wallet in the advised command.
+    name: the restored wallet, or a placeholder if there are several.
     options: the options that select the data directory, with a leading space.
     """
     return [
         "If a restored wallet lacks later accounts, it will give out their addresses again.",
-        "If the old wallet still unlocks, move the restored file out of wallets/, and copy the old file in its place.",
+        f"If the old wallet still unlocks, move the restored wallets/{name}.json away, and copy the old file there.",
         "Otherwise add all later accounts again in their original order, including the unused accounts:",
         f"  `pychain wallet address --new LABEL --wallet {name}{options}`",
-        "Before you add a new account, check that the restored wallet has the last address that you gave out:",
+        f"Before you give out a new address, check that a row of '{name}' has the last address that you gave out:",
         f"  `pychain wallet list{options}`",
     ]
