@@ -15,7 +15,7 @@ import sys
 import tarfile
 import threading
 from collections.abc import Iterable
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
@@ -450,6 +450,15 @@ def test_key_and_wallet_are_sent_to_their_own_commands(shell: Shell, monkeypatch
     shell("wallet", "create", "--datadir", "node", "--kdf", "interactive")
     assert "`pychain network restore`" in shell.fails(EXIT_FAILURE, "restore", "node/network.key")
     assert "`pychain wallet restore`" in shell.fails(EXIT_FAILURE, "restore", "node/wallets/default.json")
+
+
+def test_advice_to_move_a_directory_away_stops_its_node_first(shell: Shell) -> None:
+    Path("b.tar").write_bytes(small_archive())
+    write_files("used", "node.key")
+    with closing(DataDirectory(Path("used"))) as directory:
+        directory.write_cookie("secret")
+        assert "stop its node and move" in shell.fails(EXIT_FAILURE, "restore", "b.tar", "--datadir", "used")
+    assert "stop its node" not in shell.fails(EXIT_FAILURE, "restore", "b.tar", "--datadir", "used")
 
 
 def test_directory_must_be_empty_and_may_be_a_link(shell: Shell) -> None:
