@@ -245,6 +245,18 @@ def test_graft_is_repeated_once_when_a_reconnected_peer_sends_again() -> None:
         assert sent_rpc(router).graft == expected
 
 
+def test_graft_is_repeated_to_a_quiet_peer_three_heartbeats_after_its_last_reconnection() -> None:
+    """The first GRAFT may have been lost, and a peer whose own stream has survived has no reason to send an RPC."""
+    router = new_router()
+    grafts = []
+    for heartbeat in range(7):
+        if heartbeat in (0, 2):
+            reconnect(router)
+        router.poll(NOW + seconds(heartbeat))
+        grafts.append(sent_rpc(router).graft)
+    assert grafts == [[], [], [], [], [TOPIC], [], []]
+
+
 @pytest.mark.parametrize(
     "rpc", [Rpc(prune=[Prune(TOPIC, 60)]), Rpc(subscriptions=[(TOPIC, False)])], ids=["prune", "unsubscribe"]
 )
