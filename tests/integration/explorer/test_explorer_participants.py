@@ -174,6 +174,24 @@ def test_link_is_not_taken_for_a_view_while_a_typed_card_logs_in(phone: Browser)
     assert phone.texts(".problem") == []
 
 
+@pytest.mark.wide
+def test_link_is_not_taken_for_a_view_if_the_cookie_arrives_before_the_login_ends(phone: Browser) -> None:
+    phone.pass_warning(f"{phone.base}/#{PAPER}")
+    phone.wait_for_text("Your card is needed")
+    phone.js("""
+        const original = fetch;
+        const never = new Promise(() => {});
+        window.fetch = async (url, options) => {
+            if (/events/.test(url)) return never;
+            const answer = await original(url, options);
+            return /login/.test(url) && options.method === "POST" ? never : answer;
+        };
+    """)
+    type_into(phone, "[name=secret]", mnemonic_of(SECRET) + "\n")
+    phone.until(lambda: phone.find(".choice, .problem"))
+    assert phone.texts(".problem") == []
+
+
 def test_return_visit_leads_to_the_applications_unless_the_address_names_a_page(phone: Browser) -> None:
     scan_card(phone, "/apps")
     phone.driver.get("about:blank")

@@ -89,7 +89,13 @@ export function method(page) {
     const subject = h("p", { class: "sub" }, given);
     if (error) {
       // The link may be meant for an action, so the node's complaint about a view's name or query would mislead.
-      const isMissing = [400, 404].includes(error.status) && (isUnknownApp || (app !== null && !Object.hasOwn(app.views, page.part)));
+      const mayBeAction = [400, 404].includes(error.status);
+      if (mayBeAction && app === null && !isUnknownApp && identity.isOn && !identity.usesPassword) {
+        // A card may have logged in since the application was found to be hidden.
+        app = await page.get(path).catch(nullIfHidden);
+        if (isAction()) return showAction();
+      }
+      const isMissing = mayBeAction && (isUnknownApp || (app !== null && !Object.hasOwn(app.views, page.part)));
       if (isMissing) showMissing();
       else show(subject, h("section", { class: "card" }, empty(h("span", { class: "problem" }, withNames(error.message)))), app && backLink(app));
       isOutdated ||= isMissing || error.status === 404;
