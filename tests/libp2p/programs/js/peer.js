@@ -72,7 +72,8 @@ const node = await createLibp2p({
   services: {
     identify: identify(),
     identifyPush: identifyPush(),
-    ping: ping(),
+    // The DHT pings a new peer only once. With one stream, a keep-alive ping can make it ignore that peer for good.
+    ping: ping({ maxOutboundStreams: 2 }),
     ...(process.argv.includes('relay') ? { relay: circuitRelayServer() } : {}),
     dht: kadDHT({ protocol: '/pychain/kad/1.0.0', clientMode: false, peerInfoMapper: passthroughMapper }),
     pubsub: gossipsub({ allowPublishToZeroTopicPeers: true, emitSelf: false })
@@ -87,7 +88,7 @@ node.services.pubsub.addEventListener('message', ({ detail }) => {
 
 // Whether a ping failed only because the stack used the peer at the same moment, as it does with each new peer.
 function isCollision (error) {
-  // The stack allows only one ping at a time.
+  // The stack limits the number of concurrent pings.
   if (error.message.startsWith('Too many outbound')) return true
   // It dials a relayed peer anew for each stream, and closes the duplicate connection. Whoever shared that dial fails.
   return error.name === 'ConnectionClosedError' && connection.limits != null && connection.status === 'open'
