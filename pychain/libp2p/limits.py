@@ -101,6 +101,9 @@ MAX_TOPICS_OF_PEER: Final = 64
 MAX_SEEN: Final = 100_000
 """Message ids in each of the two generations of the seen cache."""
 
+MAX_RECEIVED: Final = 4096
+"""The latest received messages that are recognised after a reset. Peers offer a message only for a few seconds."""
+
 MAX_CACHED_BYTES: Final = 32 * KIB * KIB
 """Bytes of messages cached for answering IWANT."""
 

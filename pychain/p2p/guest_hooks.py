@@ -11,6 +11,10 @@ from pychain.p2p.netaddress import NetAddress
 class Guests:
     """Claims no connection. A subclass claims those of its protocol."""
 
+    def owns(self, peer: Peer) -> bool:
+        """Whether a connection belongs to the other protocol, and has not carried the peer protocol."""
+        return False
+
     def is_dialling(self, address: NetAddress) -> bool:
         """Whether a dial of this address is for a guest, and not for a peer."""
         return False
