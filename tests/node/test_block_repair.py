@@ -13,8 +13,9 @@ from pychain.ledger.store import Batch
 from pychain.node.events import Notice
 from pychain.node.inputs import BodyDamaged
 from pychain.p2p.limits import LACKS_NS
+from pychain.testing.conformance.forge import Forged
 from tests.support.puppet import BLOCK
-from tests.support.vocabulary import Blocks, NodeWithChain
+from tests.support.vocabulary import ALICE, SHOP, Blocks, NodeWithChain
 
 SCHEDULING_S = 1
 """Enough time for the node to schedule a repair."""
@@ -170,3 +171,45 @@ def test_lost_body_of_a_side_branch_is_reported_and_fetched_only_once(monkeypatc
 
     node.submit_blocks([blocks[name] for name in ("a2", "a3", "b3", "b4")])
     assert node.tip == blocks["b4"].hash
+
+
+def undo_damaged_block(node: NodeWithChain, payment: bytes) -> Forged:
+    """Mine a local payment, damage its block, and replace that block in a reorganisation. Returns the block."""
+    node.submit(payment)
+    block = node.mine(payment)
+    node.restart(after="stop")  # the block is no longer in memory
+    node.store.damage(block.hash)
+    node.reorganise(depth=1)
+    node.deliver(BodyDamaged(block.hash))
+    assert node.pending(ALICE) == []
+    return block
+
+
+def repair(node: NodeWithChain, block: Forged) -> None:
+    node.connect_chain_peer([block])
+    node.wait(SCHEDULING_S)
+    assert node.store.body(block.hash) == block.raw
+
+
+@pytest.mark.parametrize("after", ["stop", "crash"])
+def test_dropped_payment_stays_dropped_when_its_undone_block_is_repaired(after) -> None:
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    block = undo_damaged_block(node, payment)
+    node.submit(payment)
+    node.drop(payment)
+    node.wait_until_saved()
+
+    repair(node, block)
+    assert node.pending(ALICE) == []
+
+    node.restart(after=after)
+    assert node.pending(ALICE) == []
+    assert node.drop_reason(payment) == "dropped"
+
+
+def test_payment_of_an_undone_block_returns_at_the_first_start_after_the_repair() -> None:
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    repair(node, undo_damaged_block(node, payment))
+
+    node.restart(after="stop")
+    assert node.pending(ALICE) == [payment]

@@ -117,7 +117,10 @@ def read_back_after_the_log(self: LocalTable, now: Now) -> list[str]:
     mined = dict(self._local.mined)
     warnings = ORIGINAL_RECOVER(self, now)
     self._local.mined |= mined
+    # The node also skips dropped transfers when it reads a block back, which would make the wrong order harmless.
+    dropped, self._local.dropped = self._local.dropped, {}
     self._read_back_disconnected(now)
+    self._local.dropped = {txid: each for txid, each in dropped.items() if txid not in self._local.unmined}
     return warnings
 
 
