@@ -1,0 +1,234 @@
+"""The checkers excuse a node for what an injected fault has caused, and report a fault just outside that excuse."""
+
+import pytest
+
+from pychain.base.time import NS
+from pychain.ledger.bodies import Bodies
+from pychain.node.inputs import CommitFailed
+from pychain.node.requests import SetMining
+from pychain.sim.stage import reward_key
+from tests.sim.checked_pair import CheckedPair
+from tests.sim.planted import do_nothing
+from tests.sim.test_rules_fire import mine_on_an_old_template, skip_a_tip_event
+
+DAY_S = 86_400
+
+
+@pytest.fixture
+def pair(monkeypatch):
+    return CheckedPair(monkeypatch)
+
+
+def silence(pair):
+    pair.world.silence(pair.follower)
+    pair.mine(wait_s=10)
+    pair.world.reset_connections(lambda: True)
+    pair.world.run_for(10)
+
+
+def pause_between_two_rounds(pair):
+    pair.follower.pause()
+    pair.mine(wait_s=4.899)
+    pair.follower.resume()
+
+
+def cut_between_two_rounds(pair):
+    pair.world.cut([pair.miner], [pair.follower])
+    pair.mine(wait_s=4.899)
+    pair.world.heal()
+
+
+def stall_one_commit(pair):
+    with pair.patch.context() as patch:
+        patch.setattr(pair.follower.disk, "commit_ns", 12 * NS)
+        pair.mine()
+    pair.world.run_for(70)
+
+
+def correct_a_late_clock(pair):
+    pair.follower.clock_offset_s = -DAY_S
+    pair.mine()
+    pair.follower.clock_offset_s = 0
+    pair.world.run_for(10)
+    pair.mine()
+
+
+def turn_the_clock_back_during_a_commit(pair):
+    pair.mine(wait_s=0)
+    pair.world.run_until(lambda: bool(pair.follower.store.under_way), limit_s=1)
+    pair.follower.clock_offset_s = -DAY_S
+    pair.world.run_for(1)
+    pair.follower.clock_offset_s = 0
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        silence,
+        pause_between_two_rounds,
+        cut_between_two_rounds,
+        stall_one_commit,
+        correct_a_late_clock,
+        turn_the_clock_back_during_a_commit,
+    ],
+)
+def test_block_is_excused_during_a_fault_but_the_next_block_is_not(pair, fault):
+    pair.world.run_for(4.1)  # a round of the periodic checks has just passed
+    fault(pair)
+    pair.world.run_for(1)
+    assert pair.broken_rules() == set()
+
+    pair.stop_relay()
+    pair.mine(wait_s=5)
+    assert pair.broken_rules() == {"block-relay"}
+
+
+def test_silence_excuses_no_other_connection(pair):
+    third = pair.world.add("third", ["miner", "follower"])
+    third.start()
+    pair.world.run_for(10)
+    pair.world.silence(third)
+
+    pair.stop_relay()
+    pair.mine(wait_s=10)
+    assert [(each.host, each.rule) for each in pair.inspector.violations] == [("follower", "block-relay")]
+
+
+def test_change_of_a_clock_that_rejects_no_block_is_no_excuse(pair):
+    pair.stop_relay()
+    pair.mine()
+    pair.follower.clock_offset_s = -600
+    pair.world.run_for(3)
+    assert pair.broken_rules() == {"block-relay"}
+
+
+@pytest.mark.parametrize(("margin_s", "rules"), [(-300, set()), (10, {"block-relay", "best-chain"})])
+def test_node_may_lack_a_block_only_while_it_is_too_far_in_the_future(pair, margin_s, rules):
+    pair.follower.clock_offset_s = margin_s - pair.world.rulebook.spec.max_future_s
+    pair.stop_relay()
+    pair.mine(wait_s=200)
+    assert pair.broken_rules() == rules
+
+
+def test_miner_may_omit_a_transfer_only_while_its_clock_allows_no_block(pair):
+    pair.follower.ask(SetMining(reward_key(1)))
+    pair.follower.clock_offset_s = -DAY_S
+    pair.pay()
+    pair.world.run_for(15)
+    assert pair.follower.find_block().count == 1
+    pair.world.run_for(1)
+    assert pair.broken_rules() == set()
+
+    other = CheckedPair(pair.patch)
+    other.follower.clock_offset_s = -600
+    mine_on_an_old_template(other)
+    assert other.broken_rules() == {"not-mined"}
+
+
+def reset_the_connection(pair):
+    pair.world.reset_connections(lambda: True)
+
+
+def time_out_a_silenced_connection(pair):
+    pair.world.silence(pair.miner)
+    (peer,) = pair.queries.peers()
+    pair.world.hang_up(pair.follower, peer.peer_id, "timeout")
+
+
+def cut_before_the_first_dial(pair):
+    third = pair.world.add("third", ["miner"])
+    pair.world.cut([third], [pair.miner])
+    third.start()
+    pair.world.run_for(130)
+    pair.world.heal()
+
+
+@pytest.mark.parametrize("fault", [reset_the_connection, time_out_a_silenced_connection, cut_before_the_first_dial])
+def test_node_has_two_minutes_after_a_fault_to_dial_its_manual_peer(pair, fault):
+    pair.world.run_for(130)
+    pair.stop_dialling()
+    fault(pair)
+
+    pair.world.run_for(119)
+    assert pair.broken_rules() == set()
+    pair.world.run_for(2)
+    assert pair.broken_rules() == {"not-connected"}
+
+
+def test_only_a_failed_commit_is_excused_on_a_full_disk(pair):
+    pair.follower.disk.fill()
+    pair.mine()
+    assert not pair.follower.is_running
+    assert pair.broken_rules() == set()
+
+    pair.follower.start()
+    pair.follower.feed(CommitFailed(0, "planted"))
+    assert pair.broken_rules() == {"node-failed"}
+
+
+def tear_a_block(pair, is_indexed):
+    """Mine a block, and crash the follower when it has written the body, with or without the rest of the commit."""
+    block = pair.mine(wait_s=0)
+    store = pair.follower.store
+    pair.world.run_until(lambda: any(batch.bodies for batch in store.under_way), limit_s=1)
+    if is_indexed:
+        store.finish()
+    else:
+        pair.patch.setattr(pair.follower.disk, "_tear_commit", lambda: (block.hash,))
+        pair.follower.disk.tear_next_crash()
+    pair.follower.crash()
+    pair.follower.start()
+
+
+@pytest.mark.parametrize("further_blocks", [0, 1])
+def test_crash_excuses_the_missing_event_of_a_first_block_but_no_later_one(monkeypatch, further_blocks):
+    pair = CheckedPair(monkeypatch, blocks=0)
+    tear_a_block(pair, is_indexed=True)
+    assert pair.queries.tip.height == 1
+    for _ in range(further_blocks):
+        pair.mine()
+    assert pair.broken_rules() == set()
+
+    pair.world.run_for(10)
+    skip_a_tip_event(pair)
+    assert pair.broken_rules() == {"tip-events"}
+
+
+def test_missing_event_of_a_first_block_is_reported_without_a_crash(monkeypatch):
+    pair = CheckedPair(monkeypatch, blocks=0)
+    skip_a_tip_event(pair)
+    assert pair.broken_rules() == {"tip-events"}
+
+
+def test_torn_block_counts_as_stored_only_once_it_is_indexed(pair):
+    tear_a_block(pair, is_indexed=False)
+    pair.world.cut([pair.miner], [pair.follower])
+    pair.world.run_for(20)
+    assert pair.broken_rules() == set()
+
+    pair.patch.setattr(pair.inspector, "published", do_nothing)
+    pair.world.heal()
+    pair.world.run_for(60)
+    assert "most-work" in pair.broken_rules()
+
+
+@pytest.mark.parametrize(("copy", "rules"), [("damaged", set()), ("cut off", set()), ("not_repaired", {"best-chain"})])
+def test_chain_with_a_damaged_block_is_excused_only_if_no_copy_is_within_reach(pair, copy, rules):
+    pair.follower.crash()
+    pair.follower.start()
+    pair.world.run_for(10)
+    pair.follower.disk.damage(pair.blocks[0].hash)
+    if copy == "damaged":
+        pair.miner.crash()
+        pair.miner.disk.damage(pair.blocks[0].hash)
+        pair.miner.start()
+    elif copy == "cut off":
+        pair.world.cut([pair.miner], [pair.follower])
+    else:
+        pair.patch.setattr(Bodies, "repair", do_nothing)
+    newcomer = pair.world.add("newcomer", ["follower"])
+    newcomer.start()
+    pair.world.run_for(200)
+
+    assert newcomer.node.queries.tip.height == 0
+    assert pair.broken_rules() == rules
