@@ -90,7 +90,9 @@ export function method(page) {
     if (error) {
       // The link may be meant for an action, so the node's complaint about a view's name or query would mislead.
       const mayBeAction = [400, 404].includes(error.status);
-      if (mayBeAction && app === null && !isUnknownApp && identity.isOn && !identity.usesPassword) {
+      // Unless the page logs in with cards, a request for a hidden application would cause a password prompt.
+      const usesCards = identity.isOn && !identity.usesPassword;
+      if (mayBeAction && app === null && !isUnknownApp && usesCards) {
         // A card may have logged in since the application was found to be hidden.
         app = await page.get(path).catch(nullIfHidden);
         if (isAction()) return showAction();
