@@ -27,6 +27,6 @@ def advise_on_later_accounts(name: str, options: str = "") -> list[str]:
         f"If the old wallet still unlocks, move the restored wallets/{name}.json away, and copy the old file there.",
         "Otherwise add all later accounts again in their original order, including the unused accounts:",
         f"  `pychain wallet address --new LABEL --wallet {name}{options}`",
-        f"Before you give out a new address, check that a row of '{name}' has the last address that you gave out:",
+        f"Before you give out a new address, check that the wallet '{name}' has the last address that you gave out:",
         f"  `pychain wallet list{options}`",
     ]
