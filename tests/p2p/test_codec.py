@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pychain.base.errors import ConfigError
@@ -19,9 +19,10 @@ from pychain.p2p.messages import (
     MessageType,
     Ping,
     type_name,
+    type_of,
 )
 from tests.p2p.recording import make_hello, make_peer
-from tests.p2p.strategies import every_message
+from tests.p2p.strategies import MESSAGES, every_message
 
 
 class Whisper(Fields, frozen=True):
@@ -59,6 +60,12 @@ def test_lowest_and_highest_private_type_numbers_work(number: int) -> None:
 def test_type_number_outside_the_private_range_is_refused(number: int) -> None:
     with pytest.raises(ConfigError, match=f"message type {number} of Whisper is not in 128 to 255"):
         Codec({130: Shout, number: Whisper})
+
+
+@given(st.tuples(*MESSAGES))
+@settings(max_examples=1)
+def test_strategies_draw_each_type_of_message(messages: tuple[Fields, ...]) -> None:
+    assert set(map(type_of, messages)) == set(MessageType)
 
 
 @given(every_message)
