@@ -175,6 +175,16 @@ static int wrong_transfers(size_t count)
     return wrong;
 }
 
+/* Returns whether the base point counts as a key of large order, and a point of order 4 does not. */
+static int classifies_keys(void)
+{
+    uint8_t base[32], small[32] = {0};
+
+    memset(base, 0x66, sizeof base);
+    base[0] = 0x58;
+    return pychain_ed25519_is_canonical_large_order(base) && !pychain_ed25519_is_canonical_large_order(small);
+}
+
 int main(int arguments, char **argument)
 {
     static const size_t USUAL[] = {0, 1, 3, 5, 6, 7, 8, 9, 17, 64, 130, 512, 513};
@@ -198,6 +208,10 @@ int main(int arguments, char **argument)
                     printf("%s is wrong about a batch of %zu\n", kernel, count);
                     return 1;
                 }
+        }
+        if (!classifies_keys()) {
+            printf("%s is wrong about the order of a key\n", kernel);
+            return 1;
         }
         is_out_of_memory = 1;
         if (wrong_answers(64, 8, 1, SEED) != 0) {

@@ -6,6 +6,7 @@
 int LLVMFuzzerInitialize(int *argc, char ***argv)
 {
     (void)argc, (void)argv;
+    CHECK(pychain_ed25519_init() != 0);
     CHECK(pychain_init() > 0);
     return 0;
 }
@@ -106,6 +107,25 @@ static int expected(pychain_shared *out, const uint8_t *data, size_t size, unsig
     return PYCHAIN_NO_FAULT;
 }
 
+/* Passes a transaction of type 2 to the functions that read it in a block. `parsed` is NULL if it is malformed. */
+static void check_in_block(const uint8_t *data, size_t size, const pychain_shared *parsed)
+{
+    static const uint8_t PREFIX[48] = {1}, SEED[32] = {2};
+    const uint32_t offsets[2] = {0, (uint32_t)size};
+    const int64_t first_malformed = parsed != NULL ? -1 : 0;
+    uint32_t latest[2];
+    pychain_transfer row;
+    uint8_t keys[2 * 32], valid;
+    size_t key_count;
+
+    CHECK(pychain_shared_locks(latest, data, size, offsets, 1) == first_malformed);
+    for (uint32_t lock = 1; parsed != NULL && lock <= 2; lock++)
+        CHECK(latest[lock - 1] == (parsed->lock == lock ? parsed->until : 0));
+    CHECK(pychain_transfer_rows(&row, keys, &key_count, data, size, offsets, 1) == first_malformed);
+    CHECK(pychain_verify_transfers(&valid, data, size, offsets, offsets + 1, 1, PREFIX, sizeof PREFIX, PREFIX,
+                                   sizeof PREFIX, SEED, 1) == first_malformed);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     pychain_shared found = {0}, second = {0};
@@ -122,6 +142,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         CHECK(found.condition == second.condition && found.body == second.body && found.keys == second.keys &&
               found.signatures == second.signatures && found.signers == second.signers && found.lock == second.lock &&
               found.until == second.until);
+    if (size != 0 && whole[0] == 2)
+        check_in_block(whole, size, fault == PYCHAIN_NO_FAULT ? &found : NULL);
     free(whole);
     return 0;
 }
