@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from statistics import mode
 from typing import Any
 from urllib.parse import quote
 
@@ -93,10 +94,13 @@ def test_ambiguous_prefix_lists_several_matches(targets: SearchTargets, monkeypa
     """Several of 1,200 hashes match the same short abbreviation."""
     monkeypatch.setattr(search_service, "MIN_HEX_DIGITS", 2)
     monkeypatch.setattr("pychain.api.rest.find.MIN_HEX_DIGITS", 2)
-    found = search(targets, "ab")
+    hashes = [targets.host.api.call("getblockhash", height) for height in range(200)]
+    # A prefix of only digits would be read as a height.
+    prefix = mode(each[:2] for each in hashes if not each[:2].isdigit())
+    found = search(targets, prefix)
     assert found["kind"] == "several"
     assert 2 <= len(found["matches"]) <= search_service.MAX_MATCHES
-    assert all(match["hash"].startswith("ab") for match in found["matches"] if match["kind"] == "block")
+    assert {match["hash"][:2] for match in found["matches"] if match["kind"] == "block"} == {prefix}
 
 
 def test_prefix_search_finds_a_block_in_any_slice_of_the_headers(

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from pychain.base.errors import DecodeError
 from pychain.base.units import COIN, format_coins, parse_coins
+from tests.support.strategies import parser_inputs
 
 EXAMPLES = [
     (0, "0"),
@@ -83,7 +84,7 @@ def test_amount_error_explains_the_correct_format(text: str, advice: str) -> Non
         parse_coins(text)
 
 
-@given(st.text(max_size=30))
+@given(parser_inputs(st.integers(0, 2**63).map(format_coins)))
 def test_arbitrary_text_parses_exactly_or_raises_decode_error(text: str) -> None:
     try:
         units = parse_coins(text)

@@ -16,7 +16,7 @@ from pychain.chain.address import (
     key_prefix,
 )
 from pychain.chain.spec import PACKAGED_NETWORKS, packaged_spec
-from tests.support.strategies import bytes32
+from tests.support.strategies import bytes32, parser_inputs
 
 VALID = [
     "A1LQFN3A",
@@ -217,7 +217,9 @@ def test_nonzero_padding_is_refused(padding: int) -> None:
         decode_address("pyc", bech32m_encode("pyc", [0] * 51 + [padding]))
 
 
-@given(st.text(max_size=100) | st.text(alphabet=CHARSET + "1", max_size=95))
+@given(
+    parser_inputs(bytes32.map(lambda key: encode_address("pyc", key))) | st.text(alphabet=CHARSET + "1", max_size=95)
+)
 def test_arbitrary_text_round_trips_or_raises_decode_error(text: str) -> None:
     try:
         key = decode_address("pyc", text)

@@ -76,3 +76,9 @@ def test_blocks_are_equal_only_if_their_bytes_are() -> None:
     first, second = [block.raw for block in Blocks("genesis - a1..a2").up_to("a2")]
     assert decode_block(first) == decode_block(first)
     assert decode_block(first) not in (decode_block(second), first)
+
+
+@pytest.mark.parametrize(("extra_bytes", "is_marked"), [(100, False), (101, True)])
+def test_only_an_extra_beyond_the_ordinary_limit_is_a_mark(extra_bytes: int, is_marked: bool) -> None:
+    raw = wire.block(bytes(80), [wire.coinbase(1, bytes(32), 0, bytes(extra_bytes))])
+    assert decode_block(raw).is_marked == is_marked

@@ -14,6 +14,9 @@ from pychain.chain.target import MAX_TARGET, bits_from_target, target_from_bits,
 from tests.support.strategies import u32
 
 targets = st.integers(1, MAX_TARGET) | st.integers(0, 255).map(lambda bit: 1 << bit)
+edge_bits = st.sampled_from(
+    [size << 24 | word for size in (0, 1, 2, 3, 4, 32, 33, 34, 35) for word in (0xFF, 0x100, 0xFFFF, 0x10000, 0x800001)]
+)
 
 SET_COMPACT = [
     # Bitcoin Core, src/test/arith_uint256_tests.cpp, bignum_SetCompact: (compact, value, compact again)
@@ -68,7 +71,7 @@ def test_decoding_matches_the_definition(bits: int) -> None:
         assert 0 < target == expected <= MAX_TARGET
 
 
-@given(u32)
+@given(u32 | targets.map(bits_from_target) | edge_bits)
 def test_decoding_refuses_the_same_encodings_as_bitcoin_core(bits: int) -> None:
     """An encoding is invalid if Core's SetCompact calls it negative or overflowing, or if its value is zero."""
     size, word = bits >> 24, bits & 0x7FFFFF

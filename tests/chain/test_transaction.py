@@ -31,7 +31,7 @@ from tests.support.strategies import (
     TransferFields,
     bytes32,
     coinbases,
-    mutants,
+    decoder_inputs,
     transactions,
     transfers,
 )
@@ -50,7 +50,7 @@ def test_transfer_round_trips(fields: TransferFields) -> None:
     assert new_transfer(body, fields.signature) == decode_transfer(fields.raw) == transfer
 
 
-@given(mutants(transactions.map(lambda fields: fields.raw)) | st.binary(max_size=400))
+@given(decoder_inputs(transactions.map(lambda fields: fields.raw)))
 def test_recipient_of_agrees_with_full_decoding(data: bytes) -> None:
     try:
         transaction = decode_transaction(data)
@@ -95,7 +95,7 @@ def test_trailing_bytes_are_refused(raw: bytes, extra: bytes) -> None:
         decode_transaction(raw + extra)
 
 
-@given(mutants(transactions.map(lambda fields: fields.raw)) | st.binary(max_size=400))
+@given(decoder_inputs(transactions.map(lambda fields: fields.raw)))
 def test_arbitrary_bytes_round_trip_or_raise_decode_error(data: bytes) -> None:
     try:
         transaction = decode_transaction(data)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from pychain.chain.block import Block
@@ -33,11 +33,16 @@ FORGED_BLOCKS = [
     block_of("bad 1", signed_transfer(0, forged=True)),
     block_of("bad 2 and 3", signed_transfer(0), signed_transfer(1, forged=True), signed_transfer(2, forged=True)),
 ]
+VALID_TXIDS = [wire.sha256d(signed_transfer(i)) for i in range(3)]
 
 
-@given(st.lists(st.sampled_from([*VALID_BLOCKS, *FORGED_BLOCKS]), max_size=12))
-def test_batch_gives_each_block_its_own_verdict(blocks: list[Forged]) -> None:
-    results = verify_blocks(SPEC, [block.raw for block in blocks])
+@given(
+    st.lists(st.sampled_from([*VALID_BLOCKS, *FORGED_BLOCKS]), max_size=12),
+    st.none() | st.sets(st.sampled_from(VALID_TXIDS)),
+)
+@example(FORGED_BLOCKS, {VALID_TXIDS[0]})  # a block with known and forged signatures
+def test_batch_gives_each_block_its_own_verdict(blocks: list[Forged], known: set[bytes] | None) -> None:
+    results = verify_blocks(SPEC, [block.raw for block in blocks], known)
     for block, result in zip(blocks, results, strict=True):
         if block in VALID_BLOCKS:
             assert isinstance(result, Block)

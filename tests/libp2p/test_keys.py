@@ -25,6 +25,7 @@ from pychain.libp2p.multiaddr import Multiaddr, MultiaddrError
 from pychain.libp2p.protobuf import Fields
 from pychain.libp2p.records import RecordError, open_record, seal_envelope, seal_record
 from tests.libp2p.pair import identity
+from tests.support.strategies import decoder_inputs
 
 MESSAGE = b"a message"
 
@@ -179,7 +180,10 @@ def test_invalid_multiaddr_text_is_refused(text: str) -> None:
         Multiaddr.parse(text)
 
 
-@given(st.binary(max_size=80))
+multiaddrs = st.sampled_from(["/ip4/192.0.2.1/tcp/1", "/ip6/::1/udp/2/quic-v1", f"/dns4/a.example/tcp/3/p2p/{PEER}"])
+
+
+@given(decoder_inputs(multiaddrs.map(lambda text: Multiaddr.parse(text).encode())))
 @example(b"\x80" * 9 + b"\x02")  # a number of 65 bits
 def test_arbitrary_bytes_round_trip_or_raise_multiaddr_error(data: bytes) -> None:
     try:

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.p2p.netaddress import AddressError, NetAddress
 from tests.p2p.strategies import damaged, dns_hosts, ipv4_hosts, ipv6_hosts, ports
+from tests.support.strategies import parser_inputs
 
 hosts = st.one_of(ipv4_hosts, ipv6_hosts, dns_hosts)
 
@@ -46,7 +47,7 @@ def test_host_is_canonical(host: str, port: int) -> None:
     assert NetAddress(host.upper(), port) == address
 
 
-@given(st.text(max_size=80))
+@given(parser_inputs(st.builds(NetAddress, hosts, ports).map(lambda address: address.host_port)))
 def test_arbitrary_text_parses_or_raises_address_error(text: str) -> None:
     address = parsed_or_refused(text)
     if address is not None:

@@ -93,3 +93,23 @@ def mutants(draw: st.DrawFn, originals: st.SearchStrategy[bytes]) -> bytes:
         elif kind == "truncate":
             del data[at:]
     return bytes(data)
+
+
+@st.composite
+def _with_one_byte_changed(draw: st.DrawFn, originals: st.SearchStrategy[bytes]) -> bytes:
+    data = bytearray(draw(originals))
+    data[draw(st.integers(0, len(data) - 1))] ^= draw(st.integers(1, 255))
+    return bytes(data)
+
+
+def decoder_inputs(valid: st.SearchStrategy[bytes]) -> st.SearchStrategy[bytes]:
+    """Returns a strategy for valid, nearly valid, damaged and arbitrary bytes.
+
+    A decoder refuses almost all bytes of the last two kinds, so with only those, a property never checks its result.
+    """
+    return valid | _with_one_byte_changed(valid) | mutants(valid) | st.binary(max_size=400)
+
+
+def parser_inputs(valid: st.SearchStrategy[str]) -> st.SearchStrategy[str]:
+    """Returns a strategy like `decoder_inputs` for text."""
+    return decoder_inputs(valid.map(str.encode)).map(lambda data: data.decode(errors="replace")) | st.text(max_size=100)
