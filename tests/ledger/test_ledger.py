@@ -12,6 +12,7 @@ import pytest
 from pychain.base.time import Now
 from pychain.chain.block import decode_block
 from pychain.consensus.rulebook import Rulebook
+from pychain.consensus.rules import Rule
 from pychain.consensus.semantic import verify_blocks
 from pychain.ledger import Ledger
 from pychain.ledger.bodies import DECODED_BYTES
@@ -19,6 +20,7 @@ from pychain.ledger.events import BlockRefused, NewTip
 from pychain.ledger.jobs import BlocksRead, BlocksVerified, Commit, CommitDone, Publish, ReadBlocks, VerifyBlocks
 from pychain.ledger.memory_store import MemoryStore
 from pychain.sim.entropy import SeededEntropy
+from tests.ledger.stepped_ledger import A, B, SteppedLedger
 from tests.support.builder import spec_of
 from tests.support.vocabulary import NETWORK, Blocks
 
@@ -107,3 +109,49 @@ def test_only_the_latest_blocks_stay_in_memory(monkeypatch: pytest.MonkeyPatch) 
     for block in blocks:
         submit_and_run(ledger, [block.raw])
     assert [ledger.bodies.get_cached(block.hash) is not None for block in blocks] == [False] * 5 + [True] * 3
+
+
+@pytest.mark.parametrize("obstacle", ["final", "newer"])
+def test_unusable_branch_is_reported_only_once_it_is_heavier(obstacle: str) -> None:
+    ledger = SteppedLedger()
+    ours, _ = ledger.connect(*A[:2])
+    theirs, _ = ledger.add_headers(*B[:2])
+    tree = ledger.tree
+    if obstacle == "final":
+        tree.finalize(ours)
+    else:
+        tree.reject(theirs, Rule.NEEDS_NEWER)
+    assert (tree.best_excluded, tree.first_needing_newer, tree.marked_invalid()) == (None, None, [])
+
+    (heavier,) = ledger.add_headers(B[2])
+    assert (tree.best_excluded, tree.first_needing_newer) == (
+        (heavier, None) if obstacle == "final" else (None, theirs)
+    )
+    assert ledger.weight(heavier.hash) == 0
+
+
+def test_finality_leaves_other_branches_invalid() -> None:
+    ledger = SteppedLedger()
+    (tip,) = ledger.connect(A[0])
+    (other,) = ledger.add_headers(B[0])
+    ledger.tree.invalidate(other)
+    ledger.tree.finalize(tip)
+    assert other.invalid
+    assert ledger.tree.best_header is tip
+
+
+def test_stored_block_without_the_body_of_its_parent_is_no_candidate_after_a_restart() -> None:
+    ledger = SteppedLedger()
+    ledger.add_headers(A[0])
+    ledger.add_bodies(A[1])
+    assert ledger.reopen().activation.idle
+
+
+def test_block_that_is_undone_during_its_commit_no_longer_counts_as_unwritten() -> None:
+    ledger = SteppedLedger()
+    ledger.connect(A[0])
+    ledger.overlay.put_table("table", b"content")
+    ledger.commit()
+    ledger.connect(*B[:2])
+    assert [block.hash for block in ledger.overlay.unwritten_blocks()] == [B[0].hash, B[1].hash]
+    assert ledger.overlay.has_table("table")

@@ -1,0 +1,175 @@
+"""Transfers outside the mempool: their expiry, their limits, their funding and the totals that describe them."""
+
+from __future__ import annotations
+
+import pytest
+
+from pychain.chain.block import decode_block
+from pychain.chain.transaction import Transfer
+from pychain.ledger.mempool.held import HeldTransfers
+from pychain.ledger.mempool.orphans import Orphan
+from pychain.ledger.mempool.pool import Mempool, MempoolLimits
+from pychain.ledger.outbox import Outbox
+from pychain.ledger.outcomes import Outcomes, TipChange
+from pychain.ledger.policy import Policy, PolicyError
+from tests.ledger.mempool.pool_model import ALICE, BOB, CAROL, NEWCOMER, FakeChain, key, transfer
+from tests.ledger.mempool.pool_steps import admit
+from tests.ledger.stepped_ledger import A
+from tests.support.vocabulary import TRANSFER_BYTES
+
+EXPIRY_S = 100
+
+
+def payment(sender: bytes, sequence: int = 0, *, fee: int = 0, amount: int = 10, to: bytes = CAROL) -> Transfer:
+    return transfer(sender, sequence=sequence, fee=fee, amount=amount, to=to)
+
+
+def holding(*deferred: Transfer, max_bytes: int = 10**6) -> tuple[HeldTransfers, Mempool]:
+    """Returns held transfers with these deferred ones, and their empty mempool. Alice has a balance of 20."""
+    chain = FakeChain({ALICE: 20})
+    pool = Mempool(MempoolLimits(max_bytes, relay_fee=0, expiry_s=EXPIRY_S), chain, expires_by_wall_clock=True)
+    held = HeldTransfers(pool, chain, Outbox(), Outcomes())
+    for each in deferred:
+        held.local.restore(each, wall_s=0)
+    return held, pool
+
+
+@pytest.mark.parametrize(("accounts", "length"), [(6, 1), (3, 2), (1, 6)])
+def test_each_turn_expires_as_many_transfers_as_its_budget_allows(
+    monkeypatch: pytest.MonkeyPatch, accounts: int, length: int
+) -> None:
+    monkeypatch.setattr("pychain.ledger.mempool.held.DROPPED_PER_TURN", 4)
+    held, _ = holding(*[payment(key(number), sequence) for sequence in range(length) for number in range(accounts)])
+    assert (held.expire(EXPIRY_S), len(held.local.unmined)) == (True, 6)
+    assert (held.expire(EXPIRY_S + 1), len(held.local.unmined)) == (False, 2)
+    assert (held.expire(EXPIRY_S + 1), len(held.local.unmined)) == (True, 0)
+
+
+def test_transfer_expires_behind_one_from_before_the_clock_was_set_back() -> None:
+    held, _ = holding()
+    held.local.restore(payment(ALICE), wall_s=50)
+    held.local.restore(payment(BOB), wall_s=0)
+    held.add_orphan(Orphan(payment(CAROL), None, Policy.UNFUNDED, since=0))
+    held.expire(EXPIRY_S + 1)
+    assert held.senders() == [ALICE]
+
+
+def test_full_store_of_local_transfers_accepts_only_repetitions_and_replacements() -> None:
+    held, pool = holding(payment(BOB), max_bytes=2 * TRANSFER_BYTES)
+    held.check_submission(payment(ALICE))
+    admit(pool, payment(ALICE))
+    held.local.track(payment(ALICE), wall_s=0)
+
+    for allowed in (payment(BOB), payment(BOB, fee=1), payment(ALICE, fee=1)):
+        held.check_submission(allowed)
+    with pytest.raises(PolicyError, match=Policy.FULL.value):
+        held.check_submission(payment(ALICE, 1))
+    with pytest.raises(PolicyError, match=Policy.REPLACEMENT_FEE.value):
+        held.check_submission(payment(BOB, amount=9))
+
+
+@pytest.mark.parametrize(("fee", "is_replaced"), [(4, False), (5, True)])
+def test_deferred_transfer_yields_only_to_a_rival_that_pays_as_much(fee: int, is_replaced: bool) -> None:
+    deferred = payment(ALICE, fee=5, amount=99)
+    held, _ = holding(deferred)
+    held.on_entered(payment(ALICE, fee=fee), wall_s=0)
+    assert held.is_dropped(deferred.txid) == is_replaced
+    assert held.has_offers != is_replaced
+
+
+@pytest.mark.parametrize(
+    ("why", "stays", "is_dropped"),
+    [(Policy.KNOWN, False, False), (Policy.FULL, True, False), (Policy.RELAY_FEE, False, True)],
+)
+def test_refused_offer_stays_deferred_only_if_waiting_can_help(why: Policy, stays: bool, is_dropped: bool) -> None:
+    held, _ = holding(payment(ALICE))
+    assert held.on_offer_refused(payment(ALICE), why, wall_s=0) == stays
+    assert held.is_deferred(payment(ALICE)) == stays
+    assert held.is_dropped(payment(ALICE).txid) == is_dropped
+
+
+def test_lost_funding_drops_exactly_the_transfers_that_needed_it() -> None:
+    funded, unfunded = payment(ALICE, 0, amount=20), payment(ALICE, 1, to=BOB)
+    orphan, paid_by_orphan = payment(BOB, to=NEWCOMER), payment(NEWCOMER)
+    held, _ = holding(funded, unfunded, paid_by_orphan)
+    held.add_orphan(Orphan(orphan, None, Policy.UNFUNDED, since=0))
+
+    held.on_orphan_outdated(payment(CAROL, to=ALICE))
+    held.drop_unfundable(wall_s=0)
+    assert list(held.local.unmined) == [funded.txid]
+    assert held.orphans_without_peer() == []
+
+
+@pytest.mark.parametrize("missing", [1, 2])
+def test_transfer_stays_while_peers_may_still_mine_a_funding_that_has_expired_here(missing: int) -> None:
+    fundings = [payment(CAROL, sequence, to=BOB) for sequence in range(missing)]
+    held, _ = holding(payment(BOB))
+    for each in fundings:
+        held.drop(each, Policy.EXPIRED, wall_s=0)
+    held.drop_unfundable(wall_s=0)
+    held.expire(wall_s=0)
+
+    held.on_orphan_outdated(fundings[0])
+    held.drop_unfundable(wall_s=0)
+    assert held.is_deferred(payment(BOB)) == (missing == 2)
+
+
+def test_totals_and_recipients_follow_the_deferred_transfers() -> None:
+    first, second = payment(ALICE, 0, fee=1), payment(ALICE, 1, fee=2)
+    held, _ = holding(second, second)
+    local = held.local
+    assert local.deferred_to(CAROL) == [second]
+
+    local.restore(first, wall_s=0)
+    local.set_obstacle(ALICE, Policy.UNFUNDED)
+    assert (local.deferred_count, held.pending.totals(ALICE)) == (2, (2, 23))
+    assert held.first_deferred(ALICE, 1) == [first]
+
+    local.untrack(second.txid)
+    assert (local.deferred_count, held.pending.totals(ALICE), local.unmined_bytes) == (1, (1, 11), TRANSFER_BYTES)
+    assert local.deferred_to(CAROL) == [first]
+
+    local.untrack(first.txid)
+    local.restore(second, wall_s=0)
+    assert local.deferred_to(CAROL) == [second]
+    assert held.pending.obstacle(second.txid) is None
+
+
+def test_forgotten_transfers_leave_no_trace() -> None:
+    held, _ = holding(payment(ALICE), payment(BOB))
+    held.drop(payment(BOB), Policy.DROPPED, wall_s=0)
+    held.add_orphan(Orphan(payment(CAROL, 1), 1, Policy.SEQUENCE_GAP, since=0))
+    local = held.local
+    local.set_obstacle(ALICE, Policy.UNFUNDED)
+    local.deferred_to(CAROL)
+    deferred_revision, orphan_revision = local.deferred_revision, held.orphan_revision
+
+    held.forget()
+    assert not held
+    assert not held.has_gap(1)
+    assert (held.senders(), held.pending.totals(ALICE)) == ([], (0, 0))
+    assert (local.deferred_count, local.unmined_bytes, local.obstacles, local.dropped) == (0, 0, {}, {})
+    assert local.deferred_revision > deferred_revision
+    assert held.orphan_revision > orphan_revision
+    assert local.unlogged[-1] is None
+
+    local.restore(payment(BOB), wall_s=0)
+    assert local.deferred_to(CAROL) == [payment(BOB)]
+
+
+def test_only_the_latest_drops_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.ledger.mempool.local.MAX_DROPPED", 2)
+    queue = [payment(ALICE, sequence) for sequence in range(3)]
+    held, _ = holding(*queue)
+    held.drop(queue[0], Policy.DROPPED, wall_s=0)
+    assert [held.is_dropped(each.txid) for each in queue] == [False, True, True]
+
+
+def test_mined_transfer_is_tracked_until_it_is_deep_in_the_chain(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.ledger.mempool.local.KEPT_BLOCKS", 2)
+    held, _ = holding()
+    held.local.mark_mined({payment(ALICE).txid: 1}, A[0].hash, height=1)
+    for block in A[1:3]:
+        assert A[0].hash in held.local.mined
+        held.on_tip_change(TipChange((), (decode_block(block.raw),), ()), wall_s=0)
+    assert held.local.mined == {}
