@@ -14,14 +14,18 @@ from hashlib import sha256
 
 import pytest
 
+from pychain.base.rate import Rate
+from pychain.base.time import NS
 from pychain.chain.block import Block
 from pychain.native.reference.short_ids import siphash
 from pychain.node.effects import Send, VerifyBlocks
 from pychain.node.requests import DropTransfer
+from pychain.p2p import limits
 from pychain.p2p.blocks.compact import PartialBlock
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.forge import Forged, forge, genesis
 from pychain.testing.conformance.network import Network
+from tests.ledger.stepped_ledger import A
 from tests.support.puppet import BLOCK, COMPACT_BLOCK, Puppet, message
 from tests.support.vocabulary import ALICE, NETWORK, SHOP, Account, Blocks, NodeWithChain, txid, with_bad_signature
 
@@ -667,3 +671,63 @@ def test_blocks_whose_transactions_never_come_free_their_slots() -> None:
         push_compact_block(peer, forge(NETWORK, f"rival {number}", genesis(NETWORK), [ALICE.pay(SHOP)]))
         node.wait(2)
     assert len(peer.all("get_block_txs")) == 9
+
+
+def test_block_is_completed_by_its_second_source_after_the_first_has_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MAX_BLOCK_TXS", 2)
+    block = first_block(independent_transfers(count=2))
+    node = NodeWithChain(PAYERS_NETWORK)
+    first, second = node.connect_peer(), node.connect_peer()
+    push_compact_block(first, block)
+    push_compact_block(second, block)
+
+    first.leave()
+    answer_get_block_txs(second, block)
+    assert node.tip == block.hash
+
+
+def test_block_is_not_pushed_back_to_its_sender_or_during_a_sync() -> None:
+    node = NodeWithChain()
+    sender, other = node.connect_peer(), node.connect_peer()
+    for peer in (sender, other):
+        peer.say("push_blocks", True)
+    push_compact_block(sender, A[0])
+    assert (len(sender.take("compact_block")), len(other.take("compact_block"))) == (0, 1)
+
+    sender.announce(*A[1:12])
+    push_compact_block(sender, A[1])
+    assert node.height == 2
+    assert other.take("compact_block") == []
+
+
+def test_pushes_and_subscriptions_stay_within_their_rates(monkeypatch: pytest.MonkeyPatch) -> None:
+    once = Rate(tokens=1, period_ns=NS, burst=1)
+    monkeypatch.setattr(limits, "new_blocks_pace", lambda is_dev: once)
+    monkeypatch.setattr(limits, "PUSH_BLOCKS_PACE", once)
+    node = NodeWithChain()
+    subscriber, first, second = [node.connect_peer() for _ in range(3)]
+    subscriber.say("push_blocks", True)
+
+    push_compact_block(first, A[0])
+    push_compact_block(second, A[1])
+    assert len(subscriber.all("compact_block")) == 1
+    assert (first.all("push_blocks"), second.all("push_blocks")) == ([[True]], [])
+
+
+def test_oldest_pushing_peer_is_replaced_if_another_outbound_one_remains() -> None:
+    node = NodeWithChain()
+    peers = [node.connect_peer(inbound=inbound) for inbound in (False, True, False, True)]
+    for peer, block in zip(peers, A, strict=False):
+        push_compact_block(peer, block)
+    assert [peer.all("push_blocks")[-1] for peer in peers] == [[False], [True], [True], [True]]
+
+
+@pytest.mark.parametrize("as_compact", [True, False])
+def test_block_with_an_unknown_mark_is_not_pushed(as_compact: bool) -> None:
+    block = Blocks().add("a1", on="genesis", extra=bytes(101))
+    node = NodeWithChain()
+    sender, subscriber = node.connect_peer(), node.connect_peer()
+    subscriber.say("push_blocks", True)
+    (push_compact_block if as_compact else Puppet.send_block)(sender, block)
+    assert node.refused_blocks() == [(block.hash, "needs-newer-version")]
+    assert subscriber.all("compact_block") == []

@@ -151,3 +151,31 @@ def test_burst_of_single_submissions_is_batched() -> None:
     announced_without_repeats = list(dict.fromkeys(first_peer.received_inventory(TRANSACTION)))
     assert announced_without_repeats == [txid(payment) for payment in payments]
     assert len(first_peer.all("inv")) < 100
+
+
+def test_first_peer_changes_when_its_time_is_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.p2p.transfers.local_announcer.FIRST_PEER_NS", NS)
+    node = NodeWithChain()
+    outbound = [node.connect_peer(inbound=False) for _ in range(2)]
+    first_peers = []
+    for sequence in range(6):
+        payment = ALICE.pay(SHOP, sequence=sequence)
+        node.submit(payment)
+        first_peers += [peer for peer in outbound if txid(payment) in peer.received_inventory(TRANSACTION)]
+        node.wait_for_announcements()
+    assert first_peers in (3 * outbound, 3 * outbound[::-1])
+
+
+@pytest.mark.parametrize(("max_urgent", "is_released"), [(1, False), (0, True)])
+def test_hold_ends_if_the_first_peer_is_behind_but_not_for_an_unrelated_announcement(
+    monkeypatch: pytest.MonkeyPatch, max_urgent: int, is_released: bool
+) -> None:
+    monkeypatch.setattr("pychain.p2p.transfers.local_announcer.HEAD_START_NS", 10**6 * NS)
+    monkeypatch.setattr("pychain.p2p.transfers.announcer.MAX_URGENT", max_urgent)
+    node = NodeWithChain()
+    node.connect_peer(inbound=False)
+    other = node.connect_peer()
+    node.submit(ALICE.pay(SHOP))
+    other.say("inv", TRANSACTION, [bytes(32)])
+    node.wait_for_announcements()
+    assert bool(other.received_inventory(TRANSACTION)) == is_released

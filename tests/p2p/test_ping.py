@@ -6,7 +6,7 @@ import pytest
 
 from pychain.base.entropy import Random
 from pychain.p2p.connections.peer import Peer
-from pychain.p2p.limits import PINGS_LEFT_OUT
+from pychain.p2p.limits import PING_PACE, PINGS_LEFT_OUT
 from pychain.p2p.messages import GoodbyeCode, Ping, Pong
 from pychain.p2p.netaddress import UNKNOWN_HOST
 from pychain.p2p.ping import PingManager
@@ -143,3 +143,14 @@ def test_newly_silent_peer_is_pinged_at_the_next_interval() -> None:
         before = len(wire.sent_to(1, Ping))
         manager.poll(at(deadline_ns / 1e9 + 0.001))
         assert len(wire.sent_to(1, Ping)) - before == new_pings
+
+
+def test_requested_pings_wait_for_the_pong_and_stay_within_their_rate() -> None:
+    wire, manager, peer = make_manager()
+    manager.ping_all(at(3))
+    assert len(wire.sent) == 1
+
+    for _ in range(PING_PACE.burst):
+        manager.on_pong(peer, Pong(last_nonce(wire)), at(3))
+        manager.ping_all(at(3))
+    assert len(wire.sent) == PING_PACE.burst

@@ -536,3 +536,46 @@ def test_feeler_to_another_address_of_a_peer_does_not_replace_its_connection(non
     feeler = node.open(public_address(1, port=4000), 1)
     node.complete_handshake(feeler, 1, nonce)
     assert (peer.is_open, feeler.is_open) == (True, False)
+
+
+def test_nothing_is_dialled_while_networking_is_off_and_its_failures_are_forgiven() -> None:
+    address = public_address(1)
+    node = SlotNode(address)
+    node.slots.set_active(False)
+    node.slots.dial_once(Endpoint(public_address(2)))
+    assert node.poll_until(0, 100) == []
+    for _ in range(5):
+        node.slots.dial_failed(address, at(100))
+
+    node.slots.set_active(True)
+    assert node.poll_until(100, 100) == [(100, address)]
+    node.slots.dial_failed(address, at(100))
+    assert len(node.poll_until(100, 102)) == 1
+
+
+def test_seed_is_tested_only_if_it_is_neither_connected_nor_being_dialled() -> None:
+    node = SlotNode()
+    seeds = [public_address(number) for number in range(3)]
+    node.connect(seeds[0], 0, inbound=True)
+    assert [node.slots.is_reached(each) for each in seeds] == [True, False, False]
+    for _ in range(3):
+        node.slots.test_seed(seeds, 0, at(0))
+    assert [each.address for each in node.wire.dialled] == seeds[1:]
+
+
+@pytest.mark.parametrize(
+    ("age_s", "is_manual", "stay"),
+    [(599, False, (True, False)), (600, False, (False, True)), (600, True, (True, True))],
+)
+def test_busy_bridge_is_replaced_after_its_patience_unless_it_is_manual(
+    age_s: int, is_manual: bool, stay: tuple[bool, bool]
+) -> None:
+    node = SlotNode(claimed_lead=lambda hello: 1, is_fetching_from=lambda peer_id: True)
+    node.slots.test_seed([public_address(1)], 0, at(10))
+    bridge = node.connect(public_address(1), 10)
+    if is_manual:
+        node.slots.add_manual(bridge.endpoint, at(10))
+
+    node.slots.test_seed([public_address(2)], 0, at(10 + age_s))
+    feeler = node.connect(public_address(2), 10 + age_s)
+    assert (bridge.is_open, feeler.is_open) == stay

@@ -199,3 +199,51 @@ def test_inbound_peer_that_has_delivered_nothing_gets_only_a_sample() -> None:
     peers.helper.has_delivered = False
     peers.helper.pace.measured_ns = None
     assert peers.count_moved() == 1
+
+
+def test_one_request_is_timed_at_once_and_its_silence_is_at_most_its_duration() -> None:
+    source = new_source()
+    source.peer.longest_silence_ns = seconds(9)
+    request(source, 1, at_s=10)
+    assert source.peer.longest_silence_ns == 0
+
+    # A second request is not timed while the first one is, and nothing is measured before the answer.
+    request(source, 2, at_s=10.25)
+    source.pace.update(seconds(10.25))
+    source.peer.longest_silence_ns = seconds(9)
+    answer(source, 1, at_s=10.5, size=1_000)
+    source.pace.update(seconds(20))
+    assert (source.pace.bytes_per_s, source.pace.silence_ns) == (2_000, seconds(0.5))
+    assert source.pace.is_known(seconds(20))
+    assert [source.pace.exceeds(rate) for rate in (999, 1_000)] == [True, False]
+
+
+def test_age_of_a_request_leaves_out_the_time_before_we_resumed_reading() -> None:
+    source = new_source()
+    assert source.request_age_ns(seconds(5)) == 0
+    request(source, 1, at_s=1)
+    assert source.request_age_ns(seconds(5)) == seconds(4)
+    source.peer.paused_until_ns = seconds(3)
+    assert source.request_age_ns(seconds(5)) == seconds(2)
+
+
+def test_estimated_rate_is_bounded_by_what_has_arrived_and_by_the_silence_since() -> None:
+    source = new_source()
+    source.peer.received.bytes = 7_000
+    request(source, 1, at_s=1)
+    source.peer.received.bytes += 100_000
+    source.peer.last_received_ns = seconds(2)
+    source.pace.set_rate(1_000_000, 0)
+    assert source.estimate_rate(seconds(2)) == 100_000
+
+    # From a proven peer, a burst of 16 KiB may be about to arrive.
+    source.record_delivery(1, 100)
+    assert source.estimate_rate(seconds(2)) == 100_000 + 16_384
+    assert source.estimate_rate(seconds(4)) == 16_384 // 2
+
+
+def test_average_size_gives_a_new_block_the_weight_of_one_eighth() -> None:
+    source = new_source()
+    source.record_delivery(2, 1_600)
+    source.record_delivery(1, 1_600)
+    assert source.average_size == 900

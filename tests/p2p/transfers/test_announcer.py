@@ -11,14 +11,15 @@ from hypothesis import strategies as st
 from msgspec import structs
 
 from pychain.base.entropy import Random
+from pychain.base.rate import Rate
 from pychain.base.time import NS, Now
 from pychain.p2p import limits
 from pychain.p2p.connections.buckets import Buckets
-from pychain.p2p.messages import FeeFilter, InvAck
+from pychain.p2p.messages import FeeFilter, Inv, InvAck, MempoolEnd, Txs
 from pychain.p2p.transfers.announcement_log import AnnouncementLog
 from pychain.p2p.transfers.announcer import Link, TransferAnnouncer
 from pychain.p2p.transfers.recovery import hello_value
-from tests.p2p.recording import RecordingWire, digest, make_hello, make_peer, pending_with_rate
+from tests.p2p.recording import RecordingWire, at, digest, make_hello, make_peer, pending_with_rate
 
 
 class AnnouncerHarness:
@@ -394,3 +395,50 @@ def test_announcement_log_matches_a_dictionary_and_stays_small(seed):
             read += txids
         assert read == [txid for txid in order if txid in pending]
         assert len(log._latest_number) <= len(log) < 4000
+
+
+# --- exact limits, and replays that overlap with new transactions
+
+
+@pytest.mark.parametrize(("max_count", "max_bytes", "kind"), [(2, 2_000, Txs), (1, 2_000, Inv), (2, 1_999, Inv)])
+def test_batch_is_pushed_up_to_both_limits(
+    monkeypatch: pytest.MonkeyPatch, max_count: int, max_bytes: int, kind: type
+) -> None:
+    monkeypatch.setattr(limits, "MAX_PUSHED", max_count)
+    monkeypatch.setattr(limits, "PUSHED_BYTES", max_bytes)
+    harness = AnnouncerHarness()
+    harness.add(range(2))
+
+    # The transactions wait for a timer that the peer now leaves.
+    harness.announcer.set_link(1, Link.FAST, harness.now)
+    harness.announcer.poll(harness.now)
+    assert [type(sent) for _, sent in harness.wire.sent] == [kind]
+
+
+def test_requested_replay_survives_that_the_peer_has_the_only_new_transaction() -> None:
+    harness = AnnouncerHarness()
+    (old,) = harness.add([0])
+    harness.wait()
+    harness.request_mempool(1)
+    harness.announcer.mark_known(1, harness.add([1]))
+    harness.wait()
+    assert harness.announced_to(1).count(old) == 2
+
+
+def test_end_mark_follows_the_last_message_of_a_paced_replay(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MAX_INV", 2)
+    monkeypatch.setattr(limits, "REPLAY_RATE", Rate(tokens=1, period_ns=NS, burst=1))
+    harness = AnnouncerHarness()
+    harness.add(range(4))
+    harness.announcer.replay_with_end(1, 7, harness.now, at_once=True)
+    for time_s, kinds in [(0, [Inv]), (0.5, []), (1, [Inv, MempoolEnd])]:
+        harness.announcer.poll(at(time_s))
+        assert [type(sent) for _, sent in harness.wire.pop_sent()] == kinds
+
+
+def test_peer_that_gets_no_transactions_gets_no_end_mark() -> None:
+    harness = AnnouncerHarness()
+    harness.announcer.on_fee_filter(harness.wire.peers[1], FeeFilter(limits.NO_TRANSACTIONS), harness.now)
+    for peer_id in (1, 2):
+        harness.announcer.replay_with_end(peer_id, 7, harness.now, at_once=True)
+    assert harness.announcer.deadline() is None

@@ -400,3 +400,41 @@ NUMBERS = {digest(number): number for number in range(TrackerMachine.OBJECTS)}
 
 
 TestTracker = TrackerMachine.TestCase
+
+
+def test_missing_from_a_waiting_announcer_leaves_the_pending_request_alone() -> None:
+    wire, tracker = make_tracker()
+    for peer_id in (1, 2):
+        tracker.on_announced(peer_id, [digest(0)], at(0))
+    tracker.on_missing(2, [digest(0)], at(1))
+    tracker.on_announced(3, [digest(0)], at(1))
+    assert pop_requests(wire) == [(1, [digest(0)])]
+
+    tracker.poll(at(5))
+    assert pop_requests(wire) == [(3, [digest(0)])]
+
+
+def test_timeout_concerns_only_what_is_still_awaited_from_that_request() -> None:
+    wire, tracker = make_tracker()
+    late_peers: list[int] = []
+    tracker.on_missed = lambda peer_id, now: late_peers.append(peer_id)
+    received, moved, late, other = map(digest, range(4))
+    tracker.on_announced(1, [received, moved, late], at(0))
+    tracker.on_announced(2, [moved, late, other], at(0))
+    tracker.on_received([received, other], at(1))
+    tracker.on_missing(1, [moved], at(1))
+    wire.pop_sent()
+
+    tracker.poll(at(5))
+    assert pop_requests(wire) == [(2, [late])]
+    assert tracker.is_tracked(moved)
+    assert late_peers == [1]
+
+
+def test_one_turn_handles_a_bounded_number_of_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.p2p.transfers.requests._MAX_OVERDUE_PER_TURN", 2)
+    _, tracker = make_tracker()
+    for number in range(3):
+        tracker.on_announced(1, [digest(number)], at(0))
+    tracker.poll(at(5))
+    assert len(tracker) == 1
