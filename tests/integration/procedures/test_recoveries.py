@@ -11,6 +11,9 @@ from __future__ import annotations
 import io
 import shlex
 import shutil
+import socket
+import subprocess
+import sys
 from collections.abc import Callable
 from contextlib import chdir, redirect_stderr, redirect_stdout
 from pathlib import Path
@@ -22,7 +25,7 @@ from pychain.chain.address import encode_address
 from pychain.cli.main import run
 from pychain.client import BlockingClient
 from pychain.wallet import dev_key
-from tests.daemon.process import Daemon
+from tests.daemon.process import TIMEOUT_S, Daemon
 from tests.support.applications import write_office_spec
 from tests.support.kills import states_after_each_write
 
@@ -52,6 +55,16 @@ def start(name: str, *peers: Daemon, **options: Any) -> Daemon:
     return Daemon(
         Path(name).absolute(), connect=[each.p2p for each in peers], connect_only=True, **options
     ).wait_ready()
+
+
+def fail_to_start(name: str, p2p_port: int = 0) -> str:
+    """Start a node that must refuse, and return its error."""
+    line = f"-m pychain node --datadir {name} --listen 127.0.0.1 --p2p-port {p2p_port} --api-port 0"
+    done = subprocess.run(
+        [sys.executable, *line.split()], capture_output=True, text=True, timeout=TIMEOUT_S, check=False
+    )
+    assert done.returncode != 0
+    return done.stderr
 
 
 def invite(name: str, host: Daemon) -> str:
@@ -213,6 +226,36 @@ def sync_again() -> Options:
     return {}
 
 
+def delete_store() -> Options:
+    for name in ("blocks", "state"):
+        shutil.rmtree(f"own/{name}")
+    return MINE
+
+
+def replace_lost_disk() -> Options:
+    delete_store()
+    for name in ("blocks", "state"):
+        Path("own", name).symlink_to(f"../disk/{name}")
+    assert "docs/operations/storage.md" in fail_to_start("own")
+    for name in ("blocks", "state"):
+        Path("disk", name).mkdir(parents=True)
+    start("own").stop()  # the wait must outlast the start that creates the store
+    return MINE
+
+
+def import_old_export() -> Options:
+    pychain("chain export chain.dat --datadir ben")
+    delete_store()
+    assert "--mine-alone" in pychain("chain import chain.dat --datadir own")
+    return MINE
+
+
+def reindex_emptied_files() -> Options:
+    for name in ("blocks/blk00000.dat", "state/data.mdb"):
+        Path("own", name).write_bytes(b"")
+    return as_advised(pychain("chain reindex --datadir own"))
+
+
 def replace_network_key() -> Options:
     move_to_bens_machine()
     pychain("network close --new-key --datadir own")
@@ -247,6 +290,10 @@ RECOVERIES = [
     ("closed", reindex_with_loss_and_without_state),
     ("closed", import_damaged_block),
     ("closed", sync_again),
+    ("closed", replace_lost_disk),
+    ("closed", delete_store),
+    ("closed", import_old_export),
+    ("closed", reindex_emptied_files),
     # docs/reference/private-networks.md
     ("open", close_network),
 ]
@@ -285,6 +332,20 @@ def test_reindex_with_loss_names_the_option_that_lets_the_only_miner_go_on(histo
 
     with start("own", mine=LATE_MINER, mine_alone=True) as own:
         own.wait_until(lambda: own.height > 3)
+
+
+def test_new_administrator_mines_after_a_failed_first_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("own").mkdir(mode=0o700)
+    shutil.copy(write_office_spec(tmp_path), "own/spec.toml")
+    pychain("network close --datadir own")
+    pychain("network invite anna --host 127.0.0.1:1 --datadir own")
+
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        assert "--p2p-port" in fail_to_start("own", taken.getsockname()[1])
+
+    with start("own", **MINE) as own:
+        own.wait_until(lambda: own.height > 0)
 
 
 # --- "Choose which nodes mine" in docs/topics/mining.md
