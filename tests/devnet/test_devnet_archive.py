@@ -81,3 +81,40 @@ def test_file_that_is_not_an_archive_is_refused(tmp_path: Path) -> None:
     (tmp_path / "bad").write_bytes(b"bad")
     with pytest.raises(DevnetError, match="cannot be imported"):
         import_devnet(tmp_path / "bad", tmp_path / "there")
+
+
+@pytest.fixture
+def blocks(tmp_path: Path) -> Path:
+    """The folder with the one block file of a stopped devnet in `tmp_path / "here"`."""
+    for name in ("blocks/blk00000.dat", "state/data.mdb"):
+        file = tmp_path / "here/node0" / name
+        file.parent.mkdir(parents=True)
+        file.write_text("stored")
+    write_record(tmp_path / "here", Record("dev", "full", []))
+    return tmp_path / "here/node0/blocks"
+
+
+def test_import_accepts_an_export_beside_stray_and_linked_files(blocks: Path, tmp_path: Path) -> None:
+    (tmp_path / "elsewhere").write_text("linked")
+    (blocks / "blk00001.dat").symlink_to(tmp_path / "elsewhere")
+    (blocks / "blk00002.dat").hardlink_to(blocks / "blk00000.dat")
+    (blocks / "blk00000.dat~").write_text("stray")
+    (blocks / "private").symlink_to(tmp_path / "elsewhere")
+    (blocks / "dangling").symlink_to(tmp_path / "nowhere")
+
+    export_devnet(tmp_path / "here", tmp_path / "devnet.tar.gz")
+    import_devnet(tmp_path / "devnet.tar.gz", tmp_path / "there")
+
+    imported = {file.name: file.read_text() for file in (tmp_path / "there/node0/blocks").iterdir()}
+    assert imported == {"blk00000.dat": "stored", "blk00001.dat": "linked", "blk00002.dat": "stored"}
+
+
+@pytest.mark.parametrize("name", ["", "blk00000.dat"], ids=["folder", "file"])
+def test_export_refuses_blocks_behind_a_broken_link(blocks: Path, tmp_path: Path, name: str) -> None:
+    (blocks / name).rename(tmp_path / "unmounted")
+    (blocks / name).symlink_to(tmp_path / "disk")
+
+    with pytest.raises(OSError, match="is a link to"):
+        export_devnet(tmp_path / "here", tmp_path / "devnet.tar.gz")
+
+    assert not (tmp_path / "devnet.tar.gz").exists()
