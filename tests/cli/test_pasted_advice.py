@@ -111,3 +111,11 @@ def test_doctor_repeats_the_options_in_json_and_calls_no_stuck_sync_ok(shell, tm
         running, warning = [each for each in shell("doctor", "--json", *HERE).json if each["check"] == "node"]
     assert (running["ok"], running["message"]) == (True, "it runs at height 0")
     assert warning["advice"].endswith("`pychain peers list --datadir 'my node'`")
+
+
+def test_advice_for_a_full_disk_does_not_offer_pruning_as_an_alternative(shell, monkeypatch):
+    monkeypatch.setattr("pychain.cli.doctor.files.LEAST_FREE_BYTES", 2**80)
+    for name in ("PYCHAIN_P2P_PORT", "PYCHAIN_API_PORT"):
+        monkeypatch.setenv(name, "0")
+
+    assert "first free some space outside the data directory" in shell("doctor", "--network", "dev", "--json").out
