@@ -160,6 +160,7 @@ def test_network_may_be_a_file(tmp_path: Path) -> None:
 def test_mistyped_variables_are_named() -> None:
     environ = {"PYCHAIN_DATDIR": "x", "PYCHAIN_DATADIR": "x", "PYCHAIN_KERNEL": "x", "PYCHAIN_CONFIG": "x", "PATH": "x"}
     assert unknown_variables(environ) == ["PYCHAIN_DATDIR"]
+    assert unknown_variables({"PYCHAIN_WORLD": ""}) == []
 
 
 # --- refusals
