@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from msgspec import structs
 from nacl.signing import SigningKey
 
 from pychain.libp2p.connection import Connection, Event
-from pychain.libp2p.identify import About
+from pychain.libp2p.identify import IDENTIFY, PUSH, About
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.sim.entropy import SeededEntropy
@@ -28,6 +29,12 @@ def connection(
     """Returns one end of a connection, with the identity `number`. `dialled` is True for the end that dials."""
     about = About(agent=f"test/{number}", version="test/1", protocols=protocols, addresses=(address,))
     return Connection(identity(number), dialled, SeededEntropy(number, "libp2p"), about, window=window)
+
+
+def refuse_identify(end: Connection) -> None:
+    """Make a new connection refuse identify, as rust-libp2p does unless that behaviour is added."""
+    protocols = tuple([name for name in end._ours.protocols if name not in (IDENTIFY, PUSH)])
+    end._ours = structs.replace(end._ours, protocols=protocols)
 
 
 @dataclass

@@ -406,3 +406,29 @@ def test_garbage_is_refused_or_ignored(parts: list[tuple[int, bytes]], tail: byt
     except DecodeError:
         return
     router.output()
+
+
+@pytest.mark.parametrize("occasion", ["forwarded", "second connection", "new subscription", "requested"])
+def test_message_is_neither_sent_nor_announced_to_its_author(occasion: str) -> None:
+    router = new_router()
+    forwarder = identity(3)
+    router.connected(forwarder.peer_id, "192.0.2.3", PROTOCOLS[0], outbound=False)
+    own, foreign = new_message(TOPIC, b"own", PEER, 1), new_message(TOPIC, b"foreign", forwarder, 1)
+    for message in (own, foreign):
+        router.receive(forwarder.peer_id, Rpc(messages=[message.raw]).encode(), NOW)
+        router.judge(id_from_data(message), Verdict.ACCEPT)
+    if occasion != "forwarded":
+        router.output()
+
+    if occasion == "second connection":
+        router.connected(PEER.peer_id, "192.0.2.1", PROTOCOLS[0], outbound=False)
+    elif occasion == "new subscription":
+        router.poll(NOW)
+    elif occasion == "requested":
+        receive(router, Rpc(want=[id_from_data(own), id_from_data(foreign)]))
+
+    sent = sent_rpc(router)
+    if occasion == "new subscription":
+        assert sent.have == [(TOPIC, [id_from_data(foreign)])]
+    else:
+        assert sent.messages == [foreign.raw]

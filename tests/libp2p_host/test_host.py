@@ -18,7 +18,7 @@ from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p_host import Dht, Gossip, Host, host, link
 from tests.conftest import Run
 from tests.libp2p.blackhole import BlackholeProxy
-from tests.libp2p.pair import identity
+from tests.libp2p.pair import identity, refuse_identify
 from tests.support.waiting import async_wait_until
 
 ECHO, TEST_PROTOCOL = "/echo/1.0.0", "/deaf/1.0.0"
@@ -272,6 +272,31 @@ async def test_gossip_reaches_many_peers_at_one_address() -> None:
             return len(received) == 22
 
         await async_wait_until(is_received_by_all)
+
+
+class HostWithoutIdentify(Host):
+    def _new_link(self, dialled: bool) -> link.Link:
+        new = super()._new_link(dialled)
+        refuse_identify(new.connection)
+        return new
+
+
+@pytest.mark.parametrize("we_dial", [True, False])
+@async_test
+async def test_host_gossips_with_a_peer_without_identify(we_dial: bool) -> None:
+    received: set[bytes] = set()
+    async with Host() as ours, HostWithoutIdentify() as theirs:
+        ends = [Gossip(each, lambda arrived: received.add(arrived.data) or Verdict.ACCEPT) for each in (ours, theirs)]
+        for gossip in ends:
+            gossip.subscribe("news")
+        dialler, listener = (ours, theirs) if we_dial else (theirs, ours)
+
+        await dialler.connect(await listener.listen())
+        await async_wait_until(lambda: all(gossip.router.meshes.mesh("news") for gossip in ends))
+
+        ends[0].publish("news", b"from us")
+        ends[1].publish("news", b"from them")
+        await async_wait_until(lambda: received == {b"from us", b"from them"})
 
 
 async def connect_in_chain(first: Host, middle: Host, last: Host) -> None:

@@ -10,7 +10,7 @@ from pychain.node.inputs import BytesDrained
 from pychain.p2p.connections.libp2p_channel import PROTOCOL
 from pychain.p2p.netaddress import NetAddress
 from pychain.sim.entropy import SeededEntropy
-from tests.libp2p.pair import identity
+from tests.libp2p.pair import identity, refuse_identify
 from tests.support.puppet import PeerHarness, Puppet, hello
 from tests.support.vocabulary import NodeWithChain
 
@@ -36,12 +36,20 @@ class Libp2pClient:
     """
 
     def __init__(
-        self, node: NodeWithChain, *, number: int = 3, about: About | None = None, host: str | None = None
+        self,
+        node: NodeWithChain,
+        *,
+        number: int = 3,
+        about: About | None = None,
+        host: str | None = None,
+        has_identify: bool = True,
     ) -> None:
         self.node = node
         self.wire = node.connect(RawPuppet, host, ready=False)
         about = about or About(agent="stranger")
         self.connection = Connection(identity(number), True, SeededEntropy(number, "stranger"), about)
+        if not has_identify:
+            refuse_identify(self.connection)
         self.events: list[Event] = []
         self.exchange()
 
