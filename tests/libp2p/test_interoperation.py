@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
-from hashlib import sha256
 from itertools import combinations
 
 import pytest
@@ -14,7 +13,7 @@ import pytest
 from pychain.chain.spec import packaged_spec
 from pychain.libp2p.gossipsub import Verdict
 from pychain.libp2p_host import Gossip, Host
-from pychain.node.libp2p.gossip_bridge import topics
+from pychain.node.libp2p.gossip_bridge import message_id, topics
 from pychain.p2p.connections.libp2p_channel import PROTOCOL
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode
@@ -124,7 +123,7 @@ async def next_message(program: Foreign) -> str:
 def test_gossip_is_forwarded_between_two_unconnected_stacks(first: Stack, second: Stack) -> None:
     async def relay(one: Foreign, other: Foreign) -> None:
         async with Host() as host:
-            gossip = Gossip(host, lambda arrived: Verdict.ACCEPT, lambda message: sha256(message.data).digest())
+            gossip = Gossip(host, lambda arrived: Verdict.ACCEPT, message_id)
             gossip.subscribe(TOPIC)
             for program in (one, other):
                 await host.connect(program.address)

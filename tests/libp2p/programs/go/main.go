@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
 	"io"
@@ -19,6 +20,7 @@ import (
 	"github.com/libp2p/go-libp2p"
 	dht "github.com/libp2p/go-libp2p-kad-dht"
 	pubsub "github.com/libp2p/go-libp2p-pubsub"
+	pb "github.com/libp2p/go-libp2p-pubsub/pb"
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/event"
 	"github.com/libp2p/go-libp2p/core/host"
@@ -42,6 +44,7 @@ type program struct {
 	pubsub  *pubsub.PubSub
 	dht     *dht.IpfsDHT
 	topics  map[string]*pubsub.Topic
+	scores  chan map[peer.ID]float64
 	peer    peer.ID
 }
 
@@ -54,13 +57,52 @@ func echo(stream network.Stream) {
 	stream.Close()
 }
 
+func messageID(message *pb.Message) string {
+	once := sha256.Sum256(message.Data)
+	twice := sha256.Sum256(once[:])
+	return string(twice[:])
+}
+
+// newGossip starts gossipsub with scoring. Whoever waits on scores receives their next snapshot.
+func newGossip(ctx context.Context, node host.Host, scores chan map[peer.ID]float64) (*pubsub.PubSub, error) {
+	weights := &pubsub.PeerScoreParams{
+		Topics:                 map[string]*pubsub.TopicScoreParams{},
+		AppSpecificScore:       func(peer.ID) float64 { return 0 },
+		BehaviourPenaltyWeight: -10,
+		BehaviourPenaltyDecay:  0.999,
+		DecayInterval:          time.Second,
+		DecayToZero:            0.01,
+		RetainScore:            time.Hour,
+	}
+	thresholds := &pubsub.PeerScoreThresholds{GossipThreshold: -10, PublishThreshold: -50, GraylistThreshold: -80}
+	inspect := func(snapshot map[peer.ID]float64) {
+		select {
+		case scores <- snapshot:
+		default:
+		}
+	}
+	return pubsub.NewGossipSub(ctx, node,
+		pubsub.WithMessageIdFn(messageID),
+		pubsub.WithPeerScore(weights, thresholds),
+		pubsub.WithPeerScoreInspect(inspect, 100*time.Millisecond),
+	)
+}
+
 func (p *program) topic(name string) (*pubsub.Topic, error) {
 	if topic, joined := p.topics[name]; joined {
 		return topic, nil
 	}
 	topic, err := p.pubsub.Join(name)
+	if err != nil {
+		return nil, err
+	}
 	p.topics[name] = topic
-	return topic, err
+	return topic, topic.SetScoreParams(&pubsub.TopicScoreParams{
+		TopicWeight:                    1,
+		TimeInMeshQuantum:              time.Second,
+		InvalidMessageDeliveriesWeight: -50,
+		InvalidMessageDeliveriesDecay:  0.999,
+	})
 }
 
 func (p *program) execute(name string, words []string) error {
@@ -83,6 +125,10 @@ func (p *program) execute(name string, words []string) error {
 			return result.Error
 		}
 		report("pong")
+	case "connections":
+		report("connections", len(p.host.Network().ConnsToPeer(p.peer)))
+	case "score":
+		report("score", (<-p.scores)[p.peer])
 	case "direct":
 		p.direct()
 	case "echo":
@@ -295,6 +341,13 @@ func run() error {
 		libp2p.Muxer(yamux.ID, yamux.DefaultTransport),
 		libp2p.EnableRelay(),
 	}
+	if slices.Contains(os.Args, "fixed-key") {
+		key, _, err := crypto.GenerateEd25519Key(bytes.NewReader(bytes.Repeat([]byte{7}, 32)))
+		if err != nil {
+			return err
+		}
+		options = append(options, libp2p.Identity(key))
+	}
 	if slices.Contains(os.Args, "public") {
 		options = append(options, libp2p.ForceReachabilityPublic(), libp2p.EnableNATService())
 	}
@@ -309,7 +362,8 @@ func run() error {
 		return err
 	}
 	node.SetStreamHandler(echoProtocol, echo)
-	gossip, err := pubsub.NewGossipSub(ctx, node)
+	scores := make(chan map[peer.ID]float64)
+	gossip, err := newGossip(ctx, node, scores)
 	if err != nil {
 		return err
 	}
@@ -322,11 +376,12 @@ func run() error {
 			report("identified", each.(event.EvtPeerIdentificationCompleted).AgentVersion)
 		}
 	}()
-	table, err := dht.New(node, dht.Mode(dht.ModeServer), dht.ProtocolPrefix("/pychain"))
-	if err != nil {
-		return err
+	p := &program{context: ctx, host: node, pubsub: gossip, topics: map[string]*pubsub.Topic{}, scores: scores}
+	if !slices.Contains(os.Args, "no-dht") {
+		if p.dht, err = dht.New(node, dht.Mode(dht.ModeServer), dht.ProtocolPrefix("/pychain")); err != nil {
+			return err
+		}
 	}
-	p := &program{ctx, node, gossip, table, map[string]*pubsub.Topic{}, ""}
 	if slices.Contains(os.Args, "relay") {
 		if _, err := relay.New(node); err != nil {
 			return err

@@ -1,9 +1,12 @@
 // A js-libp2p peer that reads one command per line from standard input, and prints one event per line (README.md).
 
+import { createHash } from 'node:crypto'
 import { createInterface } from 'node:readline'
 import { noise } from '@chainsafe/libp2p-noise'
 import { circuitRelayServer, circuitRelayTransport } from '@libp2p/circuit-relay-v2'
+import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import { gossipsub } from '@libp2p/gossipsub'
+import { createTopicScoreParams } from '@libp2p/gossipsub/score'
 import { identify, identifyPush } from '@libp2p/identify'
 import { kadDHT, passthroughMapper } from '@libp2p/kad-dht'
 import { mdns } from '@libp2p/mdns'
@@ -25,6 +28,15 @@ Promise.withResolvers ??= function () {
 
 const ECHO = '/echo/1.0.0'
 const RAW = 0x55
+const TOPIC_WEIGHTS = createTopicScoreParams({
+  topicWeight: 1,
+  timeInMeshWeight: 0,
+  firstMessageDeliveriesWeight: 0,
+  meshMessageDeliveriesWeight: 0,
+  meshFailurePenaltyWeight: 0,
+  invalidMessageDeliveriesWeight: -50,
+  invalidMessageDeliveriesDecay: 0.999
+})
 
 function report (...words) {
   console.log(words.join(' '))
@@ -45,6 +57,10 @@ async function echo (stream) {
   await stream.close()
 }
 
+function sha256 (data) {
+  return createHash('sha256').update(data).digest()
+}
+
 function cid (hex) {
   return CID.createV1(RAW, decode(Buffer.from(hex, 'hex')))
 }
@@ -62,7 +78,10 @@ async function read (stream, size) {
 
 const relays = process.argv.filter((word) => word.startsWith('via=')).map((word) => word.slice(4) + '/p2p-circuit')
 const place = process.argv.find((word) => word.startsWith('listen='))?.slice(7)
+const dht = kadDHT({ protocol: '/pychain/kad/1.0.0', clientMode: false, peerInfoMapper: passthroughMapper })
+const fixedKey = await generateKeyPairFromSeed('Ed25519', new Uint8Array(32).fill(7))
 const node = await createLibp2p({
+  privateKey: process.argv.includes('fixed-key') ? fixedKey : undefined,
   addresses: { listen: [place ?? '/ip4/127.0.0.1/tcp/0', ...relays], announce: place == null ? [] : [place] },
   transports: [tcp(), circuitRelayTransport()],
   connectionEncrypters: [noise()],
@@ -75,8 +94,13 @@ const node = await createLibp2p({
     // The DHT pings a new peer only once. With one stream, a keep-alive ping can make it ignore that peer for good.
     ping: ping({ maxOutboundStreams: 2 }),
     ...(process.argv.includes('relay') ? { relay: circuitRelayServer() } : {}),
-    dht: kadDHT({ protocol: '/pychain/kad/1.0.0', clientMode: false, peerInfoMapper: passthroughMapper }),
-    pubsub: gossipsub({ allowPublishToZeroTopicPeers: true, emitSelf: false })
+    ...(process.argv.includes('no-dht') ? {} : { dht }),
+    pubsub: gossipsub({
+      allowPublishToZeroTopicPeers: true,
+      emitSelf: false,
+      msgIdFn: ({ data }) => sha256(sha256(data)),
+      scoreParams: { behaviourPenaltyDecay: 0.999 }
+    })
   }
 })
 await node.handle(ECHO, echo)
@@ -117,6 +141,13 @@ const commands = {
     }
     report('pong')
   },
+  async connections () {
+    report('connections', node.getConnections(peer).length)
+  },
+  async score () {
+    node.services.pubsub.score.scoreCache.clear()
+    report('score', node.services.pubsub.getScore(peer.toString()))
+  },
   async direct () {
     let found
     while ((found = node.getConnections(peer).find(({ limits }) => limits == null)) == null) {
@@ -136,6 +167,7 @@ const commands = {
     report('exchanged', (await read(stream, Number(size))).toString('hex'))
   },
   async subscribe (topic) {
+    node.services.pubsub.score.params.topics[topic] = TOPIC_WEIGHTS
     node.services.pubsub.subscribe(topic)
     report('subscribed', topic)
   },

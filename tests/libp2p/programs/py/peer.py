@@ -6,6 +6,7 @@ It runs in an environment of its own, with py-libp2p and trio.
 from __future__ import annotations
 
 import sys
+from hashlib import sha256
 
 import trio
 from libp2p import new_host
@@ -41,6 +42,10 @@ async def read(stream, size: int) -> bytes:
     while len(received) < size and (data := await stream.read(CHUNK)):
         received += data
     return received
+
+
+def message_id(message) -> bytes:
+    return sha256(sha256(message.data).digest()).digest()
 
 
 class Peer:
@@ -109,7 +114,7 @@ async def main() -> None:
     host = new_host(key_pair=create_new_key_pair())
     host.set_stream_handler(ECHO, echo)
     gossipsub = GossipSub([TProtocol("/meshsub/1.1.0")], degree=6, degree_low=4, degree_high=12, heartbeat_interval=1)
-    pubsub = Pubsub(host, gossipsub, strict_signing=True)
+    pubsub = Pubsub(host, gossipsub, strict_signing=True, msg_id_constructor=message_id)
     async with (
         host.run([Multiaddr("/ip4/127.0.0.1/tcp/0")]),
         trio.open_nursery() as nursery,

@@ -4,16 +4,19 @@ use std::error::Error;
 use std::time::Duration;
 
 use futures::{AsyncReadExt, AsyncWriteExt, StreamExt};
-use libp2p::gossipsub::{self, IdentTopic, MessageAuthenticity};
+use libp2p::gossipsub::{self, IdentTopic, MessageAuthenticity, PeerScoreParams, PublishError, TopicScoreParams};
+use libp2p::identity::Keypair;
+use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::swarm::{NetworkBehaviour, SwarmEvent};
 use libp2p::{identify, noise, ping, tcp, yamux, Multiaddr, PeerId, StreamProtocol, Swarm};
+use sha2::{Digest, Sha256};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 const ECHO: StreamProtocol = StreamProtocol::new("/echo/1.0.0");
 
 #[derive(NetworkBehaviour)]
 struct Behaviour {
-    identify: identify::Behaviour,
+    identify: Toggle<identify::Behaviour>,
     ping: ping::Behaviour,
     pubsub: gossipsub::Behaviour,
     stream: libp2p_stream::Behaviour,
@@ -24,6 +27,33 @@ struct Program {
     peer: Option<PeerId>,
     dialling: bool,
     pinging: bool,
+}
+
+fn has_argument(word: &str) -> bool {
+    std::env::args().any(|each| each == word)
+}
+
+fn new_gossip(key: &Keypair) -> Result<gossipsub::Behaviour, Box<dyn Error + Send + Sync>> {
+    let config = gossipsub::ConfigBuilder::default()
+        .message_id_fn(|message| Sha256::digest(Sha256::digest(&message.data)).to_vec().into())
+        .build()?;
+    let mut gossip = gossipsub::Behaviour::new(MessageAuthenticity::Signed(key.clone()), config)?;
+    let weights = PeerScoreParams { behaviour_penalty_decay: 0.999, ..Default::default() };
+    gossip.with_peer_score(weights, Default::default())?;
+    Ok(gossip)
+}
+
+fn topic_weights() -> TopicScoreParams {
+    TopicScoreParams {
+        topic_weight: 1.0,
+        time_in_mesh_weight: 0.0,
+        first_message_deliveries_weight: 0.0,
+        mesh_message_deliveries_weight: 0.0,
+        mesh_failure_penalty_weight: 0.0,
+        invalid_message_deliveries_weight: -50.0,
+        invalid_message_deliveries_decay: 0.999,
+        ..Default::default()
+    }
 }
 
 /// Ends a task: its failure is an event.
@@ -74,6 +104,13 @@ impl Program {
                 self.swarm.dial(words[0].parse::<Multiaddr>()?)?;
             }
             "ping" => self.pinging = true, // the next regular one
+            "connections" => {
+                println!("connections {}", self.swarm.network_info().connection_counters().num_established());
+            }
+            "score" => {
+                let score = self.swarm.behaviour().pubsub.peer_score(&self.peer.ok_or("no peer")?);
+                println!("score {}", score.ok_or("scoring is off")?);
+            }
             "echo" => {
                 let (peer, size) = (self.peer.ok_or("no peer")?, words[0].parse()?);
                 tokio::spawn(async move { report("echo", echo(control, peer, size).await) });
@@ -84,13 +121,18 @@ impl Program {
                 tokio::spawn(async move { report("exchange", exchange(control, peer, protocol, sent, size).await) });
             }
             "subscribe" => {
-                self.swarm.behaviour_mut().pubsub.subscribe(&IdentTopic::new(words[0]))?;
+                let pubsub = &mut self.swarm.behaviour_mut().pubsub;
+                pubsub.set_topic_params(IdentTopic::new(words[0]), topic_weights())?;
+                pubsub.subscribe(&IdentTopic::new(words[0]))?;
                 println!("subscribed {}", words[0]);
             }
             "publish" => {
                 let pubsub = &mut self.swarm.behaviour_mut().pubsub;
-                pubsub.publish(IdentTopic::new(words[0]), hex::decode(words[1])?)?;
-                println!("published {}", pubsub.all_peers().count());
+                match pubsub.publish(IdentTopic::new(words[0]), hex::decode(words[1])?) {
+                    Ok(_) => println!("published {}", pubsub.all_peers().count()),
+                    Err(PublishError::NoPeersSubscribedToTopic) => println!("published 0"),
+                    Err(error) => return Err(error.into()),
+                }
             }
             _ => return Err("unknown command".into()),
         }
@@ -126,15 +168,16 @@ impl Program {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut swarm = libp2p::SwarmBuilder::with_new_identity()
+    let key = if has_argument("fixed-key") { Keypair::ed25519_from_bytes([7; 32])? } else { Keypair::generate_ed25519() };
+    let mut swarm = libp2p::SwarmBuilder::with_existing_identity(key)
         .with_tokio()
         .with_tcp(tcp::Config::default().nodelay(true), noise::Config::new, yamux::Config::default)?
         .with_behaviour(|key| {
-            let author = MessageAuthenticity::Signed(key.clone());
+            let about = identify::Config::new_with_signed_peer_record("test/1".into(), key);
             Ok(Behaviour {
-                identify: identify::Behaviour::new(identify::Config::new_with_signed_peer_record("test/1".into(), key)),
+                identify: (!has_argument("no-identify")).then(|| identify::Behaviour::new(about)).into(),
                 ping: ping::Behaviour::new(ping::Config::new().with_interval(Duration::from_millis(500))),
-                pubsub: gossipsub::Behaviour::new(author, gossipsub::Config::default())?,
+                pubsub: new_gossip(key)?,
                 stream: libp2p_stream::Behaviour::new(),
             })
         })?
