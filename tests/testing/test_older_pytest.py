@@ -4,8 +4,7 @@ import sys
 
 import pytest
 
-from tests.support.programs import cached_install, download
-from tests.testing.runtimes import run_pytest
+from tests.testing.runtimes import install_pytest, run_pytest
 
 TESTS = """
 def test_unrelated():
@@ -31,9 +30,7 @@ def test_node(pychain_node):
     ],
 )
 def test_older_pytest_runs_a_test_or_names_the_version_that_it_needs(tmp_path, monkeypatch, version, option, expected):
-    install = [sys.executable, "-m", "pip", "install", "--target=.", f"pytest=={version}", "pluggy==1.0.0"]
-    packages = cached_install(f"python-pytest-{version}", [], lambda folder: download(install, folder))
-    monkeypatch.setenv("PYTHONPATH", str(packages))
+    monkeypatch.setenv("PYTHONPATH", str(install_pytest(version)))
     (tmp_path / "test_mixed.py").write_text(TESTS)
 
     done = run_pytest(tmp_path, option)
