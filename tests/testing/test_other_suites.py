@@ -113,7 +113,9 @@ def read_reports(folder: Path, plugin: str) -> list[str]:
     """Run the suite, and return the lines of its output and of its JUnit file."""
     options = ["-q", "-rA", "--doctest-modules", "--junitxml=report.xml", "-p", "no:cacheprovider", "-p", plugin]
     command = [sys.executable, "-B", "-m", "pytest", *options]
-    done = subprocess.run(command, cwd=folder, env=environment(), capture_output=True, text=True, timeout=TIMEOUT_S)
+    done = subprocess.run(
+        command, cwd=folder, env=environment(), capture_output=True, text=True, check=False, timeout=TIMEOUT_S
+    )
     assert done.returncode == pytest.ExitCode.TESTS_FAILED, done.stdout + done.stderr
     return VARYING.sub("", done.stdout + done.stderr + (folder / "report.xml").read_text()).splitlines()
 
