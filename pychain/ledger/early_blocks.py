@@ -54,14 +54,15 @@ class EarlyBlocks:
 
     def due(self, wall_s: int) -> list[EarlyBlock]:
         """Remove and return the blocks whose time has come, earliest first, and once for each sender."""
-        ready = [early for early in self._copies() if early.header.time <= wall_s + self._max_future_s]
+        ready = [early for early in self.copies() if early.header.time <= wall_s + self._max_future_s]
         for early in ready:
             self._blocks.pop(early.header.hash, None)
         return sorted(ready, key=lambda early: early.header.time)
 
     def next_wall_s(self) -> int | None:
         """Returns the wall-clock second at which the first block becomes acceptable, or None if there is no block."""
-        return min((early.header.time - self._max_future_s for early in self._copies()), default=None)
+        return min((early.header.time - self._max_future_s for early in self.copies()), default=None)
 
-    def _copies(self) -> list[EarlyBlock]:
+    def copies(self) -> list[EarlyBlock]:
+        """Returns each block once for each of its senders."""
         return [early for copies in self._blocks.values() for early in copies.values()]

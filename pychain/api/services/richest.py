@@ -71,6 +71,11 @@ class RichestAccounts:
                 self._ended.set()
         return self._found
 
+    def forget(self) -> None:
+        """Drop the ranking, so that the next request scans without a pause."""
+        self._found = None
+        self._tip = b""
+
     async def _scan(self) -> Ranking:
         """Scan all accounts, set the earliest time for the next scan, and return the ranking."""
         backend = self._backend
