@@ -19,6 +19,11 @@ KEPT_LINES = 10_000
 """The number of lines that a log keeps, about 2 MB. A served simulation may run for days."""
 
 
+def format_time(time_s: float) -> str:
+    """Returns the first column of a line."""
+    return f"{time_s:10.3f} s "
+
+
 class VirtualLog:
     """The latest lines of one node, across its restarts. They look like a real node's, but have the virtual time."""
 
@@ -46,7 +51,7 @@ class VirtualLog:
         if line.level >= self.level:
             self._written += 1
             level = logging.getLevelName(line.level).lower()
-            text = f"{self._heap.now_ns / NS:10.3f} s  {level:<7} {printable(line.text)}"
+            text = f"{format_time(self._heap.now_ns / NS)} {level:<7} {printable(line.text)}"
             self._lines.append(LogLine(text, self._written))
 
     def last(self, count: int) -> list[LogLine]:
