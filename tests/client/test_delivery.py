@@ -219,3 +219,17 @@ def test_list_does_not_blame_a_wait_before_its_last_progress(node: Node) -> None
         client.pay_all([Order(node.wallet("shop").address, 500, b"")] * 65, timeout_s=1)
 
     assert "waited" not in str(caught.value)
+
+
+@pytest.mark.parametrize("reason", ["bad-tx-sequence-gap", "bad-tx-sequence-used"])
+def test_payment_with_a_chosen_sequence_is_not_signed_again_for_that_sequence(node: Node, reason: str) -> None:
+    with pytest.raises(RefusedError, match="planted"):
+        PayingClient(node, refuse(reason)).pay(sequence=0)
+
+
+@pytest.mark.parametrize(("timeout_s", "is_patient"), [(0, True), (60, False)])
+def test_payment_that_may_not_wait_fails_at_a_full_mempool(node: Node, timeout_s: int, is_patient: bool) -> None:
+    client = PayingClient(node, refuse("mempool-full"))
+    client.payer.habits = Habits(is_patient=is_patient)
+    with pytest.raises(RefusedError, match="planted"):
+        client.pay(timeout_s=timeout_s)

@@ -120,3 +120,19 @@ def test_body_that_cannot_be_read_is_reported_and_can_be_stored_again() -> None:
     ledger.publish_events()
     assert [each.event.level for each in ledger.pop(Publish)] == ["warning"]
     assert not ledger.outcomes
+
+
+def test_lost_body_is_still_missing_after_a_restart() -> None:
+    ledger = SteppedLedger()
+    (entry,) = ledger.add_bodies(A[0])
+    ledger.write()
+    ledger.tree.mark_body_lost(entry)
+    assert not ledger.commits.idle
+    assert ledger.reopen().is_missing(entry.hash)
+
+
+def test_branch_without_the_final_block_does_not_become_a_candidate() -> None:
+    ledger = SteppedLedger()
+    ledger.tree.finalize(*ledger.connect(A[0]))
+    ledger.add_bodies(*B[:2])
+    assert ledger.activation.idle

@@ -9,9 +9,11 @@ import pytest
 
 from pychain.chain.header import decode_header
 from pychain.ledger.headers import SHORT_LIST
+from pychain.ledger.jobs import Publish
 from pychain.ledger.outcomes import HeaderList
 from pychain.testing.conformance.forge import Forged
 from tests.ledger.stepped_ledger import NOW, SPEC, A, B, SteppedLedger
+from tests.support.vocabulary import Blocks
 
 
 def header_list(blocks: Sequence[Forged], *, peer: int | None = 1, is_full: bool = False) -> HeaderList:
@@ -99,3 +101,17 @@ def test_presync_stores_all_its_headers_even_if_that_takes_several_turns(monkeyp
     assert [each.resume for each in lists] == [(start, A[2].hash), (start, start.hash), (start, A[2].hash), None]
     assert ledger.best_header() == A[5].hash
     assert not check(ledger, header_list(A[6:7])).is_presync
+
+
+def test_second_pass_begins_after_a_short_last_list() -> None:
+    ledger = ledger_that_requires(blocks=4)
+    check(ledger, header_list(A[:3], is_full=True))
+    assert check(ledger, header_list(A[3:4])).resume == (ledger.tree.genesis, ledger.tree.genesis.hash)
+
+
+def test_invalid_header_of_a_presync_gets_no_event() -> None:
+    """Its chain has not proved any work, so a peer could cause such events for free."""
+    ledger = ledger_that_requires(blocks=4)
+    assert check(ledger, header_list([Blocks().add("a1", on="genesis", solved=False)], is_full=True)).error
+    ledger.publish_events()
+    assert ledger.pop(Publish) == []

@@ -128,3 +128,23 @@ def test_own_empty_block_suspends_stopgaps_but_a_block_of_a_peer_does_not(monkey
     miner.ledger.connect(A[1])
     assert not miner.searches()
     assert miner.is_active
+
+
+def test_search_goes_on_while_nothing_changes_and_pauses_as_soon_as_a_sync_begins() -> None:
+    miner = Miner()
+    miner.searches()
+    miner.reconsider()
+    assert not miner.searches(10)
+
+    miner.ledger.submit([block.raw for block in A[:8]])
+    miner.ledger.check_headers(NOW)
+    miner.searches(10)
+    assert not miner.is_active
+
+
+def test_search_on_the_tip_is_refreshed_although_transfers_are_returning() -> None:
+    miner = Miner()
+    miner.searches()
+    miner.add_transfers(ALICE)
+    miner.ledger.transfers.load([b""] * (FEW_RETURNING + 1))
+    assert miner.searches(2)

@@ -731,3 +731,23 @@ def test_block_with_an_unknown_mark_is_not_pushed(as_compact: bool) -> None:
     (push_compact_block if as_compact else Puppet.send_block)(sender, block)
     assert node.refused_blocks() == [(block.hash, "needs-newer-version")]
     assert subscriber.all("compact_block") == []
+
+
+def test_peer_that_has_switched_pushes_off_gets_an_announcement() -> None:
+    node = NodeWithChain()
+    peer = node.connect_peer()
+    peer.say("push_blocks", True)
+    peer.say("push_blocks", False)
+    block = node.mine()
+    assert (peer.all("compact_block"), peer.all("headers")) == ([], [[[block.header]]])
+
+
+def test_sender_of_an_incomplete_block_is_asked_for_the_full_block_if_its_announcer_has_left() -> None:
+    block = first_block(independent_transfers(count=1))
+    node = NodeWithChain(PAYERS_NETWORK)
+    announcer, sender = node.connect_peer(), node.connect_peer()
+    announcer.announce(block)
+    announcer.leave()
+    push_compact_block(sender, block)
+    node.wait(3)
+    assert sender.wanted(BLOCK) == [block.hash]

@@ -8,8 +8,8 @@ from pychain.ledger.jobs import BlocksRead, ReadBlocks
 from pychain.p2p import limits
 from pychain.testing.conformance.forge import Forged
 from tests.ledger.stepped_ledger import A, B
-from tests.support.puppet import BLOCK, COMPACT_BLOCK
-from tests.support.vocabulary import NodeWithChain
+from tests.support.puppet import BLOCK, COMPACT_BLOCK, NO_STOP
+from tests.support.vocabulary import NETWORK, NodeWithChain
 
 
 def node_with_blocks(count: int) -> NodeWithChain:
@@ -79,3 +79,15 @@ def test_only_a_peer_that_reads_nothing_is_disconnected_for_the_shared_budget(mo
     node.wait(0.5)
     assert (stalled.goodbye_code, slow.closed) == ("too_slow", None)
     assert waiting.received_block_hashes() == [A[0].hash]
+
+
+def test_headers_wait_until_the_peer_has_read_its_queue(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "UNSENT_PAUSE", 1)
+    peer = node_with_blocks(1).connect_peer()
+    peer.reads = False
+    peer.say("ping", 1)
+    peer.say("get_headers", [NETWORK.genesis_hash], NO_STOP)
+    assert peer.all("headers") == []
+
+    peer.read()
+    assert peer.all("headers") == [[[A[0].header]]]

@@ -232,3 +232,22 @@ def test_damaged_dump_raises_decode_error_and_changes_nothing(data: bytes) -> No
 def test_dump_with_impossible_rows_raises_decode_error(misbehaviour: Misbehaviour, rows: object) -> None:
     with pytest.raises(DecodeError):
         misbehaviour.load(saved.dump(b"pychain bans 1\n", rows))
+
+
+@pytest.mark.parametrize(("other", "is_discouraged"), [(Offence.UNASKED, False), (Offence.FLOODING, True)])
+def test_peer_on_another_branch_is_discouraged_only_for_a_further_kind_of_offence(
+    other: Offence, is_discouraged: bool
+) -> None:
+    manager = Misbehaviour(RecordingWire())
+    peer = make_peer(1, "198.51.100.7")
+    for offence in [other, *20 * [Offence.UNCONNECTED_HEADERS]]:
+        manager.penalise(peer, offence, "test", at(0))
+    assert manager.is_discouraged(peer.address, at(0)) == is_discouraged
+
+
+def test_expired_ban_is_removed_when_its_room_is_needed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.p2p.limits.MAX_BANS", 1)
+    manager = Misbehaviour(RecordingWire())
+    manager.ban(parse_network("192.0.2.1"), START_S + 1, at(0))
+    manager.ban(parse_network("192.0.2.2"), START_S + 2, at(1))
+    assert not manager.unban(parse_network("192.0.2.1"))

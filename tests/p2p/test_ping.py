@@ -154,3 +154,10 @@ def test_requested_pings_wait_for_the_pong_and_stay_within_their_rate() -> None:
         manager.on_pong(peer, Pong(last_nonce(wire)), at(3))
         manager.ping_all(at(3))
     assert len(wire.sent) == PING_PACE.burst
+
+
+def test_early_poll_sends_no_ping() -> None:
+    wire, manager, peer = make_manager()
+    manager.on_pong(peer, Pong(last_nonce(wire)), at(3))
+    manager.poll(at(4))
+    assert len(wire.sent) == 1

@@ -579,3 +579,30 @@ def test_busy_bridge_is_replaced_after_its_patience_unless_it_is_manual(
     node.slots.test_seed([public_address(2)], 0, at(10 + age_s))
     feeler = node.connect(public_address(2), 10 + age_s)
     assert (bridge.is_open, feeler.is_open) == stay
+
+
+def test_manual_peer_that_is_removed_before_its_dial_is_not_dialled() -> None:
+    node = SlotNode(public_address(1))
+    node.slots.remove_manual(public_address(1))
+    assert node.poll_until(0, 100) == []
+
+
+def test_closing_peer_frees_its_slot_and_its_network_group_at_once() -> None:
+    node = SlotNode(max_outbound=1)
+    peer = node.connect(public_address(1), 0)
+    assert not node.slots.has_free_slot
+
+    neighbour = public_address(1, port=30701)
+    node.addresses.add(neighbour, at(0))
+    node.wire.drop(peer.peer_id, "test")
+    assert node.poll_until(0, 0) == [(0, neighbour)]
+
+
+def test_only_the_latest_own_addresses_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.p2p.limits.MAX_OWN_ADDRESSES", 1)
+    node = SlotNode()
+    for number in (1, 2):
+        peer = node.open(public_address(number), 0)
+        node.wire.hang_up(peer.peer_id, GoodbyeCode.SELF_CONNECTION, "test")
+        node.close(peer, 0)
+    assert [node.slots.is_reached(public_address(number)) for number in (1, 2)] == [False, True]

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from pychain.base.time import Now
+from pychain.base.time import NS, Now
 from pychain.chain.block import decode_block
 from pychain.chain.transaction import decode_transfer
 from pychain.ledger.jobs import VerifyTransfers
 from pychain.ledger.mempool.disconnected import DisconnectedTransfers
 from pychain.ledger.mempool.next_block import invalid_transfers
+from pychain.ledger.mempool.pool import DEFAULT_EXPIRY_S
 from pychain.ledger.mempool.snapshot import AcceptedTransfer
 from pychain.ledger.outcomes import Submission
 from pychain.ledger.policy import Policy
 from tests.ledger.stepped_ledger import NOW, A, SteppedLedger
-from tests.support.vocabulary import ALICE, BOB, SHOP, Blocks, txid
+from tests.support.vocabulary import ALICE, BOB, CAROL, SHOP, Blocks, txid
 
 PAYMENT, SUCCESSOR = ALICE.pay(SHOP), ALICE.pay(SHOP, sequence=1)
 
@@ -156,3 +157,37 @@ def test_transfer_returns_if_its_second_block_is_undone_before_the_first_is_proc
     disconnected.on_tip_change([second], [])
     returned, lost = disconnected.pop_transfers(100, SteppedLedger().overlay)
     assert ({each.raw for each in returned}, lost) == ({PAYMENT}, [])
+
+
+def test_transfer_is_not_requested_while_it_is_verified_or_after_it_was_malformed() -> None:
+    ledger = SteppedLedger()
+    ledger.transfers.submit([PAYMENT, b"malformed"], peer=1)
+    work(ledger)
+    assert ledger.transfers.select_unknown_txids([txid(PAYMENT), txid(b"malformed")]) == []
+
+
+def test_one_turn_offers_a_bounded_number_of_held_transfers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.ledger.mempool.tip_follower.OFFERED_PER_TURN", 4)
+    ledger = SteppedLedger()
+    for sender in (ALICE, BOB, CAROL):
+        ledger.transfers.local.restore(decode_transfer(sender.pay(SHOP)), NOW.wall_s)
+    ledger.transfers.offer_held()
+
+    # Each account and each transfer costs one unit.
+    work(ledger)
+    assert len(ledger.mempool) == 2
+
+
+def test_loaded_transfer_does_not_expire_before_it_was_compared_with_the_chain() -> None:
+    ledger = SteppedLedger()
+    local, payment = ledger.transfers.local, decode_transfer(PAYMENT)
+    local.track(payment, wall_s=0, running_s=-DEFAULT_EXPIRY_S - 1)
+    local.defer(payment)
+    ledger.transfers.offer_held()
+    ledger.transfers.expiry.on_caught_up()
+    ledger.deadlines.poll(NOW)
+    assert not local.dropped
+
+    settle(ledger)
+    ledger.deadlines.poll(Now(60 * NS, NOW.wall_s + 60))
+    assert local.dropped

@@ -16,7 +16,7 @@ from pychain.base.time import Now
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.connections.states import Role
 from pychain.p2p.discovery.addresses import AddressManager
-from pychain.p2p.limits import ADDRESS_REFRESH_S
+from pychain.p2p.limits import ADDRESS_REFRESH_S, MAX_RELAYED_ADDRS
 from pychain.p2p.messages import AddressEntry, Addrs, GetAddrs
 from pychain.p2p.netaddress import NetAddress
 from tests.p2p.recording import START_S, RecordingWire, at, make_hello, make_peer
@@ -469,3 +469,27 @@ def test_damaged_dump_raises_decode_error_and_changes_nothing(data: bytes) -> No
         with pytest.raises(DecodeError):
             manager.load(data)
         assert known_addresses(manager) == [public_address(7)]
+
+
+def test_connected_peer_is_renewed_again_and_again() -> None:
+    _, manager = make_manager()
+    connect_peer(manager, 1)
+    for time_s in (ADDRESS_REFRESH_S, 2 * ADDRESS_REFRESH_S):
+        manager.poll(at(time_s))
+        assert [known.last_seen for known in manager.known()] == [START_S + time_s]
+
+
+def test_forgotten_tried_address_is_not_selected() -> None:
+    _, manager = make_manager()
+    manager.forget(connect_peer(manager, 1).address)
+    assert manager.select(at(0), exclude_nothing) is None
+
+
+def test_relay_queue_is_bounded_and_what_exceeds_the_rate_follows_later() -> None:
+    wire, manager = make_manager()
+    receiver = connect_peer(manager, 1)
+    for number in range(2, MAX_RELAYED_ADDRS + 3):
+        manager.peer_closed(connect_peer(manager, number, public_address(number).host), at(0))
+    for minute in (1, 2, 3):
+        manager.poll(at(60 * minute))
+    assert [len(each.entries) for each in wire.sent_to(receiver.peer_id, Addrs)] == [7, MAX_RELAYED_ADDRS - 7]

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from pychain.p2p.connections.peer import Peer
+from pychain.p2p.connections.states import Role
 from pychain.p2p.discovery.external import ExternalAddress
 from pychain.p2p.handshake import LocalHello
 from pychain.p2p.messages import Addrs, Observed
@@ -164,3 +167,29 @@ def test_observed_address_is_sent_to_all_but_local_peers() -> None:
     node.external.peer_ready(peer(1), at(0))
     node.external.peer_ready(make_peer(2, "127.0.0.1", hello=make_hello()), at(0))
     assert node.wire.sent == [(1, Observed(str(public_address(1))))]
+
+
+@pytest.mark.parametrize("host", ["192.168.1.2", "224.0.0.1"])
+def test_peers_cannot_agree_on_an_address_that_nobody_can_dial(host: str) -> None:
+    node = NatNode()
+    for number in range(3):
+        node.receive_report(peer(number), host)
+    assert node.external.addresses == ()
+
+
+def test_learnt_address_stays_while_one_peer_still_reports_it() -> None:
+    node = NatNode()
+    for number in range(3):
+        node.receive_report(peer(number))
+    for number in range(2):
+        node.receive_report(peer(number), "203.0.113.78")
+    assert node.external.addresses == (NetAddress(PUBLIC_IP, 30700),)
+
+
+def test_anchor_gets_none_of_our_addresses() -> None:
+    node = NatNode(configured=(NetAddress("203.0.113.78", 30700),))
+    anchor = peer(1)
+    anchor.role = Role.BLOCKS_ONLY
+    node.external.peer_ready(anchor, at(0))
+    node.receive_report(anchor)
+    assert node.wire.sent == []

@@ -442,3 +442,20 @@ def test_peer_that_gets_no_transactions_gets_no_end_mark() -> None:
     for peer_id in (1, 2):
         harness.announcer.replay_with_end(peer_id, 7, harness.now, at_once=True)
     assert harness.announcer.deadline() is None
+
+
+def test_shared_timer_goes_on_if_one_of_its_peers_has_the_transaction() -> None:
+    harness = AnnouncerHarness(2, inbound=True)
+    txids = harness.add([0])
+    harness.announcer.mark_known(1, txids)
+    harness.wait()
+    assert harness.announced_to(2) == txids
+
+
+def test_urgent_transactions_beyond_one_message_follow_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MAX_INV", 2)
+    harness = AnnouncerHarness(old=True)
+    txids = harness.add(range(3), announce=False)
+    harness.announcer.announce_first(1, txids, harness.now)
+    harness.wait(0)
+    assert harness.announced_to(1) == txids

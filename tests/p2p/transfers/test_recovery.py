@@ -7,14 +7,15 @@ from msgspec import structs
 
 from pychain.base.entropy import Random
 from pychain.base.time import NS
+from pychain.ledger.policy import Policy
 from pychain.p2p import limits
 from pychain.p2p.messages import GetMempool, InvAck, MempoolEnd
 from pychain.p2p.transfers.mempool_download import MempoolDownload
 from pychain.p2p.transfers.recovery import TransferRecovery, hello_value
 from pychain.p2p.transfers.requests import RequestTracker
-from tests.ledger.stepped_ledger import SteppedLedger
+from tests.ledger.stepped_ledger import NOW, SteppedLedger
 from tests.p2p.recording import RecordingWire, at, digest, make_hello, make_peer
-from tests.support.vocabulary import ALICE, SHOP
+from tests.support.vocabulary import ALICE, SHOP, txid
 
 BATCH = limits.ACKNOWLEDGED_AT_ONCE
 
@@ -130,3 +131,15 @@ def test_progress_extends_a_download_up_to_a_limit(progress_until_s: int, end_s:
         if time_s <= progress_until_s:
             node.recovery.on_announced(1, BATCH)
         assert node.is_done(time_s) == (time_s == end_s)
+
+
+def test_request_for_a_gap_forgets_that_the_missing_transfer_was_rejected() -> None:
+    node = Receiver()
+    transfers, missing = node.ledger.transfers, txid(ALICE.pay(SHOP))
+    transfers.withdraw(missing, Policy.INVALID, NOW)
+    transfers.submit([ALICE.pay(SHOP, sequence=1)], peer=1)
+    node.ledger.turn(NOW)
+
+    node.recovery.on_gap(1, at(0))
+    node.recovery.poll(at(2))
+    assert transfers.select_unknown_txids([missing]) == [missing]
