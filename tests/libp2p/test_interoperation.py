@@ -51,6 +51,8 @@ def test_foreign_stack_becomes_a_full_peer_of_a_node(node: ApiNode, foreign: For
     genesis = packaged_spec("dev").genesis_hash
     (answer,) = foreign.send_and_wait("exchanged", "exchange", PROTOCOL, hello(genesis).hex(), 60)
     assert genesis.hex() in answer
+    # The node sends its hello without waiting for the program's.
+    node.process.wait_until(lambda: any(peer["state"] == "ready" for peer in node.call("getpeerinfo")))
     (peer,) = node.call("getpeerinfo")
     assert (peer["transport"], peer["state"], peer["subver"]) == ("libp2p", "ready", "/puppet/")
     assert ECHO in peer["protocols"]
