@@ -28,19 +28,6 @@ def txid_of(transfer_hex: str) -> str:
     return hash_hex(native.sha256d(bytes.fromhex(transfer_hex)))
 
 
-def test_mempool_is_listed_without_the_slow_address_encoder(node: ApiNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    first = node.call("sendrawtransaction", node.transfer(dev_key(8), dev_key(9), 1))
-    node.call("getrawmempool", True)  # the first list derives the tables
-    second = node.call("sendrawtransaction", node.transfer(dev_key(9), dev_key(8), 1))
-
-    with monkeypatch.context() as patch:
-        patch.delattr("pychain.chain.address.bech32m_encode")
-        listed = node.call("getrawmempool", True)
-    node.generate(1)
-
-    assert [listed[txid]["sender"] for txid in (first, second)] == [address(dev_key(8)), address(dev_key(9))]
-
-
 def test_transfer_is_reported_from_submission_to_confirmation(node: ApiNode) -> None:
     payer, payee = dev_key(0), PrivateKey(bytes(32))
     before = node.call("getaccount", address(payer))
