@@ -7,7 +7,9 @@ import pytest
 from pychain.consensus.rules import Rule
 from pychain.ledger.activation import BLOCK_WORK
 from pychain.ledger.jobs import BlocksRead, Publish, ReadBlocks
+from pychain.ledger.store import DamagedStoreError
 from pychain.node.requests import InvalidateBlock, ReconsiderBlock
+from pychain.testing.conformance.forge import Forged
 from tests.ledger.stepped_ledger import NOW, A, B, SteppedLedger
 from tests.support.vocabulary import ALICE, BOB, CAROL, SHOP, Blocks, NodeWithChain
 
@@ -136,3 +138,24 @@ def test_branch_without_the_final_block_does_not_become_a_candidate() -> None:
     ledger.tree.finalize(*ledger.connect(A[0]))
     ledger.add_bodies(*B[:2])
     assert ledger.activation.idle
+
+
+@pytest.mark.parametrize("damaged", [A[0], A[1]], ids=["first", "second"])
+def test_reorganisation_ends_at_a_block_without_an_undo_record(
+    monkeypatch: pytest.MonkeyPatch, damaged: Forged
+) -> None:
+    ledger = SteppedLedger()
+    ledger.connect(*A[:2])
+    undo = ledger.overlay.undo
+    monkeypatch.setattr(ledger.overlay, "undo", lambda each: None if each == damaged.hash else undo(each))
+    ledger.connect(*B[:3])
+    assert ledger.activation.idle
+    assert ledger.tip.hash == A[1].hash
+
+
+def test_missing_reward_is_a_fault_of_the_store(monkeypatch: pytest.MonkeyPatch) -> None:
+    ledger = SteppedLedger()
+    ledger.connect(A[0])
+    monkeypatch.setattr(ledger.overlay, "reward", lambda block_hash: None)
+    with pytest.raises(DamagedStoreError):
+        ledger.connect(A[1])

@@ -9,7 +9,7 @@ import pytest
 from pychain.ledger.extension import can_extend
 from pychain.ledger.jobs import Commit
 from pychain.ledger.ledger import BEHIND_BLOCKS, Ledger
-from tests.ledger.stepped_ledger import A, SteppedLedger
+from tests.ledger.stepped_ledger import A, B, SteppedLedger
 from tests.support.vocabulary import ALICE, SHOP
 
 SIZE = len(A[0].raw)
@@ -114,3 +114,14 @@ def test_chain_is_not_extended_in_one_step_while_anything_is_pending(pending: st
         case "transfer":
             ledger.transfers.submit([ALICE.pay(SHOP)], peer=1)
     assert not can_extend(ledger)
+
+
+def test_reorganisation_is_one_event_even_if_each_block_was_to_be_reported() -> None:
+    ledger = SteppedLedger()
+    ledger.connect(A[0])
+    ledger.write()
+    ledger.commits.reports_each_block = True
+    ledger.connect(*B[:2])
+    ledger.commit()
+    (commit,) = ledger.pop(Commit)
+    assert [event.disconnected for event in ledger.commits.on_commit_done(commit.job)] == [(A[0].hash,)]

@@ -7,6 +7,8 @@ from dataclasses import replace
 
 import pytest
 
+from pychain.base.deadlines import NEVER
+from pychain.base.time import NS, Now
 from pychain.chain.header import decode_header
 from pychain.ledger.headers import SHORT_LIST
 from pychain.ledger.jobs import Publish
@@ -115,3 +117,27 @@ def test_invalid_header_of_a_presync_gets_no_event() -> None:
     assert check(ledger, header_list([Blocks().add("a1", on="genesis", solved=False)], is_full=True)).error
     ledger.publish_events()
     assert ledger.pop(Publish) == []
+
+
+def test_presync_starts_again_if_its_peer_has_switched_branches(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.ledger.presync.COMMITMENT_PERIOD", 1)
+    ledger = ledger_that_requires(blocks=12)
+    for part in (A[:11], A[11:12], B[:11]):
+        last = check(ledger, header_list(part, is_full=True))
+    assert last.resume == (ledger.tree.genesis, ledger.tree.genesis.hash)
+    assert not any(ledger.headers.connects(1, decode_header(block.header)) for block in B[1:])
+
+    assert check(ledger, header_list(B[:11], is_full=True)).resume == (ledger.tree.genesis, B[10].hash)
+    assert not ledger.headers.connects(1, decode_header(A[11].header))
+
+
+def test_early_local_block_wakes_the_ledger_and_keeps_its_body() -> None:
+    block = Blocks().add("a1", on="genesis", time=NOW.wall_s + SPEC.max_future_s + 5)
+    ledger = SteppedLedger()
+    ledger.submit([block.raw])
+    ledger.turn(NOW)
+    assert ledger.deadlines.next == 5 * NS
+
+    ledger.turn(Now(5 * NS, NOW.wall_s + 5))
+    assert ledger.bodies.verifying == 1
+    assert ledger.deadlines.next == NEVER

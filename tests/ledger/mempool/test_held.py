@@ -173,3 +173,32 @@ def test_mined_transfer_is_tracked_until_it_is_deep_in_the_chain(monkeypatch: py
         assert A[0].hash in held.local.mined
         held.on_tip_change(TipChange((), (decode_block(block.raw),), ()), wall_s=0)
     assert held.local.mined == {}
+
+
+def test_orphan_of_a_peer_is_held_but_neither_saved_nor_counted_as_a_cost() -> None:
+    """Its signature is unchecked, so it must not make a real transfer of its account look unfunded."""
+    deferred, forged = payment(ALICE, 1, amount=20), payment(ALICE, 0)
+    held, _ = holding(deferred)
+    held.add_orphan(Orphan(forged, 1, Policy.UNFUNDED, since=0))
+    held.on_orphan_outdated(payment(CAROL, to=ALICE))
+    held.drop_unfundable(wall_s=0)
+    assert held.select_unheld([deferred.txid, forged.txid]) == []
+    assert held.orphans_without_peer() == []
+
+
+def test_transfer_stays_if_its_funding_was_left_out_of_the_orphans(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.ledger.mempool.orphans.MAX_ORPHANS", 0)
+    held, _ = holding(payment(BOB))
+    held.add_orphan(Orphan(payment(CAROL, to=BOB), None, Policy.UNFUNDED, since=0))
+    held.on_orphan_outdated(payment(ALICE, to=BOB))
+    held.drop_unfundable(wall_s=0)
+    assert held.is_deferred(payment(BOB))
+
+
+def test_transfer_in_the_mempool_is_listed_once_and_without_the_obstacle_of_its_successor() -> None:
+    first, second = payment(ALICE, 0), payment(ALICE, 1)
+    held, pool = holding(first, second)
+    held.local.set_obstacle(ALICE, Policy.UNFUNDED)
+    admit(pool, first)
+    assert [each.transfer for each in held.pending.queue(ALICE)] == [first, second]
+    assert held.pending.obstacle(first.txid) is None
