@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 
 from pychain.devnet.merged_logs import KnownNodes, PeerNamer, find_node_ids, merge_logs
-from pychain.testing.runtime import Runtime
+from pychain.testing.runtime import LogLine, Runtime
 
 KEPT_STEPS = 10_000
 """A served simulation may run for days, so only this many of its latest steps are kept."""
@@ -23,15 +23,15 @@ class NetworkLog:
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self._steps: deque[tuple[float, str]] = deque(maxlen=KEPT_STEPS)
+        self._steps: deque[LogLine] = deque(maxlen=KEPT_STEPS)
 
     def record_step(self, text: str) -> None:
-        self._steps.append((self._runtime.log_time_s(), text))
+        self._steps.append(self._runtime.stamp_line(text))
 
     def forget_steps(self) -> None:
         self._steps.clear()
 
-    def read(self, starts: Sequence[int], count: int | None = None) -> list[list[str]]:
+    def read(self, starts: Sequence[int], count: int | None = None) -> list[list[LogLine]]:
         """Returns each node's last `count` lines after its position in `starts`, or all of them."""
         runtime = self._runtime
         first_lines = {
@@ -42,21 +42,30 @@ class NetworkLog:
         nodes = KnownNodes(find_node_ids(first_lines), addresses)
         return [self._read_node(index, start, count, nodes) for index, start in enumerate(starts)]
 
-    def _read_node(self, index: int, start: int, count: int | None, nodes: KnownNodes) -> list[str]:
+    def _read_node(self, index: int, start: int, count: int | None, nodes: KnownNodes) -> list[LogLine]:
         namer = PeerNamer()
-        shown: deque[str] = deque(maxlen=count)
+        restarts = self._runtime.restart_positions(index)
+        shown: deque[LogLine] = deque(maxlen=count)
         for line in self._runtime.read_log(index, 0):  # a shared network's peers have connected before this test
             text = namer.annotate(line.text, nodes)
             if line.end > start:
-                shown.append(text)
+                shown.append(line._replace(text=text))
+            if line.end in restarts:
+                namer.on_restart()
         return [*shown]
 
     def format(self, starts: Sequence[int]) -> str:
         """Returns each node's lines after its position in `starts`, and the test's steps, ordered by time."""
         logs = {_name(index): lines for index, lines in enumerate(self.read(starts))}
-        logs["test"] = [f"{self._runtime.format_log_time(time_s)} {text}" for time_s, text in [*self._steps]]
+        logs["test"] = [*self._steps]
         width = max(map(len, logs))
-        return "\n".join(f"{name:<{width}} | {line}" for name, line in merge_logs(logs))
+        return "\n".join(f"{name:<{width}} | {text}" for name, text in self._merge(logs))
+
+    def _merge(self, logs: Mapping[str, list[LogLine]]) -> Iterable[tuple[str, str]]:
+        if self._runtime.world == "real":
+            return merge_logs({name: [line.text for line in lines] for name, lines in logs.items()})
+        numbered = [(line.serial, name, line.text) for name, lines in logs.items() for line in lines]
+        return [(name, text) for _, name, text in sorted(numbered)]
 
 
 def _name(index: int) -> str:

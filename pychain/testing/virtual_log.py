@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 import logging
 from collections import deque
-from itertools import islice
 
 from pychain.base.text import printable
 from pychain.base.time import NS, seconds
@@ -17,11 +17,12 @@ from pychain.testing.runtime import LogLine
 
 KEPT_LINES = 10_000
 """The number of lines that a log keeps, about 2 MB. A served simulation may run for days."""
+_serials = itertools.count(1)
 
 
-def format_time(time_s: float) -> str:
-    """Returns the first column of a line."""
-    return f"{time_s:10.3f} s "
+def stamp_line(heap: EventHeap, text: str, end: int = 0) -> LogLine:
+    """Returns `text` as a line with the virtual time."""
+    return LogLine(f"{heap.now_ns / NS:10.3f} s  {text}", end, next(_serials))
 
 
 class VirtualLog:
@@ -51,12 +52,11 @@ class VirtualLog:
         if line.level >= self.level:
             self._written += 1
             level = logging.getLevelName(line.level).lower()
-            text = f"{format_time(self._heap.now_ns / NS)} {level:<7} {printable(line.text)}"
-            self._lines.append(LogLine(text, self._written))
+            self._lines.append(stamp_line(self._heap, f"{level:<7} {printable(line.text)}", self._written))
 
     def last(self, count: int) -> list[LogLine]:
         """Returns the last `count` lines, oldest first."""
-        return [*islice(reversed(self._lines), count)][::-1]
+        return [*itertools.islice(reversed(self._lines), count)][::-1]
 
     def read(self, position: int) -> list[LogLine]:
         """Returns the lines after the one whose `end` is `position`."""

@@ -76,3 +76,31 @@ def test_fork_reads_in_order_with_the_faults_of_this_test(pychain_network: Calla
         ("test", "heal"),
         ("node 1", "reorganised"),
     ]
+
+
+def test_simulated_lines_of_one_millisecond_keep_their_order() -> None:
+    with network(2, world="virtual") as net:
+        net[0].wait_log(net[1].mine()[0])
+        net.partition([0], [1])
+        net[0].wallet(0).send(net[0].wallet(1), 1000)
+
+        assert re.findall("from peer|partition|submitted", net._format_logs()) == [
+            "from peer",
+            "partition",
+            "submitted",
+        ]
+
+
+@pytest.mark.wide
+def test_peers_number_loses_its_name_at_a_restart_that_is_not_logged() -> None:
+    with network(2, world="real") as net:
+        net[0].wait_log("peer 1")
+        net[0].kill()
+        net.disconnect(0, 1)
+        net[0].restart(log_level="warning")
+        line = "the clock of peer 1 is 3 h ahead"
+
+        with net._runtime._devnet.nodes[0].process.log.path.open("a") as log:
+            log.write(f"{line}\n")
+
+        assert find_name(net, line) is None

@@ -59,9 +59,14 @@ class MergedTails:
 
         # Each run has other ports, so the record's addresses apply only to the lines of the node's current process.
         starts = {f"node{index}": node.log_start for index, node in enumerate(self._record.nodes)}
-        old_count = len(_read_lines(tail.path, start, starts[name]) if name in starts else earlier + lines)
+        process_start = starts.get(name)
+        all_lines = earlier + lines
+        old_count = len(all_lines if process_start is None else _read_lines(tail.path, start, process_start))
+        has_restart = old_count > 0 or process_start == start
         old_nodes = nodes._replace(by_address={})
-        for number, line in enumerate(earlier + lines):
+        for number, line in enumerate(all_lines):
+            if has_restart and number == old_count:
+                self._namers[name].on_restart()
             text = self._namers[name].annotate(line, old_nodes if number < old_count else nodes)
             if number >= len(earlier):
                 yield text
