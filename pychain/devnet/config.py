@@ -16,6 +16,24 @@ from pychain.system.reading import read_text
 MERGED_FILE = "devnet-settings.toml"
 HOOKS = ("blocknotify", "walletnotify", "watch")
 """The settings that only node 0 gets, because a command would otherwise run once per node for each event."""
+DECIDED = {
+    "network": "use --network",
+    "datadir": "use --dir",
+    "api_port": "use --api-port",
+    **dict.fromkeys(("p2p_port", "stratum_port", "api_tls_port"), "it chooses free ports"),
+    **dict.fromkeys(
+        ("listen", "connect", "connect_only", "proxy", "bootstrap", "relay", "relay_server"),
+        "its nodes connect only to each other",
+    ),
+    **dict.fromkeys(("external", "map_port", "mdns", "public_url", "websocket_origins"), "it invites no other peers"),
+    **dict.fromkeys(("mine", "mine_alone"), "each node mines to its own key, unless you give --no-mine"),
+    "mine_interval_s": "use --mine-interval",
+    "threads": "use --threads",
+    "published_apps": "it is not a closed network",
+    "live": "its nodes have no terminal",
+    "allow_slow": "its nodes may always run without the C core",
+}
+"""The settings that a devnet decides itself, each with the advice or the reason."""
 
 
 class SharedConfig(msgspec.Struct, frozen=True):
