@@ -186,8 +186,9 @@ def undo_damaged_block(node: NodeWithChain, payment: bytes) -> Forged:
 
 
 def repair(node: NodeWithChain, block: Forged) -> None:
-    node.connect_chain_peer([block])
+    peer = node.connect_chain_peer([block])
     node.wait(SCHEDULING_S)
+    peer.leave()
     assert node.store.body(block.hash) == block.raw
 
 
@@ -213,3 +214,33 @@ def test_payment_of_an_undone_block_returns_at_the_first_start_after_the_repair(
 
     node.restart(after="stop")
     assert node.pending(ALICE) == [payment]
+
+
+def test_repaired_block_is_read_in_a_later_reorganisation(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.ledger.bodies.RECENT_BYTES", 0)  # so that each reorganisation reads the disk
+    node = NodeWithChain()
+    block = undo_damaged_block(node, ALICE.pay(SHOP))
+    repair(node, block)
+
+    # No peer could supply the block a second time.
+    node.chain = [block]
+    node.mine()
+    tip = node.mine()
+    assert node.tip == tip.hash
+
+
+@pytest.mark.parametrize("is_peer_late", [False, True])
+def test_only_miner_repairs_its_block_from_a_peer_that_has_never_announced_it(is_peer_late: bool) -> None:
+    node = NodeWithChain()
+    peer = node.connect_peer()
+    block = node.mine()
+    node.deliver(BodyDamaged(block.hash))
+    node.wait(SCHEDULING_S)
+    assert len(peer.all("get_headers")) == 1
+
+    if is_peer_late:
+        peer.say("headers", [])
+        node.wait(LACKS_NS // NS)
+        assert len(peer.all("get_headers")) == 2
+    peer.announce(block)
+    assert peer.wanted(BLOCK) == [block.hash]
