@@ -1,6 +1,9 @@
 """Two simulated nodes under all checkers, with ways to plant a fault that also work on the compiled wheel."""
 
+import pytest
+
 from pychain.chain.transaction import decode_transfer
+from pychain.ledger.store import DamagedBlockError
 from pychain.node.events import NewTip
 from pychain.node.requests import SetMining
 from pychain.sim.stage import Stage, reward_key, spec_of
@@ -73,6 +76,12 @@ class CheckedPair:
         for connection in self.world._connections.values():
             if connection.host is (host or self.miner):
                 connection.stream = self.world._nowhere
+
+    def damage(self, block):
+        """Corrupt the follower's copy of a block, and let its node find that out."""
+        self.follower.disk.damage(block.hash)
+        with pytest.raises(DamagedBlockError):
+            self.follower.body(block.hash)
 
     def stop_dialling(self):
         """Make the follower's further dials fail, although the checkers can reach the miner."""

@@ -4,12 +4,25 @@ import pytest
 
 from pychain.base.time import NS
 from pychain.ledger.bodies import Bodies
+from pychain.ledger.mempool.local import DroppedTransfer
 from pychain.node.inputs import CommitFailed
-from pychain.node.requests import SetMining
+from pychain.node.requests import InvalidateBlock, ReconsiderBlock, SetMining
+from pychain.sim.checkers import repairs
 from pychain.sim.stage import reward_key
+from pychain.sim.swarm.hostile import Forger
+from pychain.sim.swarm.payers import account_key
+from pychain.wallet.keys import dev_key
+from pychain.wallet.payment import Payment, sign_transfer
 from tests.sim.checked_pair import CheckedPair
 from tests.sim.planted import do_nothing
-from tests.sim.test_rules_fire import mine_on_an_old_template, skip_a_tip_event
+from tests.sim.test_rules_fire import (
+    mine_on_an_old_template,
+    never_repair,
+    skip_a_tip_event,
+    stall_a_commit,
+    stay_paused,
+    time_out_a_prompt_peer,
+)
 
 DAY_S = 86_400
 
@@ -61,9 +74,41 @@ def turn_the_clock_back_during_a_commit(pair):
     pair.follower.clock_offset_s = 0
 
 
+def impair(pair):
+    pair.inspector.links.impaired.append(pair.follower)
+    pair.stop_relay()
+    pair.mine(wait_s=10)
+    pair.inspector.links.impaired.clear()
+    pair.world.reset_connections(lambda: True)
+    pair.world.run_for(10)
+
+
+def invalidate_for_minutes(pair):
+    invalidate(pair, pair.blocks[1])
+    pair.mine(wait_s=200)
+    pair.follower.ask(ReconsiderBlock(pair.blocks[1].hash))
+    pair.world.run_for(2)
+    pair.inspector.chains.invalidated.clear()
+
+
+def invalidate(pair, block):
+    pair.inspector.chains.invalidated[pair.follower] = pair.inspector.oracle.blocks[block.hash]
+    pair.follower.ask(InvalidateBlock(block.hash))
+    pair.world.run_for(1)
+
+
+def write_for_longer_than_a_commit(pair):
+    with pair.patch.context() as patch:
+        patch.setattr(pair.world, "_stall_ns", lambda job, name: 20 * NS * ((job, name) == ("disk", "follower")))
+        pair.mine(wait_s=50)
+
+
 @pytest.mark.parametrize(
     "fault",
     [
+        impair,
+        invalidate_for_minutes,
+        write_for_longer_than_a_commit,
         silence,
         pause_between_two_rounds,
         cut_between_two_rounds,
@@ -212,7 +257,9 @@ def test_torn_block_counts_as_stored_only_once_it_is_indexed(pair):
     assert "most-work" in pair.broken_rules()
 
 
-@pytest.mark.parametrize(("copy", "rules"), [("damaged", set()), ("cut off", set()), ("not_repaired", {"best-chain"})])
+@pytest.mark.parametrize(
+    ("copy", "rules"), [("damaged", set()), ("cut off", set()), ("not_repaired", {"best-chain", "block-not-repaired"})]
+)
 def test_chain_with_a_damaged_block_is_excused_only_if_no_copy_is_within_reach(pair, copy, rules):
     pair.follower.crash()
     pair.follower.start()
@@ -231,4 +278,95 @@ def test_chain_with_a_damaged_block_is_excused_only_if_no_copy_is_within_reach(p
     pair.world.run_for(200)
 
     assert newcomer.node.queries.tip.height == 0
+    assert pair.broken_rules() == rules
+
+
+def test_invalidation_is_no_excuse_for_leaving_an_earlier_block(pair):
+    invalidate(pair, pair.mine())
+    assert pair.broken_rules() == set()
+
+    pair.follower.ask(InvalidateBlock(pair.blocks[1].hash))
+    pair.world.run_for(1)
+    assert "most-work" in pair.broken_rules()
+
+
+@pytest.mark.parametrize(("is_known", "rules"), [(True, set()), (False, {"first-seen"})])
+def test_only_a_reconsidered_block_may_win_a_tie(pair, is_known, rules):
+    invalidate(pair, pair.blocks[1])
+    pair.mine(pair.follower)
+    if not is_known:
+        pair.inspector.chains.invalidated.clear()
+    pair.follower.ask(ReconsiderBlock(pair.blocks[1].hash))
+    pair.world.run_for(1)
+    assert pair.broken_rules() == rules
+
+
+@pytest.mark.parametrize(("slow", "rules"), [("miner", set()), ("follower", {"slow-peer-dropped"})])
+def test_timeout_is_excused_by_the_slow_disk_of_the_peer_but_not_by_the_nodes_own(pair, slow, rules):
+    pair.world.hosts[slow].disk.commit_ns = 30 * NS
+    time_out_a_prompt_peer(pair)
+    assert pair.broken_rules() == rules
+
+
+def test_node_may_stop_reading_only_while_it_is_busy(pair):
+    stall_a_commit(pair)
+    pair.follower.disk.commit_ns = 1
+    stay_paused(pair)
+    assert pair.broken_rules() == set()
+
+    pair.world.run_for(110)
+    assert pair.broken_rules() == {"stuck"}
+
+
+@pytest.mark.parametrize(("limit", "rules"), [(1, set()), (2, {"block-not-repaired"})])
+def test_node_may_forget_a_repair_only_beyond_its_limit(pair, limit, rules):
+    pair.patch.setattr(repairs, "MAX_REPAIRS", limit)
+    pair.damage(pair.blocks[1])
+    never_repair(pair)
+    assert pair.broken_rules() == rules
+
+
+def undo_a_payment_in_a_damaged_block(pair):
+    """The follower mines the first of two payments, and loses it. Returns the block."""
+    pair.world.cut([pair.miner], [pair.follower])
+    pair.pay()
+    block = pair.mine(pair.follower)
+    pair.pay(sequence=1)
+    pair.follower.stop()
+    pair.world.run_for(1)
+    pair.follower.start()
+    pair.follower.disk.damage(block.hash)
+    Forger(pair.inspector, pair.stage.random).reorganise(pair.follower, depth=1)
+    return block
+
+
+@pytest.mark.parametrize(
+    ("is_same_block", "rules"), [(True, set()), (False, {"lost-transfer", "payment-lost", "payment-not-mined"})]
+)
+def test_lost_payment_is_excused_only_by_damage_to_its_own_block(pair, is_same_block, rules):
+    block = undo_a_payment_in_a_damaged_block(pair)
+    if not is_same_block:
+        del pair.follower.disk._originals[block.hash]
+        pair.follower.disk.damage(pair.blocks[0].hash)
+    pair.world.run_for(10)
+
+    pair.inspector.payments.check_final([pair.follower], blocks=3)
+    assert pair.broken_rules() == rules
+
+
+@pytest.mark.parametrize(("reason", "rules"), [("mempool-full", set()), ("expired", {"payment-not-mined"})])
+def test_payment_may_wait_for_funding_only_if_that_was_evicted(pair, reason, rules):
+    key, genesis = account_key("fresh", 0), pair.world.rulebook.spec.genesis_hash
+    funding = sign_transfer(dev_key(0), genesis, 0, Payment(key.public_key, 10**6, 5_000))
+    spending = sign_transfer(key, genesis, 0, Payment(reward_key(0), 1, 5_000))
+    pair.inspector.payments.submit(pair.miner, funding.raw)
+    pair.world.run_for(3)
+    pair.mine()
+    pair.inspector.payments.submit(pair.follower, spending.raw)
+    pair.world.run_for(3)
+    Forger(pair.inspector, pair.stage.random).reorganise(pair.follower, depth=1)
+    pair.world.run_for(3)
+
+    pair.patch.setattr(pair.queries, "dropped", {funding.txid: DroppedTransfer(funding, reason, 0)}.get)
+    pair.inspector.payments.check_final([pair.follower], blocks=3)
     assert pair.broken_rules() == rules

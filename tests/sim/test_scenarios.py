@@ -26,6 +26,7 @@ from pychain.sim.scenarios.latency import LatencyFigures
 from pychain.sim.scenarios.partition import PartitionFigures
 from pychain.sim.scenarios.upgrade import UpgradeFigures
 from pychain.sim.world import World
+from tests.sim.genes import NO_STORM
 
 REVENUE_STDDEV = 1.1
 """Standard deviation of a selfish miner's revenue, times the root of the chain's length: 1.03 over 12 runs of 1,500
@@ -306,5 +307,5 @@ def slow_down_disks(world: World) -> None:
     ("name", "seed"), [("partition", 3), *[pytest.param("swarm", seed, marks=pytest.mark.wide) for seed in (3, 34)]]
 )
 def test_scenario_waits_for_slow_commits(name: str, seed: int) -> None:
-    given: dict[str, Value] = {"blocks": 4, "transfers": 0, "nodes": 3} if name == "partition" else {}
+    given: dict[str, Value] = {"blocks": 4, "transfers": 0, "nodes": 3} if name == "partition" else {"genes": NO_STORM}
     assert play(SCENARIOS.named(name), seed, given, watch=slow_down_disks).report.failures == []

@@ -5,6 +5,8 @@ node may accept anything invalid or lose committed data. After the faults, all n
 rules, and every accepted payment must be mined or dropped for a true reason. Every order that a program has
 paid under an idempotency key must be in the chain exactly once. In some runs a new node then syncs large blocks over
 slow links, and no peer may be dropped or asked twice for a block.
+
+Most runs are tiny. They begin with a storm, which aims faults at rare states, and their three phases are short.
 """
 
 from __future__ import annotations
@@ -27,8 +29,10 @@ from pychain.sim.swarm.latecomer import sync_latecomer
 from pychain.sim.swarm.layout import LIAR, SPOILER, Layout
 from pychain.sim.swarm.payers import EPISODES, Payers
 from pychain.sim.swarm.plan import Plan, parse_genes, plan_of
+from pychain.sim.swarm.storm import Storm
 
 CALM_BLOCKS = 12
+TINY_CALM_BLOCKS = 2
 CALL_BLOCKS = 6
 """The most block intervals between two calls of a program with idempotency keys."""
 REST_S = 600
@@ -80,12 +84,13 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     faults = Faults(world, layout.hosts, stage.random, plan.faults)
     coverage = Coverage()
     world.watchers.append(coverage)
-    # Phase 1: no faults.
     world.start()
+    storm_faults = Storm(stage, plan.storm, layout, forger, payers, coverage).run() if plan.storm else 0
+    # Phase 1: no faults.
     traffic = stage.pay(layout.hosts, 1 / plan.payments_s if plan.payments_s else 0)
     if shop is not None:
         shop.start(CALL_BLOCKS * plan.interval_s * NS)
-    world.run_for(CALM_BLOCKS * plan.interval_s)
+    world.run_for((TINY_CALM_BLOCKS if plan.storm else CALM_BLOCKS) * plan.interval_s)
     # Phase 2: faults, forged blocks and payment episodes.
     payers.crashes = True
     if shop is not None:
@@ -125,7 +130,7 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     return SwarmFigures(
         **asdict(figures),
         nodes=len(hosts),
-        faults=faults.injected,
+        faults=storm_faults + faults.injected,
         forged=forger.answers.total(),
         rules=len(forger.answers),
         accepted=payments.accepted,

@@ -7,9 +7,9 @@ from dataclasses import replace
 from types import MappingProxyType
 
 from pychain.base.entropy import Random
-from pychain.base.warnings import WarningCode
 from pychain.ledger.store import Batch
 from pychain.sim.checkers.chains import has_intact_body
+from pychain.sim.checkers.repairs import is_in_chain, warns_of_damage
 from pychain.sim.host import Host
 from pychain.sim.stage import TRAVEL_S
 from pychain.sim.world import World
@@ -106,26 +106,19 @@ def import_lost_blocks(world: World, hosts: Sequence[Host]) -> None:
     No peer could follow that chain otherwise. A block that another node has is left to the node's own repair.
     """
     running = [host for host in hosts if host.is_running]
-    for host in filter(_warns_of_damage, running):
-        for block_hash, raw in host.disk.torn_blocks.items():
-            queries = host.node.queries
-            entry = queries.entry(block_hash)
-            is_lost = not any(has_intact_body(each, block_hash) for each in running)
-            if is_lost and entry is not None and queries.is_active(entry):
-                _import_block(world, host, block_hash, raw)
+    for host in filter(warns_of_damage, running):
+        for block_hash in host.disk.torn_blocks:
+            if is_in_chain(host, block_hash) and not any(has_intact_body(each, block_hash) for each in running):
+                import_blocks(world, host, [block_hash])
 
 
-def _warns_of_damage(host: Host) -> bool:
-    return any(warning.code is WarningCode.DAMAGED_BLOCK for warning in host.node.queries.coded_warnings())
-
-
-def _import_block(world: World, host: Host, block_hash: bytes, raw: bytes) -> None:
-    """Stop the node, write the block to its store as `pychain chain import` would, and restart the node."""
+def import_blocks(world: World, host: Host, hashes: Sequence[bytes]) -> None:
+    """Stop the node, write damaged blocks again as `pychain chain import` would, and restart the node."""
     host.stop()
     world.run_until(lambda: not host.is_running, TRAVEL_S)
     assert host.fault is None, host.fault  # the start would forget it
     host.disk.mount()
-    host.store.commit(Batch(bodies={block_hash: raw}))
+    host.store.commit(Batch(bodies={block_hash: host.disk._originals[block_hash] for block_hash in hashes}))
     host.start()
 
 
