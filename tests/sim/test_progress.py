@@ -15,7 +15,6 @@ from pychain.ledger.mempool.held import HeldTransfers
 from pychain.ledger.mempool.intake import TransferIntake
 from pychain.ledger.mempool.local import LocalTransfers
 from pychain.node.local_table import LocalTable
-from pychain.p2p.blocks.outage import PeerOutage
 from pychain.p2p.blocks.sources import Source
 from pychain.p2p.blocks.sync import SyncManager
 from pychain.p2p.blocks.targets import Targets
@@ -28,6 +27,7 @@ from pychain.p2p.transfers.local_announcer import LocalAnnouncer
 from pychain.sim.play import play
 from pychain.sim.scenarios.swarm import SWARM
 from pychain.sim.swarm.latecomer import Latecomer
+from pychain.sim.swarm.orders import Program
 from pychain.sim.swarm.plan import Discovery, Plan
 from tests.sim.genes import LARGE_BLOCKS, PLAIN, episodes, gene
 from tests.sim.planted import do_nothing
@@ -245,10 +245,10 @@ FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
         orders("clock", first_seed=1001),
         "order-paid-twice",
     ),
-    "an outage ends with the chain": (
-        PeerOutage,
-        "_download_mempool",
-        lambda self, now: True,
+    "a move omits its last step": (
+        Program,
+        "pay_missing",
+        lambda self, host: (),
         orders(moves=True, first_seed=2593),
         "order-lost",
     ),

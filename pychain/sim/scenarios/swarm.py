@@ -93,8 +93,6 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     world.run_for((TINY_CALM_BLOCKS if plan.storm else CALM_BLOCKS) * plan.interval_s)
     # Phase 2: faults, forged blocks and payment episodes.
     payers.crashes = True
-    if shop is not None:
-        shop.is_calm = False
     run_fault_phase(stage, plan, layout.hosts, forger, payers, faults, coverage)
     # Phase 3: recovery. All faults end, and the nodes must converge and mine the accepted payments.
     payers.crashes = False
@@ -112,7 +110,7 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
         host.ask(SetMining(reward_key(0)))
     hosts = layout.end_fork()
     if shop is not None:
-        shop.close()
+        shop.close(CALL_BLOCKS * PATIENCE * plan.interval_s)
         hosts = [*hosts, *shop.hosts]
     world.run_for(3 * plan.interval_s)
     payers.is_over = True

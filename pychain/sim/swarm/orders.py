@@ -1,9 +1,8 @@
 """Programs that pay orders under idempotency keys, as docs/topics/payments.md advises, and the faults of their node.
 
 The programs use a node of their own, the *till*, which does not mine. Its faults are timed by the programs' calls,
-because the moments at which a transfer could lose its key last only microseconds. One program moves to a second node,
-the *spare*, while its payments are still pending. It does so only while the network has no faults, because a node
-cannot know the pending transfers of another that it does not reach.
+because the moments at which a transfer could lose its key last only microseconds. One program pays through a node that
+is then *retired*, and moves to a *spare* node by the steps of "Move to another node" on that page.
 """
 
 from __future__ import annotations
@@ -18,9 +17,10 @@ from msgspec import Struct
 from pychain.base.entropy import Random
 from pychain.base.errors import PychainError
 from pychain.base.time import NS
+from pychain.chain.address import encode_address
 from pychain.chain.hashes import parse_hash_hex
 from pychain.sim.host import Host
-from pychain.sim.stage import TRAVEL_S, Stage
+from pychain.sim.stage import TRAVEL_S, Stage, one_tip
 from pychain.sim.swarm.payers import FEE_RATE, SHOP, account_key
 from pychain.wallet.keys import PrivateKey
 from pychain.wallet.payment import Payment, fee_for, sign_transfer
@@ -28,7 +28,7 @@ from pychain.wallet.payment import Payment, fee_for, sign_transfer
 if TYPE_CHECKING:
     from pychain.sim.api import Pending
 
-TILL, SPARE = "till", "spare"
+TILL, RETIRED, SPARE = "till", "retired", "spare"
 MAX_ORDERS = 48
 """The orders of one program. All of them fit into the queue of its account."""
 MAX_CALLS = 6
@@ -39,6 +39,8 @@ ORDER_FEE_RATE = 3 * FEE_RATE
 STEP_NS = NS // 20
 """The time between two checks of what a program waits for."""
 OUTAGE_WAIT_NS = 10 * NS
+SEARCH_NS = 10 * NS
+"""The time between two searches for the payments of a program that has moved."""
 FAULT_DELAYS_NS = (20_000, 20_000, NS // 100, NS // 2, 2 * NS)
 """The times from a call to a fault: during the signature check, before the transfer has reached a peer, or after."""
 DAY_S = 86_400
@@ -97,6 +99,39 @@ class Program:
         """Pay an acknowledged order again, as after a lost answer."""
         while not (yield from self._call(host, range(number, number + 1))):
             pass
+
+    def adopt_payments(self, host: Host) -> Script:
+        """Submit the payments that a new node has as pending, so that its guarantee covers them."""
+        for txid in (yield from self._search(host)).values():
+            queries = host.node.queries
+            if (pending := queries.pending.get(txid)) is not None and not queries.is_local(txid):
+                self._stage.inspector.payments.submit(host, pending.transfer.raw)
+
+    def use_up_sequences(self, host: Host) -> Script:
+        """Pay one base unit to the account itself with each sequence that a missing payment may have."""
+        account = self._key.public_key
+        payment = Payment(account, 1, fee_for(Payment(account, 1, 0).size, ORDER_FEE_RATE))
+        for sequence in range(host.node.queries.pending.next_sequence(account), self.paid):
+            transfer = sign_transfer(self._key, host.rulebook.spec.genesis_hash, sequence, payment)
+            self._stage.inspector.payments.submit(host, transfer.raw)
+            yield STEP_NS
+
+    def pay_missing(self, host: Host) -> Script:
+        """Pay the orders again that a new node does not find."""
+        found = yield from self._search(host)
+        for number in range(self.paid):
+            if (memo := self._name(number).encode()) not in found:
+                self._stage.inspector.orders.on_given_up((self._key.public_key, memo))
+                yield from self.repeat(host, number)
+
+    def _search(self, host: Host) -> Generator[int, None, dict[bytes, bytes]]:
+        """Returns the txids of the account's mined and pending payments, by memo. They fit into one page."""
+        address = encode_address(host.rulebook.spec.hrp, self._key.public_key)
+        call = host.api.begin("getaccounthistory", address=address, include_pending=True)
+        while not call.done:
+            yield STEP_NS
+        outgoing = [entry for entry in call.result if entry["direction"] == "out"]
+        return {bytes.fromhex(entry["memo"]): parse_hash_hex(entry["txid"]) for entry in outgoing}
 
     def _call(self, host: Host, numbers: range) -> Generator[int, None, int]:
         """Make one call for these orders when the node is ready. Returns how many of them it has acknowledged."""
@@ -163,8 +198,6 @@ class Shop:
         self._till = add(TILL, self._peers[:1])
         self.hosts = [self._till]
         """The till, and the spare once a program has moved."""
-        self.is_calm = True
-        """Whether the network has had no faults yet."""
         self._is_closing = False
         self._scripts = 0
         self._jumps = 0
@@ -176,12 +209,15 @@ class Shop:
         for key, batch in zip(keys, self._plan.batches, strict=False):
             self._run(self._pay_orders(Program(self._stage, key, self._schedule_fault), batch, pause_ns))
         if self._plan.moves:
-            self._run(self._move(keys[-1]))
+            self._run(self._move(keys[-1], pause_ns))
 
-    def close(self) -> None:
-        """End the faults, and run until each program has repeated its orders for the last time."""
+    def close(self, mining_s: float) -> None:
+        """End the faults, and run until each program has repeated its orders for the last time.
+
+        mining_s: the time allowed for the blocks that a program waits for.
+        """
         self._is_closing = True
-        self._stage.until(lambda: not self._scripts and self._till.is_running, TRAVEL_S)
+        self._stage.until(lambda: not self._scripts and self._till.is_running, TRAVEL_S + mining_s)
         self._set_clock(0)
 
     def _run(self, script: Script) -> None:
@@ -209,21 +245,42 @@ class Shop:
         for number in range(0, program.paid, batch):
             yield from program.repeat(self._till, number)
 
-    def _move(self, key: PrivateKey) -> Script:
-        """Pay through the till, and through a new node as soon as the outage of its start is over."""
-        program, peer = Program(self._stage, key, lambda: None), self._peers[-1]
-        yield from program.pay(self._till, 1 + self._random.below(3))
-        while self.is_calm and peer.node.queries.pending.next_sequence(key.public_key) < program.paid:
-            yield STEP_NS
-        if not self.is_calm:
-            return
-        spare = self._add(SPARE, [peer])
+    def _move(self, key: PrivateKey, pause_ns: int) -> Script:
+        """Pay through one node, and go on with a new node. The numbers are those of the manual's steps."""
+        program = Program(self._stage, key, lambda: None)
+        retired = self._add(RETIRED, self._peers[:1])
+        retired.start()
+        yield self._random.below(3 * pause_ns)
+        yield from program.pay(retired, 1 + self._random.below(3))
+        if self._random.below(2):
+            self._stage.world.silence(retired)
+            yield from program.pay(retired, 1 + self._random.below(2))
+        # 1 and 2: The old node fails during the wait, perhaps before any peer has its transfers. It stays off.
+        yield self._random.choice((0, 0, NS, pause_ns))
+        retired.crash()
+        # 3: The outage may end with a peer that lacks the payments.
+        spare = self._add(SPARE, self._peers[-1:])
         self.hosts.append(spare)
         spare.start()
-        while self.is_calm and spare.node.queries.peer_outage() is not None:
-            yield STEP_NS // 10
-        if self.is_calm:
-            yield from program.pay(spare, 1 + self._random.below(3))
+        while spare.node.queries.peer_outage() is not None or spare.node.queries.sync().behind:
+            yield STEP_NS
+        # 4 to 7: They are repeated, because a reorganisation can undo a payment that was found.
+        yield from program.adopt_payments(spare)
+        while not self._are_confirmed(key, program.paid, spare):
+            yield from program.use_up_sequences(spare)
+            yield SEARCH_NS
+            yield from program.adopt_payments(spare)
+        # 8
+        yield from program.pay_missing(spare)
+        yield from program.pay(spare, 1 + self._random.below(3))
+
+    def _are_confirmed(self, key: PrivateKey, count: int, spare: Host) -> bool:
+        """Returns True if an account's first `count` transfers are confirmed.
+
+        No number of confirmations is safe from the forger and from partitions, so this waits for their end.
+        """
+        is_mined = spare.node.queries.account(key.public_key).sequence >= count
+        return is_mined and self._is_closing and one_tip([spare, *self._peers])
 
     # --- the faults of the till
 
@@ -272,7 +329,6 @@ class Shop:
     def _set_clock(self, offset_s: int) -> None:
         till, inspector = self._till, self._stage.inspector
         if till.clock_offset_s != offset_s:
-            inspector.chains.before_clock_change(till)
             inspector.links.excuse(till, (MAX_WRONG_CLOCK_S + CATCH_UP_S) * NS)
             till.clock_offset_s = offset_s
 
