@@ -14,7 +14,6 @@ from pychain.consensus.specification.chain import OPERATOR
 from pychain.testing.conformance.driver import ACCEPTED
 from tests.support.chain_specs import LAST_UPGRADE_HEIGHT, WITHOUT_SHRINKING, chain_specs, efforts, randoms
 from tests.support.differential import DifferentialDriver
-from tests.support.examples import examples
 from tests.support.faulty_blocks import UPGRADE_FAULTS, DrawnBlock, World, can_extend, draw_any_block, draw_block, root
 from tests.support.vocabulary import NodeWithChain
 
@@ -27,7 +26,7 @@ QUEUE_POSITIONS = [0] * 9 + [1, 2]
 def test_node_matches_the_reference_on_random_block_trees(effort: int) -> None:
     """Blocks arrive in nearly the order in which they were made, and some arrive several times."""
 
-    @settings(max_examples=examples(80 * effort), phases=WITHOUT_SHRINKING)
+    @settings(max_examples=20 * effort, phases=WITHOUT_SHRINKING)
     @given(chain_specs(minable=True), randoms)
     def check(text: str, random: Random) -> None:
         world = World(text, random)
@@ -59,7 +58,7 @@ def test_node_matches_the_reference_on_random_block_trees(effort: int) -> None:
 
 
 def test_node_matches_the_reference_in_reorganisations_across_forks(effort: int) -> None:
-    @settings(max_examples=examples(40 * effort), phases=WITHOUT_SHRINKING)
+    @settings(max_examples=10 * effort, phases=WITHOUT_SHRINKING)
     @given(chain_specs(minable=True), randoms)
     def check(text: str, random: Random) -> None:
         world = World(text, random)

@@ -45,7 +45,7 @@ randoms = st.builds(Random, st.binary(min_size=8, max_size=8))
 efforts = pytest.mark.parametrize(
     "effort", [1, pytest.param(5, marks=pytest.mark.wide), pytest.param(50, marks=pytest.mark.long)]
 )
-"""Gives a test the factor for its number of examples."""
+"""Gives a test the factor for its number of examples. Such a test ignores `--thorough`, as its wide case draws more."""
 
 
 @st.composite
