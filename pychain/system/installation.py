@@ -6,7 +6,7 @@ directory is passed on only if all of this holds:
 
 - An installer has left a `*.dist-info` in it.
 - The user or the installer has chosen it. Python and pytest also add the folders of scripts and of tests.
-- It is not the working directory under any name, and was not when pychain was imported.
+- It is not the working directory under any name, and was not when pychain was imported or in the user's shell.
 """
 
 from __future__ import annotations
@@ -58,8 +58,11 @@ def _find_chosen_directories() -> set[str]:
     """Returns pychain's directory, those of PYTHONPATH, and those behind the standard library on the import path."""
     library = os.path.dirname(os.__file__)
     behind = [entry for entry in dropwhile(lambda entry: entry != library, sys.path) if isinstance(entry, str)]
-    entries = [*os.environ.get("PYTHONPATH", "").split(os.pathsep), *behind]
-    # Whoever can write to the working directory decides what a relative entry holds.
+    named = os.environ.get("PYTHONPATH", "").split(os.pathsep)
+    # Whoever can write to the working directory decides what a relative entry holds. Python has made those of
+    # PYTHONPATH absolute, and they can be behind the standard library if PYTHONPATH names that too.
+    relative = {_resolve(entry) for entry in named if not os.path.isabs(entry)}
+    entries = [*named, *(entry for entry in behind if _resolve(entry) not in relative)]
     return {ROOT, *(_resolve(entry) for entry in entries if os.path.isabs(entry))}
 
 
@@ -69,7 +72,8 @@ def _resolve(entry: str) -> str:
 
 
 def _is_working_directory(path: str) -> bool:
-    for directory in (os.curdir, _FIRST_WORKING_DIRECTORY):
+    # Only the shell's PWD remembers a directory that the program left before it imported pychain.
+    for directory in (os.curdir, _FIRST_WORKING_DIRECTORY, os.environ.get("PWD", os.curdir)):
         with suppress(OSError):  # it may be deleted, or inaccessible after `sudo -u`
             if os.path.samefile(path, directory):
                 return True

@@ -30,6 +30,15 @@ PROBE = """
 from importlib.util import find_spec
 print(*filter(find_spec, ["pychain", "dependency", "stray"]))
 """
+APPLICATION_WITHOUT_HOME = """
+import os, sys
+from pathlib import Path
+from pychain.apps.version_lists import read_versions
+from pychain.daemon.apps.loading import load_in_child
+
+os.environ.pop("HOME", None)
+load_in_child(read_versions(Path(sys.argv[1])), "dpyc")
+"""
 WHOLE_PROGRAM = """
 import sys
 from pathlib import Path
@@ -72,14 +81,21 @@ class Machine:
         self.own = next(home.glob("python/lib/*/site-packages"))
         user_scheme = sysconfig.get_preferred_scheme("user")
         self.user = Path(sysconfig.get_path("purelib", user_scheme, {"userbase": str(home / "user")}))
+        self.variables = {"PYTHONUSERBASE": str(home / "user")}
         (self.own / "probe.py").write_text(PROBE)
 
     def enable_user_site(self) -> None:
         settings = self.home / "python/pyvenv.cfg"
         settings.write_text(settings.read_text().replace("site-packages = false", "site-packages = true"))
 
+    def unregister_user(self) -> None:
+        """Imitate a container's account without an entry in /etc/passwd. Without HOME, its `~` is a relative path."""
+        (self.own / "account.pth").write_text("import pwd; pwd.getpwuid = {}.__getitem__")
+        stray = install("stray", self.here / "~/.local" / self.user.relative_to(self.home / "user"))
+        (stray / "stray.pth").write_text("import os; os._exit(3)")
+
     def run(self, path: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-        environment = os.environ | {"PYTHONPATH": path, "PYTHONUSERBASE": str(self.home / "user")}
+        environment = os.environ | self.variables | {"PYTHONPATH": path}
         command = [self.home / "python/bin/python", *arguments]
         return subprocess.run(
             command, cwd=self.here, env=environment, capture_output=True, text=True, timeout=300, check=False
@@ -138,6 +154,48 @@ def test_working_directory_is_passed_on_under_no_name(machine: Machine, target: 
     before = f"here = os.getcwd(); sys.path += [here, here + '/../here', '.']; {before}"
 
     assert machine.probe(f":.:{machine.here}:{link}:{target}", before=before, after=after) == "pychain"
+
+
+def test_shells_directory_is_not_passed_on_after_an_early_chdir(machine: Machine, target: Path) -> None:
+    machine.variables["PWD"] = str(machine.here)
+
+    assert machine.probe(f"{machine.here}:{target}", before="os.chdir('/')") == "pychain"
+
+
+def test_child_without_variables_finds_no_home_in_the_working_directory(machine: Machine) -> None:
+    machine.enable_user_site()
+    machine.unregister_user()
+    install_pychain(machine.user)
+
+    assert machine.probe() == "pychain"
+
+
+@pytest.mark.wide
+def test_application_finds_no_home_in_the_working_directory(machine: Machine, target: Path) -> None:
+    machine.enable_user_site()
+    machine.unregister_user()
+
+    done = machine.run(f"{target}:{DEPENDENCIES}", "-c", APPLICATION_WITHOUT_HOME, str(BALLOT))
+
+    assert done.returncode == 0, done.stderr
+
+
+def test_relative_user_base_does_not_follow_a_chdir(machine: Machine) -> None:
+    machine.enable_user_site()
+    machine.variables["PYTHONUSERBASE"] = "user"
+    install_pychain(machine.here / machine.user.relative_to(machine.home))
+    install_pychain(install("stray", machine.user))
+    with_variables = PARENT.replace("bare_environment()", "os.environ")
+
+    done = machine.run("", "-c", with_variables.format(before="", after="os.chdir('..')"))
+
+    assert done.stdout == "pychain\n", done.stderr
+
+
+def test_relative_entry_behind_the_standard_library_is_not_passed_on(machine: Machine, target: Path) -> None:
+    install("stray", machine.here / "lib")
+
+    assert machine.probe(f"{Path(os.__file__).parent}:lib:{target}") == "pychain"
 
 
 def test_child_gets_no_relative_entry_script_folder_or_loose_file(machine: Machine, target: Path) -> None:
