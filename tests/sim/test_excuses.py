@@ -370,3 +370,15 @@ def test_payment_may_wait_for_funding_only_if_that_was_evicted(pair, reason, rul
     pair.patch.setattr(pair.queries, "dropped", {funding.txid: DroppedTransfer(funding, reason, 0)}.get)
     pair.inspector.payments.check_final([pair.follower], blocks=3)
     assert pair.broken_rules() == rules
+
+
+def test_switch_to_a_stored_branch_may_take_one_job_of_the_disk_for_each_block(pair):
+    for _ in range(3):
+        pair.mine_with_tip_event(do_nothing)
+    pair.follower.disk.commit_ns = 10 * NS
+
+    # The first block was noticed 2 s ago, and the node has 5 s and four jobs.
+    pair.world.run_for(40)
+    assert "most-work" not in pair.broken_rules()
+    pair.world.run_for(10)
+    assert "most-work" in pair.broken_rules()
