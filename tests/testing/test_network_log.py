@@ -78,6 +78,17 @@ def test_fork_reads_in_order_with_the_faults_of_this_test(pychain_network: Calla
     ]
 
 
+def test_step_of_a_lag_shows_all_that_slows_the_links() -> None:
+    with network(2, world="virtual") as net:
+        net.lag(50, to=1)
+        net.lag(0, jitter=900, loss=0.5, bandwidth=100)
+
+        assert re.findall("lag: (.*)", net._format_logs()) == [
+            "50 ms from node 0 to node 1",
+            "0 ms on every link, jitter=900, loss=0.5, bandwidth=100",
+        ]
+
+
 def test_simulated_lines_of_one_millisecond_keep_their_order() -> None:
     with network(2, world="virtual") as net:
         net[0].wait_log(net[1].mine()[0])
