@@ -1,5 +1,7 @@
 """Two simulated nodes under all checkers, with ways to plant a fault that also work on the compiled wheel."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from pychain.chain.transaction import decode_transfer
@@ -31,6 +33,13 @@ class CheckedPair:
     def queries(self):
         """The follower's queries, whose methods a test may replace."""
         return self.follower.node.queries
+
+    def misreport_pending(self, method, answer):
+        """Give a method of `queries.pending` a fixed answer. A copy replaces the object, which may be compiled."""
+        pending = self.queries.pending
+        methods = {name: getattr(pending, name) for name in dir(pending) if not name.startswith("_")}
+        methods[method] = lambda _: answer
+        self.patch.setattr(self.queries, "pending", SimpleNamespace(**methods))
 
     def broken_rules(self):
         """Run the final checks, and return the rules that have been reported so far."""

@@ -17,8 +17,6 @@ from pychain.consensus.rulebook import Rulebook
 from pychain.ledger import activation, finality, mining, template
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.mempool.disconnected import DisconnectedTransfers
-from pychain.ledger.mining import Mining
-from pychain.ledger.template import Selection
 from pychain.ledger.tree import BlockTree
 from pychain.p2p.blocks.compact import CompactBlocks
 from pychain.p2p.blocks.relay import RelayManager
@@ -121,8 +119,9 @@ def transfers_are_not_relayed(patch: pytest.MonkeyPatch) -> None:
 
 
 def blocks_are_empty(patch: pytest.MonkeyPatch) -> None:
-    size = 4_000_000
-    patch.setattr(Mining, "_new_selection", lambda self, queues: Selection((), size))
+    original = mining.rules_at
+    no_room = template.FRAME_BYTES
+    patch.setattr(mining, "rules_at", lambda spec, height: original(spec, height)._replace(max_block_bytes=no_room))
 
 
 def reorganisations_lose_transfers(patch: pytest.MonkeyPatch) -> None:
