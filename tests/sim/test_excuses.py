@@ -170,6 +170,19 @@ def test_miner_may_omit_a_transfer_only_while_its_clock_allows_no_block(pair):
     assert other.broken_rules() == {"not-mined"}
 
 
+@pytest.mark.parametrize(("wait_s", "rules"), [(1, set()), (10, {"not-mined"})])
+def test_clock_that_jumps_ahead_does_not_make_a_new_transfer_overdue(pair, wait_s, rules):
+    pair.follower.ask(SetMining(reward_key(1)))
+    work = pair.follower._miner.work
+    pair.pay()
+    pair.follower.clock_offset_s = 600
+    pair.world.run_for(wait_s)
+
+    pair.follower._miner.solve(work)
+    pair.world.run_for(1)
+    assert pair.broken_rules() == rules
+
+
 def reset_the_connection(pair):
     pair.world.reset_connections(lambda: True)
 
