@@ -243,6 +243,14 @@ def replace_lost_disk() -> Options:
     return MINE
 
 
+def restore_key_after_start_without_store() -> Options:
+    delete_store()
+    Path("own/network.key").unlink()
+    start("own").stop()
+    pychain("network restore network.key --datadir own")
+    return MINE
+
+
 def import_old_export() -> Options:
     pychain("chain export chain.dat --datadir ben")
     delete_store()
@@ -292,6 +300,7 @@ RECOVERIES = [
     ("closed", sync_again),
     ("closed", replace_lost_disk),
     ("closed", delete_store),
+    ("closed", restore_key_after_start_without_store),
     ("closed", import_old_export),
     ("closed", reindex_emptied_files),
     # docs/reference/private-networks.md
