@@ -94,6 +94,8 @@ class Gossip:
         now_ns = time.monotonic_ns()
         self.router.poll(now_ns)
         self._flush()
+        for link in self._links:
+            link.flush()  # a link may have opened a stream for which the router has no output
         due_ns = self.router.deadline() or now_ns
         self._timer = asyncio.get_running_loop().call_later((due_ns - now_ns) / NS, self._run_heartbeat)
 

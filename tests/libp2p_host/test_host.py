@@ -12,6 +12,8 @@ from functools import wraps
 import pytest
 
 from pychain.base.errors import DecodeError
+from pychain.base.time import seconds
+from pychain.libp2p import gossipsub
 from pychain.libp2p.gossipsub import Arrived, Verdict
 from pychain.libp2p.limits import INITIAL_WINDOW
 from pychain.libp2p.multiaddr import Multiaddr
@@ -297,6 +299,24 @@ async def test_host_gossips_with_a_peer_without_identify(we_dial: bool) -> None:
         ends[0].publish("news", b"from us")
         ends[1].publish("news", b"from them")
         await async_wait_until(lambda: received == {b"from us", b"from them"})
+
+
+@async_test
+async def test_gossip_without_topics_prompts_a_peer_that_has_no_stream(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(gossipsub, "HEARTBEAT_NS", seconds(0.01))
+    monkeypatch.setattr(link.Link, "_on_timer", lambda self: None)  # the keep-alive would send the prompt too
+    streams: list[StreamWriter] = []
+
+    async def accept(reader: StreamReader, writer: StreamWriter) -> None:
+        streams.append(writer)
+        await asyncio.Event().wait()
+
+    async with Host() as ours, Host() as theirs:
+        Gossip(ours, lambda arrived: Verdict.ACCEPT)
+        theirs.handle(gossipsub.PROTOCOLS[0], accept)
+        await ours.connect(await theirs.listen())
+
+        await async_wait_until(lambda: len(streams) > 1)
 
 
 async def connect_in_chain(first: Host, middle: Host, last: Host) -> None:
