@@ -31,6 +31,9 @@ class NetworkLog:
     def forget_steps(self) -> None:
         self._steps.clear()
 
+    def last_steps(self, count: int) -> list[LogLine]:
+        return [*deque(self._steps, maxlen=count)]
+
     def read(self, starts: Sequence[int], count: int | None = None) -> list[list[LogLine]]:
         """Returns each node's last `count` lines after its position in `starts`, or all of them."""
         runtime = self._runtime

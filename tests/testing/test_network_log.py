@@ -78,6 +78,21 @@ def test_fork_reads_in_order_with_the_faults_of_this_test(pychain_network: Calla
     ]
 
 
+def test_description_shows_the_last_faults_even_if_they_have_ended() -> None:
+    with network(2, world="virtual") as net:
+        net.lag(5)
+        net.partition([0], [1])
+        net.heal()
+        net.disconnect(0, 1)
+        net.connect(0, 1)
+        net.advance(1)
+
+        steps = net.describe(5).partition("last steps of the test:")[2]
+
+    words = re.findall("lag|partition|heal|disconnect|connect|advance", steps)
+    assert words == ["partition", "heal", "disconnect", "connect", "advance"]
+
+
 def test_step_of_a_lag_shows_all_that_slows_the_links() -> None:
     with network(2, world="virtual") as net:
         net.lag(50, to=1)
