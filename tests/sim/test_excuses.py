@@ -3,6 +3,7 @@
 import pytest
 
 from pychain.base.time import NS
+from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.bodies import Bodies
 from pychain.ledger.mempool.local import DroppedTransfer
 from pychain.node.inputs import CommitFailed
@@ -395,3 +396,15 @@ def test_switch_to_a_stored_branch_may_take_one_job_of_the_disk_for_each_block(p
     assert "most-work" not in pair.broken_rules()
     pair.world.run_for(10)
     assert "most-work" in pair.broken_rules()
+
+
+@pytest.mark.parametrize("is_honest", [False, True])
+def test_node_at_rest_may_wait_only_for_the_block_of_an_attacker(pair, is_honest):
+    pair.world.run_for(5)
+    Forger(pair.inspector, pair.stage.random).reorganise(pair.miner, depth=2)
+    pair.world.run_until(lambda: pair.queries.sync().in_flight > 0, limit_s=1)
+    pair.stop_relay()
+    if not is_honest:
+        pair.miner.set_rulebook(Rulebook(pair.world.rulebook.spec))
+
+    assert pair.inspector.rest.check([pair.follower], is_due=False) is not is_honest
