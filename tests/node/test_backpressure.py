@@ -69,6 +69,17 @@ def test_silent_peer_still_loses_its_requests_while_another_is_paused(node: Node
     assert node.queries.sync().in_flight == len(sender.wanted(BLOCK)) - len(sender.served)
 
 
+def test_reading_resumes_from_every_paused_peer(node: NodeWithChain) -> None:
+    first = node.connect_chain_peer(CHAIN, ignores={"want"})
+    second = node.connect_chain_peer(CHAIN, ignores={"want"})
+    serve_until_paused(node, first)
+    second.serve(second.wanted(BLOCK)[0])
+    assert list_pauses(node) == [PauseReading(first.peer), PauseReading(second.peer)]
+
+    node.release()
+    assert list_pauses(node)[2:] == [ResumeReading(first.peer), ResumeReading(second.peer)]
+
+
 @pytest.mark.wide
 def test_simulated_node_reads_no_faster_than_it_verifies(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ledger, "MAX_UNVERIFIED_BYTES", 200_000)

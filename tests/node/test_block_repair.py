@@ -173,6 +173,20 @@ def test_lost_body_of_a_side_branch_is_reported_and_fetched_only_once(monkeypatc
     assert node.tip == blocks["b4"].hash
 
 
+def test_reorganisation_undoes_a_damaged_block_that_no_peer_has() -> None:
+    blocks = Blocks("""
+        genesis - a1..a2
+        genesis - b1..b3
+    """)
+    node = NodeWithChain()
+    node.submit_blocks(blocks.up_to("a2"))
+    node.store.damage(blocks["a1"].hash)
+    node.restart(after="crash")  # the block is no longer in memory
+
+    node.connect_chain_peer(blocks.up_to("b3"))
+    assert node.tip == blocks["b3"].hash
+
+
 def undo_damaged_block(node: NodeWithChain, payment: bytes) -> Forged:
     """Mine a local payment, damage its block, and replace that block in a reorganisation. Returns the block."""
     node.submit(payment)
