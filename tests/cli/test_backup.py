@@ -29,6 +29,7 @@ from pychain.daemon.datadir import DataDirectory
 from pychain.daemon.store import LmdbStore, inspection
 from pychain.daemon.store.block_files import SECTOR_BYTES
 from pychain.daemon.store.inspection import check_store
+from pychain.system.networks import data_directory
 from pychain.wallet.keys import dev_key
 from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 from tests.cli.stopped_node import HEIGHT, MINER, SPEC, answers, copy_stopped_node, find_order, flip_bit, pay
@@ -230,6 +231,33 @@ def test_chain_on_a_missing_disk_does_not_replace_the_last_backup(shell: Shell) 
         Path("node", name).symlink_to(Path("unmounted", name).absolute())
     assert "mount its disk" in shell.fails(EXIT_FAILURE, "backup", "b.tar", *DEV)
     assert Path("b.tar").read_bytes() == good
+
+
+@pytest.mark.parametrize("command", [["node"], ["doctor"], ["restore", "b.tar"]], ids=" ".join)
+def test_data_directory_on_an_unmounted_disk_is_named_and_not_created(shell, tmp_path, monkeypatch, command) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    shell.ok("network", "create", "office", "--datadir", "node")
+    shell.ok("backup", "b.tar", "--datadir", "node")
+    Path("mnt").mkdir()
+    link = data_directory(None, "office")
+    link.parent.mkdir(parents=True, exist_ok=True)
+    link.symlink_to(tmp_path / "mnt/data/office")
+
+    result = shell(*command, "--network", "office")
+    assert result.code != 0
+    assert f"{link} is a link to {tmp_path}/mnt/data/office" in result.err
+    assert os.listdir("mnt") == []
+
+
+def test_restore_warns_when_it_creates_the_target_of_a_link(shell: Shell, tmp_path: Path) -> None:
+    write_files("node", "node.key")
+    shell.ok("backup", "b.tar", *DEV)
+    Path("link").symlink_to("new")
+    result = shell("restore", "b.tar", "--datadir", "link")
+    assert result.code == 0
+    assert f"has created {tmp_path.resolve() / 'new'}" in result.err
+    assert Path("new/node.key").exists()
 
 
 def test_directory_without_a_chain_keeps_the_backup_that_has_one(shell: Shell) -> None:
