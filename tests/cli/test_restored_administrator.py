@@ -17,10 +17,11 @@ from pychain.daemon.closed_start import load_membership
 from pychain.daemon.settings import load_settings
 from pychain.ledger.mining import WAITS_FOR_MEMBER
 from pychain.p2p.membership.roster import Backup
-from pychain.system.layout import CATCH_UP_MARKER
+from pychain.system.layout import CATCH_UP_MARKER, STORE_DIRECTORIES
 from pychain.wallet.keys import dev_key
 from tests.cli.run import EXIT_FAILURE, Shell
 from tests.daemon.process import Daemon
+from tests.daemon.threaded import threaded_node
 from tests.support.applications import write_office_spec
 from tests.support.kills import states_after_each_write
 from tests.support.stratum import Miner
@@ -52,7 +53,8 @@ def test_administrator_with_members_waits_after_each_restore_unless_told_to_mine
     assert not waits("admin")
     shown = back_up_and_restore(shell, "admin", "new")
     assert "does not mine until" in shown
-    assert "mine-alone" not in shown
+    assert shown.endswith("that you used before, except --mine-alone\n")
+    assert shown.count("mine-alone") == 1
     assert [waits("new"), waits("new", mine_alone=False), waits("new", mine_alone=True)] == [True, True, False]
     back_up_and_restore(shell, "new", "newer")
     assert waits("newer")
@@ -65,6 +67,45 @@ def test_restore_names_the_saved_setting_that_overrides_the_wait(shell: Shell) -
     assert not waits("new")
     assert "does not mine until" not in shown
     assert "Remove `mine_alone = true`" in shown
+
+
+@pytest.mark.parametrize(("is_marked", "mine_alone"), [(True, True), (True, False), (False, True)])
+def test_start_warns_if_it_skips_the_wait(shell, tmp_path, caplog, is_marked, mine_alone) -> None:
+    shell.ok(*INVITE)
+    if is_marked:
+        mark_restored(Path("admin"))
+    with threaded_node(tmp_path / "admin", mine_alone=mine_alone):
+        assert ("remove that setting" in caplog.text) == (is_marked and mine_alone)
+
+
+def lose_store(datadir: Path) -> None:
+    with threaded_node(datadir):
+        pass
+    for name in STORE_DIRECTORIES:
+        shutil.rmtree(datadir / name)
+
+
+@pytest.mark.parametrize("has_member", [False, True])
+def test_doctor_reports_a_lost_store_and_writes_no_marker(shell: Shell, tmp_path: Path, has_member: bool) -> None:
+    Path("admin/pychain.toml").write_text('listen = ["127.0.0.1"]\np2p_port = 0\napi_port = 0\n')
+    if has_member:
+        shell.ok(*INVITE)
+    assert "state" not in [each["check"] for each in shell("doctor", "--json", *ADMIN).json]
+    lose_store(tmp_path / "admin")
+
+    findings = shell("doctor", "--json", *ADMIN).json
+    assert [each["ok"] for each in findings if "blocks and state are gone" in each["message"]] == [False]
+    assert not Path("admin", CATCH_UP_MARKER).exists()
+
+
+def test_status_explains_the_wait_after_a_lost_store(shell: Shell, tmp_path: Path) -> None:
+    payee = encode_address(load_settings({"datadir": "admin"}).spec.hrp, dev_key(0).public_key)
+    shell.ok(*INVITE)
+    lose_store(tmp_path / "admin")
+    with threaded_node(tmp_path / "admin", mine=payee, connect_only=True):
+        shown = shell("status", *ADMIN).out
+    assert "--connect-only" not in shown
+    assert "paused after a restore or a loss of blocks" in shown
 
 
 def test_network_of_one_node_does_not_wait(shell: Shell) -> None:
