@@ -3,11 +3,12 @@
 import pytest
 
 from pychain.base.time import NS
+from pychain.chain.header import decode_header
 from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.bodies import Bodies
 from pychain.ledger.mempool.local import DroppedTransfer
 from pychain.node.inputs import CommitFailed
-from pychain.node.requests import InvalidateBlock, ReconsiderBlock, SetMining
+from pychain.node.requests import InvalidateBlock, LoadBlocks, ReconsiderBlock, SetMining, SubmitHeader
 from pychain.sim.checkers import repairs
 from pychain.sim.stage import reward_key
 from pychain.sim.swarm.hostile import Forger
@@ -98,6 +99,20 @@ def invalidate(pair, block):
     pair.world.run_for(1)
 
 
+def wait_for_further_blocks(pair):
+    """The miner learns the headers of a long branch, and gets only its first blocks."""
+    forger, parent, raws = Forger(pair.inspector, pair.stage.random), pair.inspector.chains.heaviest, []
+    for _ in range(10):
+        raws.append(forger.draft(pair.miner, parent).make())
+        parent = pair.inspector.chains.judge_block(raws[-1])
+        pair.miner.ask(SubmitHeader(decode_header(parent.header.raw)))
+    pair.miner.ask(LoadBlocks(tuple(raws[:2])))
+    pair.world.run_for(15)
+    assert pair.queries.tip.height < pair.miner.node.queries.tip.height
+    pair.miner.ask(LoadBlocks(tuple(raws[2:])))
+    pair.world.run_for(10)
+
+
 def write_for_longer_than_a_commit(pair):
     with pair.patch.context() as patch:
         patch.setattr(pair.world, "_stall_ns", lambda job, name: 20 * NS * ((job, name) == ("disk", "follower")))
@@ -108,6 +123,7 @@ def write_for_longer_than_a_commit(pair):
     "fault",
     [
         impair,
+        wait_for_further_blocks,
         invalidate_for_minutes,
         write_for_longer_than_a_commit,
         silence,
@@ -408,3 +424,21 @@ def test_node_at_rest_may_wait_only_for_the_block_of_an_attacker(pair, is_honest
         pair.miner.set_rulebook(Rulebook(pair.world.rulebook.spec))
 
     assert pair.inspector.rest.check([pair.follower], is_due=False) is not is_honest
+
+
+@pytest.mark.parametrize(("keeps_copies", "rules"), [(True, set()), (False, {"payment-lost"})])
+def test_block_that_the_last_crash_has_torn_is_no_excuse_for_a_lost_payment(pair, keeps_copies, rules):
+    pair.miner.crash()
+    pair.pay()
+    block = pair.mine(pair.follower)
+    pair.follower.crash()
+    pair.follower.disk.torn_blocks[block.hash] = block.raw
+    pair.follower.disk.damage(block.hash)
+    pair.follower.start()
+    pair.world.run_for(1)
+    if not keeps_copies:
+        pair.follower.node._parts.ledger.transfers.local.mined[block.hash].copies.clear()
+
+    Forger(pair.inspector, pair.stage.random).reorganise(pair.follower, depth=1)
+    pair.world.run_for(10)
+    assert pair.broken_rules() == rules
