@@ -442,3 +442,16 @@ def test_block_that_the_last_crash_has_torn_is_no_excuse_for_a_lost_payment(pair
     Forger(pair.inspector, pair.stage.random).reorganise(pair.follower, depth=1)
     pair.world.run_for(10)
     assert pair.broken_rules() == rules
+
+
+def test_hostile_peer_may_stay_only_until_backpressure_has_ended(pair):
+    pair.world.add("hostile", ["follower"]).start()
+    pair.world.run_for(2)
+    pair.inspector.links.expect_disconnect("hostile", pair.follower, "an invalid header")
+    _, hostile = pair.queries.peers()
+    hostile.paused_until_ns = pair.world.heap.now_ns + NS
+
+    pair.world.run_for(10)
+    assert pair.broken_rules() == set()
+    pair.world.run_for(10)
+    assert pair.broken_rules() == {"hostile-peer-believed"}
