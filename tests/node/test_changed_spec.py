@@ -284,12 +284,13 @@ def test_smaller_size_limit_refuses_the_first_oversized_block() -> None:
         node.restart(after="crash", network=one_byte_less)
 
 
-def test_pruned_node_accepts_a_larger_size_limit() -> None:
+@pytest.mark.parametrize("extra", [0, 1])
+def test_pruned_node_accepts_an_equal_or_larger_size_limit(extra: int) -> None:
     node = NodeWithChain(PLAIN)
     node.submit_blocks(Blocks("genesis - a1..a4", PLAIN).up_to("a4"))
     assert node.store.prune(below=3, keep_bytes=0)
 
-    node.restart(after="crash", network=upgraded({"height": 1, "max_block_bytes": PLAIN.max_block_bytes + 1}))
+    node.restart(after="crash", network=upgraded({"height": 1, "max_block_bytes": PLAIN.max_block_bytes + extra}))
 
     assert node.height == 4
 

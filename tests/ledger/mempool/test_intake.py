@@ -191,3 +191,15 @@ def test_loaded_transfer_does_not_expire_before_it_was_compared_with_the_chain()
     settle(ledger)
     ledger.deadlines.poll(Now(60 * NS, NOW.wall_s + 60))
     assert local.dropped
+
+
+def test_deferred_transfer_is_not_accepted_again_once_a_rival_is_mined() -> None:
+    """Until the rival's block is on the disk, the transfer still counts as deferred."""
+    ledger = SteppedLedger()
+    ledger.transfers.local.restore(decode_transfer(PAYMENT), NOW.wall_s)
+    ledger.connect(Blocks().add("a1", on="genesis", transfers=[ALICE.pay(BOB)]))
+
+    ledger.transfers.offer([Submission(PAYMENT, 1, 0, is_new=False)])
+    settle(ledger)
+
+    assert [refusal.error.policy for refusal in ledger.outcomes.refused] == [Policy.SEQUENCE_USED]

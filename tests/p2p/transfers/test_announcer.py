@@ -459,3 +459,12 @@ def test_urgent_transactions_beyond_one_message_follow_at_once(monkeypatch: pyte
     harness.announcer.announce_first(1, txids, harness.now)
     harness.wait(0)
     assert harness.announced_to(1) == txids
+
+
+def test_request_for_the_mempool_does_not_move_the_shared_timer() -> None:
+    """Otherwise one peer could delay the announcements to all inbound peers."""
+    harness = AnnouncerHarness(2, inbound=True)
+    harness.add([0])
+    due_ns = harness.announcer.deadline()
+    harness.announcer.replay_with_end(1, 7, harness.now, at_once=False)
+    assert harness.announcer.deadline() == due_ns
