@@ -455,3 +455,15 @@ def test_hostile_peer_may_stay_only_until_backpressure_has_ended(pair):
     assert pair.broken_rules() == set()
     pair.world.run_for(10)
     assert pair.broken_rules() == {"hostile-peer-believed"}
+
+
+def test_relay_of_a_branch_may_take_one_more_commit_for_each_further_block(pair):
+    pair.follower.disk.commit_ns = 10 * NS
+    pair.stop_relay()
+    Forger(pair.inspector, pair.stage.random).reorganise(pair.miner, depth=2)
+
+    # One block would be due after 24 s, and this branch has three.
+    pair.world.run_for(40)
+    assert pair.broken_rules() == set()
+    pair.world.run_for(15)
+    assert pair.broken_rules() == {"block-relay"}
