@@ -39,7 +39,7 @@ class Guide:
         if not self._corpus or self._random.below(2):
             return fresh
         parent = self._pick_parent()
-        genes = parse_genes(parent.genes)
+        genes = {"storm": parent.seed, **parse_genes(parent.genes)}  # otherwise each mutation would be a large run
         for _ in range(1 + self._random.below(2)):
             genes[self._random.choice(GENES)] = self._random.below(MAX_SEED)
         return Configuration(parent.seed, "/".join([f"{name}:{seed}" for name, seed in sorted(genes.items())]))
