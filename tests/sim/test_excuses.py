@@ -10,6 +10,7 @@ from pychain.ledger.mempool.local import DroppedTransfer
 from pychain.node.inputs import CommitFailed
 from pychain.node.requests import InvalidateBlock, LoadBlocks, ReconsiderBlock, SetMining, SubmitHeader
 from pychain.sim.checkers import repairs
+from pychain.sim.checkers.chains import damaged_blocks
 from pychain.sim.stage import reward_key
 from pychain.sim.swarm.hostile import Forger
 from pychain.sim.swarm.payers import account_key
@@ -467,3 +468,12 @@ def test_relay_of_a_branch_may_take_one_more_commit_for_each_further_block(pair)
     assert pair.broken_rules() == set()
     pair.world.run_for(15)
     assert pair.broken_rules() == {"block-relay"}
+
+
+def test_damage_is_no_excuse_once_the_block_is_repaired(pair):
+    pair.damage(pair.blocks[1])
+    pair.inspector.run_checks()
+    assert damaged_blocks(pair.follower) == [pair.blocks[1].hash]
+
+    pair.world.run_for(10)
+    assert damaged_blocks(pair.follower) == []
