@@ -22,7 +22,6 @@ from pychain.ledger.activation import EXTENSION_STEP, ReorgPlan, plan_reorg
 from pychain.ledger.store import IndexRecord, Status
 from pychain.ledger.tree import BlockTree, Entry
 from tests.ledger.tree_model import BITS, LIGHT_BITS, ModelBlock, TreeModel, child_header, rulebook
-from tests.support.examples import examples
 from tests.support.header_index import packed
 from tests.support.trees import add, is_active
 
@@ -232,7 +231,8 @@ class TreeMachine(RuleBasedStateMachine):
         assert {leaf.hash for leaf in self.tree.leaves()} == {block.header.hash for block in ends}
 
 
-@pytest.mark.wide
 @pytest.mark.seeded
-def test_tree_agrees_with_brute_force() -> None:
-    run_state_machine_as_test(TreeMachine, settings=settings(max_examples=examples(200), stateful_step_count=30))
+@pytest.mark.parametrize("count", [pytest.param(50, marks=pytest.mark.wide), pytest.param(200, marks=pytest.mark.long)])
+def test_tree_agrees_with_brute_force(count: int) -> None:
+    """An example takes about a second, so the thorough number of examples is a long test."""
+    run_state_machine_as_test(TreeMachine, settings=settings(max_examples=count, stateful_step_count=30))
