@@ -78,6 +78,7 @@ KEPT = {
         "BlockRows._numbers BlockRows._recipients DeferredRows.tables FileLog._open Layer._small_blocks Layer.blocks "
         "Tables._last"
     ),
+    "A revert replaces the log's topics, and then logs that its guests are disconnected.": "NodeLog._topics",
     "It keeps a guest's copies of reverted messages out.": "ReceivedMessages._is_current",
 }
 """The fields that may hold more after a revert, by reason. The walk does not enter them."""
@@ -240,8 +241,9 @@ async def find_leftovers(blocks: int) -> Counter[str]:
 
 
 @pytest.mark.parametrize("blocks", [0, pytest.param(2, marks=pytest.mark.wide)])
-def test_revert_leaves_nothing_in_a_real_node(blocks: int) -> None:
+def test_revert_leaves_nothing_in_a_real_node(blocks: int, caplog: pytest.LogCaptureFixture) -> None:
     """A new tip clears some caches, so a history without blocks leaves other things behind."""
+    caplog.set_level("INFO", "pychain")  # the log has state too, and an earlier test may have changed the level
     leftovers = asyncio.run(find_leftovers(blocks))
 
     assert not leftovers, ", ".join(leftovers)
