@@ -76,7 +76,7 @@ KEPT = {
     ),
     "These mirror the store's files, to which a revert is one more write.": (
         "BlockRows._numbers BlockRows._recipients DeferredRows.tables FileLog._open Layer._small_blocks Layer.blocks "
-        "Tables._last"
+        "DeferredRows._first_key DeferredRows._last_key Tables._last"
     ),
     "A revert replaces the log's topics, and then logs that its guests are disconnected.": "NodeLog._topics",
     "It keeps a guest's copies of reverted messages out.": "ReceivedMessages._is_current",
