@@ -1,5 +1,7 @@
 """The checkers excuse a node for what an injected fault has caused, and report a fault just outside that excuse."""
 
+from dataclasses import replace
+
 import pytest
 
 from pychain.base.time import NS
@@ -12,7 +14,7 @@ from pychain.node.requests import InvalidateBlock, LoadBlocks, ReconsiderBlock, 
 from pychain.sim.checkers import repairs
 from pychain.sim.checkers.chains import damaged_blocks
 from pychain.sim.stage import reward_key
-from pychain.sim.swarm.hostile import Forger
+from pychain.sim.swarm.hostile import LIES_S, Forger, Liar
 from pychain.sim.swarm.payers import account_key
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
@@ -456,6 +458,30 @@ def test_hostile_peer_may_stay_only_until_backpressure_has_ended(pair):
     assert pair.broken_rules() == set()
     pair.world.run_for(10)
     assert pair.broken_rules() == {"hostile-peer-believed"}
+
+
+@pytest.mark.parametrize(("blocks", "rules"), [(1, {"hostile-peer-believed"}), (2, set())])
+def test_liar_may_stay_only_if_new_blocks_have_outdated_its_header(pair, blocks, rules):
+    pair.patch.setattr("pychain.sim.swarm.hostile.THRESHOLD_BLOCKS", 2)
+    liar = pair.world.add("liar", ["follower"], participant=Liar(pair.inspector, [pair.follower]))
+    liar.start()
+    pair.world.run_for(LIES_S - 1)
+    pair.stop_relay(liar)
+    pair.world.run_for(2)
+
+    for _ in range(blocks):
+        pair.mine()
+    pair.world.run_for(15)
+    assert pair.broken_rules() == rules
+
+
+@pytest.mark.parametrize("delay", ["latency_ns", "lag_ns", "jitter_ns"])
+def test_block_may_be_late_on_a_link_with_any_extra_delay(pair, delay):
+    network = pair.world.network
+    network.set_one_way_link("miner", "follower", replace(network.link, **{delay: 600 * NS}))
+    block = pair.mine(wait_s=10)
+    assert pair.queries.tip.hash != block.hash
+    assert pair.broken_rules() == set()
 
 
 def test_relay_of_a_branch_may_take_one_more_commit_for_each_further_block(pair):
