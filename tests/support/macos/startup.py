@@ -18,6 +18,10 @@ NEED_THE_REAL_KERNEL = {
 class System(ModuleType):
     """The class of the module `sys`."""
 
+    def __getattr__(self, name: str) -> object:
+        """Without this method, newer Pythons optimise a repeated `sys.platform` so that it bypasses the property."""
+        raise AttributeError(f"module 'sys' has no attribute '{name}'")
+
     @property
     def platform(self) -> str:
         spec = sys._getframe(1).f_globals.get("__spec__")
