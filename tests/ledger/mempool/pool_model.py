@@ -55,6 +55,7 @@ def transfer(
 
 class _FakeMultisig(SharedTransfer, frozen=True):
     recipient = Transfer.recipient
+    memo = Transfer.memo
 
 
 def as_multisig(plain: Transfer) -> SharedTransfer:
