@@ -2,10 +2,14 @@
 
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from pychain.base.errors import ConfigError
 from pychain.chain.spec import parse_spec
+from pychain.cli.doctor.files import check_chain
+from pychain.daemon.store.errors import StoreRefusedError
 from pychain.daemon.store.lmdb_store import LmdbStore
 from tests.cli.run import Shell
 from tests.cli.stopped_node import MINER
@@ -158,3 +162,10 @@ def test_doctor_executes_no_code_that_another_user_can_choose(refusals, tmp_path
     assert not trace.exists()
     assert "not loaded" in notes
     assert not refusals()
+
+
+@pytest.mark.parametrize(("error", "advice"), [(StoreRefusedError, "use the version"), (ConfigError, "correct that")])
+def test_other_version_is_advised_only_for_a_refused_store(tmp_path, monkeypatch, error, advice):
+    monkeypatch.setattr("pychain.daemon.store.inspection.check_store", Mock(side_effect=error("planted")))
+    (finding,) = check_chain(tmp_path)
+    assert finding.advice.startswith(advice)
