@@ -13,7 +13,7 @@ from pychain.node.inputs import CommitFailed
 from pychain.node.requests import InvalidateBlock, LoadBlocks, ReconsiderBlock, SetMining, SubmitHeader
 from pychain.sim.checkers import repairs
 from pychain.sim.checkers.chains import damaged_blocks
-from pychain.sim.stage import reward_key
+from pychain.sim.stage import one_tip, reward_key
 from pychain.sim.swarm.hostile import LIES_S, Forger, Liar
 from pychain.sim.swarm.payers import account_key
 from pychain.wallet.keys import dev_key
@@ -494,6 +494,16 @@ def test_relay_of_a_branch_may_take_one_more_commit_for_each_further_block(pair)
     assert pair.broken_rules() == set()
     pair.world.run_for(15)
     assert pair.broken_rules() == {"block-relay"}
+
+
+def test_nodes_have_not_settled_while_a_block_is_being_written(pair):
+    hosts = [pair.miner, pair.follower]
+    for host in hosts:
+        host.disk.commit_ns = 3 * NS
+    pair.mine(wait_s=1)
+    assert not one_tip(hosts)
+    pair.world.run_for(10)
+    assert one_tip(hosts)
 
 
 def test_damage_is_no_excuse_once_the_block_is_repaired(pair):
