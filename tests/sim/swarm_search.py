@@ -8,6 +8,7 @@ can be set only before the node is imported, so each batch runs in a new process
 
 from __future__ import annotations
 
+import argparse
 import os
 import sys
 from collections.abc import Iterable, Iterator
@@ -58,4 +59,7 @@ def search(first_seed: int, count: int = 1) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(search(*map(int, sys.argv[1:])))
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("first_seed", type=int)
+    parser.add_argument("count", type=int, nargs="?", default=1)
+    sys.exit(search(**vars(parser.parse_args())))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
@@ -35,6 +36,21 @@ WITHOUT_PARAMETERS = (
 )
 
 
+@contextmanager
+def hiding_failed_reads() -> Iterator[None]:
+    """Keep the API from logging each read of a block that a storm has damaged. Internal errors are still logged."""
+
+    def is_internal_error(record: logging.LogRecord) -> bool:
+        return record.exc_info is not None
+
+    log = logging.getLogger("pychain.api.errors")
+    log.addFilter(is_internal_error)
+    try:
+        yield
+    finally:
+        log.removeFilter(is_internal_error)
+
+
 class Callers:
     """Makes the calls of a monitor, a wallet and a mining pool, and checks how they end."""
 
@@ -44,9 +60,7 @@ class Callers:
         self._calls: list[tuple[Host, str, Pending[Any]]] = []
 
     def call(self, host: Host) -> None:
-        """Begin all calls on a running host, unless its disk is damaged, because the API would log each failed read."""
-        if host.disk._originals:
-            return
+        """Begin all calls on a running host."""
         draft = self._forger.draft(host)
         tip, hrp = draft.parent, host.rulebook.spec.hrp
         calls: list[tuple[str, list[object]]] = [

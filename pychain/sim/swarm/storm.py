@@ -29,7 +29,7 @@ from pychain.sim.errors import NotReachedError
 from pychain.sim.host import Host, is_awake, reconfigure
 from pychain.sim.stage import TRAVEL_S, Stage
 from pychain.sim.swarm.branches import MESSAGE_BLOCKS, Branches
-from pychain.sim.swarm.callers import Callers
+from pychain.sim.swarm.callers import Callers, hiding_failed_reads
 from pychain.sim.swarm.coverage import Coverage
 from pychain.sim.swarm.faults import import_blocks
 from pychain.sim.swarm.hostile import MAX_DEPTH, Bluffer, Forger
@@ -81,10 +81,11 @@ class Storm:
         for host in self._hosts:
             host.set_hash_rate(0)
         self._come_to_rest()
-        for _ in range(self._plan.rounds):
-            if not self._stage.inspector.violations:
-                self._run_round()
-        self._read_all_blocks()
+        with hiding_failed_reads():
+            for _ in range(self._plan.rounds):
+                if not self._stage.inspector.violations:
+                    self._run_round()
+            self._read_all_blocks()
         self._callers.check_answers()
         for host, hash_rate in zip(self._hosts, hash_rates, strict=True):
             host.set_hash_rate(hash_rate)
