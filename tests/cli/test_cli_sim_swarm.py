@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import shlex
+from unittest.mock import Mock
 
 import pytest
 
 from pychain.p2p.blocks.relay import RelayManager
+from pychain.sim.swarm.guide import Configuration, Guide
 from tests.cli.run import Shell
 
 
@@ -20,6 +22,14 @@ def test_swarm_reports_its_runs_and_features(shell: Shell) -> None:
     assert result.code == 0
     assert (result.json["runs"], result.json["failures"]) == (2, {})
     assert len(result.json["features"]) > 2
+
+
+def test_interrupted_swarm_reports_the_finished_runs(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Guide, "next", Mock(side_effect=[Configuration(7), KeyboardInterrupt]))
+    result = shell("sim", "swarm", "--json")
+    assert result.code != 0
+    assert "interrupted" in result.err
+    assert (result.json["runs"], result.json["failures"]) == (1, {})
 
 
 @pytest.mark.wide
