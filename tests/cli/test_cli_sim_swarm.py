@@ -32,6 +32,13 @@ def test_interrupted_swarm_reports_the_finished_runs(shell: Shell, monkeypatch: 
     assert (result.json["runs"], result.json["failures"]) == (1, {})
 
 
+def test_swarm_that_ends_with_an_error_prints_no_result(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Guide, "next", Mock(return_value=Configuration(7, "weather:3")))
+    result = shell("sim", "swarm")
+    assert "is not GENE:SEED" in result.err
+    assert result.out == ""
+
+
 @pytest.mark.wide
 def test_swarm_prints_the_command_that_reproduces_a_failure(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RelayManager, "announce_blocks", lambda *_: None)

@@ -11,7 +11,8 @@ from collections.abc import Iterable
 from msgspec import Struct
 
 from pychain.base.entropy import Random
-from pychain.sim.swarm.plan import GENES, parse_genes
+from pychain.sim.swarm.faults import FAULTS
+from pychain.sim.swarm.plan import GENES, LARGE_GENES, parse_genes, plan_of
 
 MAX_SEED = 2**31
 
@@ -40,8 +41,10 @@ class Guide:
             return fresh
         parent = self._pick_parent()
         genes = {"storm": parent.seed, **parse_genes(parent.genes)}  # otherwise each mutation would be a large run
+        is_large = plan_of(parent.seed, genes, len(FAULTS)).storm is None
+        mutable = [name for name in GENES if is_large or name not in LARGE_GENES]
         for _ in range(1 + self._random.below(2)):
-            genes[self._random.choice(GENES)] = self._random.below(MAX_SEED)
+            genes[self._random.choice(mutable)] = self._random.below(MAX_SEED)
         return Configuration(parent.seed, "/".join([f"{name}:{seed}" for name, seed in sorted(genes.items())]))
 
     def _pick_parent(self) -> Configuration:
