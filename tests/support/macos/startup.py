@@ -38,3 +38,5 @@ class System(ModuleType):
 sys.__class__ = System
 fcntl.F_FULLFSYNC = 51  # Linux refuses this command, as some volumes of a Mac do
 del os.fdatasync, os.sched_getaffinity, os.sched_setaffinity
+if hasattr(os, "process_cpu_count"):  # since Python 3.13; on Linux it calls `sched_getaffinity`
+    os.process_cpu_count = os.cpu_count
