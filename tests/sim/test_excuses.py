@@ -175,6 +175,17 @@ def test_node_may_lack_a_block_only_while_it_is_too_far_in_the_future(pair, marg
     assert pair.broken_rules() == rules
 
 
+@pytest.mark.parametrize(("offset_s", "rules"), [(-DAY_S, set()), (0, {"refuses-valid-block"})])
+def test_node_may_lack_the_parent_of_a_submitted_block_only_if_that_is_in_its_future(pair, offset_s, rules):
+    forger = Forger(pair.inspector, pair.stage.random)
+    parent = pair.inspector.chains.judge_block(forger.draft(pair.miner).make())
+    pair.follower.clock_offset_s = offset_s
+    forger.submit(pair.follower, forger.draft(pair.miner, parent).make())
+    pair.world.run_for(1)
+    assert forger.answers == {"prev-blk-not-found": 1}
+    assert pair.broken_rules() == rules
+
+
 def test_miner_may_omit_a_transfer_only_while_its_clock_allows_no_block(pair):
     pair.follower.ask(SetMining(reward_key(1)))
     pair.follower.clock_offset_s = -DAY_S
@@ -387,19 +398,32 @@ def test_lost_payment_is_excused_only_by_damage_to_its_own_block(pair, is_same_b
     assert pair.broken_rules() == rules
 
 
-@pytest.mark.parametrize(("reason", "rules"), [("mempool-full", set()), ("expired", {"payment-not-mined"})])
-def test_payment_may_wait_for_funding_only_if_that_was_evicted(pair, reason, rules):
+def undo_the_funding_of_a_payment(pair):
+    """Returns the funding, which the follower has not got from its own user, and its block."""
     key, genesis = account_key("fresh", 0), pair.world.rulebook.spec.genesis_hash
     funding = sign_transfer(dev_key(0), genesis, 0, Payment(key.public_key, 10**6, 5_000))
     spending = sign_transfer(key, genesis, 0, Payment(reward_key(0), 1, 5_000))
     pair.inspector.payments.submit(pair.miner, funding.raw)
     pair.world.run_for(3)
-    pair.mine()
+    block = pair.mine()
     pair.inspector.payments.submit(pair.follower, spending.raw)
     pair.world.run_for(3)
     Forger(pair.inspector, pair.stage.random).reorganise(pair.follower, depth=1)
     pair.world.run_for(3)
+    return funding, block
 
+
+@pytest.mark.parametrize(("is_same_block", "rules"), [(True, set()), (False, {"payment-not-mined"})])
+def test_payment_may_wait_for_funding_that_was_in_a_damaged_block(pair, is_same_block, rules):
+    _, block = undo_the_funding_of_a_payment(pair)
+    pair.follower.disk.damage((block if is_same_block else pair.blocks[0]).hash)
+    pair.inspector.payments.check_final([pair.follower], blocks=3)
+    assert pair.broken_rules() == rules
+
+
+@pytest.mark.parametrize(("reason", "rules"), [("mempool-full", set()), ("expired", {"payment-not-mined"})])
+def test_payment_may_wait_for_funding_only_if_that_was_evicted(pair, reason, rules):
+    funding, _ = undo_the_funding_of_a_payment(pair)
     pair.patch.setattr(pair.queries, "dropped", {funding.txid: DroppedTransfer(funding, reason, 0)}.get)
     pair.inspector.payments.check_final([pair.follower], blocks=3)
     assert pair.broken_rules() == rules
