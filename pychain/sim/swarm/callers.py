@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from pychain.base.errors import PychainError
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
+from pychain.ledger.store import DamagedBlockError
 from pychain.sim.host import Host
 from pychain.sim.stage import Stage
 from pychain.sim.swarm.hostile import Forger
@@ -38,17 +39,17 @@ WITHOUT_PARAMETERS = (
 
 @contextmanager
 def hiding_failed_reads() -> Iterator[None]:
-    """Keep the API from logging each read of a block that a storm has damaged. Internal errors are still logged."""
+    """Keep the API from logging each read of a block that a storm has damaged. Other errors are still logged."""
 
-    def is_internal_error(record: logging.LogRecord) -> bool:
-        return record.exc_info is not None
+    def is_other_error(record: logging.LogRecord) -> bool:
+        return not any(isinstance(argument, DamagedBlockError) for argument in record.args or ())
 
     log = logging.getLogger("pychain.api.errors")
-    log.addFilter(is_internal_error)
+    log.addFilter(is_other_error)
     try:
         yield
     finally:
-        log.removeFilter(is_internal_error)
+        log.removeFilter(is_other_error)
 
 
 class Callers:
