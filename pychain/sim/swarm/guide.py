@@ -42,9 +42,9 @@ class Guide:
         parent = self._pick_parent()
         genes = {"storm": parent.seed, **parse_genes(parent.genes)}  # otherwise each mutation would be a large run
         is_large = plan_of(parent.seed, genes, len(FAULTS)).storm is None
-        mutable = [name for name in GENES if is_large or name not in LARGE_GENES]
+        candidate_genes = [name for name in GENES if is_large or name not in LARGE_GENES]
         for _ in range(1 + self._random.below(2)):
-            genes[self._random.choice(mutable)] = self._random.below(MAX_SEED)
+            genes[self._random.choice(candidate_genes)] = self._random.below(MAX_SEED)
         return Configuration(parent.seed, "/".join([f"{name}:{seed}" for name, seed in sorted(genes.items())]))
 
     def _pick_parent(self) -> Configuration:
