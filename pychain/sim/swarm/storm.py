@@ -87,7 +87,8 @@ class Storm:
                     self._run_round()
             self._read_all_blocks()
         # A node at rest may still be in a slow commit, for example of a ban. The later phases expect normal disks.
-        self._stage.until(lambda: not any(host.store.under_way for host in self._hosts), TRAVEL_S)
+        if not self._stage.inspector.violations:
+            self._stage.until(lambda: not any(host.store.under_way for host in self._hosts), TRAVEL_S)
         self._callers.check_answers()
         for host, hash_rate in zip(self._hosts, hash_rates, strict=True):
             host.set_hash_rate(hash_rate)
