@@ -398,7 +398,7 @@ def test_lost_payment_is_excused_only_by_damage_to_its_own_block(pair, is_same_b
     assert pair.broken_rules() == rules
 
 
-def undo_the_funding_of_a_payment(pair):
+def pay_from_mined_funding(pair):
     """Returns the funding, which the follower has not got from its own user, and its block."""
     key, genesis = account_key("fresh", 0), pair.world.rulebook.spec.genesis_hash
     funding = sign_transfer(dev_key(0), genesis, 0, Payment(key.public_key, 10**6, 5_000))
@@ -408,22 +408,41 @@ def undo_the_funding_of_a_payment(pair):
     block = pair.mine()
     pair.inspector.payments.submit(pair.follower, spending.raw)
     pair.world.run_for(3)
+    return funding, block
+
+
+def undo_last_block(pair):
     Forger(pair.inspector, pair.stage.random).reorganise(pair.follower, depth=1)
     pair.world.run_for(3)
-    return funding, block
 
 
 @pytest.mark.parametrize(("is_same_block", "rules"), [(True, set()), (False, {"payment-not-mined"})])
 def test_payment_may_wait_for_funding_that_was_in_a_damaged_block(pair, is_same_block, rules):
-    _, block = undo_the_funding_of_a_payment(pair)
-    pair.follower.disk.damage((block if is_same_block else pair.blocks[0]).hash)
+    funding, block = pay_from_mined_funding(pair)
+    pair.world.cut([pair.miner], [pair.follower])
+    pair.follower.crash()  # this empties the cache of blocks
+    pair.follower.start()
+    pair.world.run_for(3)
+    pair.damage(block if is_same_block else pair.blocks[0])
+    undo_last_block(pair)
+    assert (funding.txid in pair.queries.pending) != is_same_block
+
     pair.inspector.payments.check_final([pair.follower], blocks=3)
     assert pair.broken_rules() == rules
 
 
+def test_damaged_block_is_no_excuse_if_the_node_has_its_funding(pair):
+    _, block = pay_from_mined_funding(pair)
+    undo_last_block(pair)
+    pair.follower.disk.damage(block.hash)
+    pair.inspector.payments.check_final([pair.follower], blocks=3)
+    assert pair.broken_rules() == {"payment-not-mined"}
+
+
 @pytest.mark.parametrize(("reason", "rules"), [("mempool-full", set()), ("expired", {"payment-not-mined"})])
 def test_payment_may_wait_for_funding_only_if_that_was_evicted(pair, reason, rules):
-    funding, _ = undo_the_funding_of_a_payment(pair)
+    funding, _ = pay_from_mined_funding(pair)
+    undo_last_block(pair)
     pair.patch.setattr(pair.queries, "dropped", {funding.txid: DroppedTransfer(funding, reason, 0)}.get)
     pair.inspector.payments.check_final([pair.follower], blocks=3)
     assert pair.broken_rules() == rules
