@@ -527,6 +527,17 @@ def test_block_may_be_late_on_a_link_with_any_extra_delay(pair, delay):
     assert pair.broken_rules() == set()
 
 
+@pytest.mark.parametrize(
+    ("ends", "rules"),
+    [(("miner", "follower"), set()), (("follower", "miner"), set()), (("miner", "other"), {"slow-peer-dropped"})],
+)
+def test_slow_link_excuses_only_a_timeout_between_its_own_hosts(pair, ends, rules):
+    network = pair.world.network
+    network.set_one_way_link(*ends, replace(network.link, bytes_per_s=10_000))
+    time_out_a_prompt_peer(pair)
+    assert pair.broken_rules() == rules
+
+
 def test_relay_of_a_branch_may_take_one_more_commit_for_each_further_block(pair):
     pair.follower.disk.commit_ns = 10 * NS
     pair.stop_relay()
