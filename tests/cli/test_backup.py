@@ -250,6 +250,14 @@ def test_data_directory_on_an_unmounted_disk_is_named_and_not_created(shell, tmp
     assert os.listdir("mnt") == []
 
 
+@pytest.mark.parametrize("command", [["backup", "b.tar"], ["logs"]], ids=" ".join)
+def test_data_directory_on_an_unmounted_disk_does_not_count_as_empty(shell, command) -> None:
+    Path("node").symlink_to("mnt/data")
+    result = shell(*command, *DEV)
+    assert result.code == EXIT_FAILURE
+    assert "is a link to mnt/data" in result.err
+
+
 def test_restore_warns_when_it_creates_the_target_of_a_link(shell: Shell, tmp_path: Path) -> None:
     write_files("node", "node.key")
     shell.ok("backup", "b.tar", *DEV)
