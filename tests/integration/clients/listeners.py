@@ -148,6 +148,7 @@ class Listener:
 
     def __init__(self, name: str, relay: Relay, height: int) -> None:
         self.name = name
+        self._command = LISTENERS[name]()  # this installs the program, which can take longer than any later wait
         self.relay = relay
         self.next_height = height + 1
         self.resets = 0
@@ -156,9 +157,8 @@ class Listener:
     async def run(self) -> None:
         """Runs until cancelled. Raises AssertionError at the first missing or repeated block."""
         url = f"{await self.relay.start()}/api/v1/events?types=tip"
-        command = await asyncio.to_thread(LISTENERS[self.name])
         process = await asyncio.create_subprocess_exec(
-            *DIE_WITH_PARENT, *command, url, cwd=ROOT, stdout=asyncio.subprocess.PIPE, start_new_session=True
+            *DIE_WITH_PARENT, *self._command, url, cwd=ROOT, stdout=asyncio.subprocess.PIPE, start_new_session=True
         )
         assert process.stdout is not None
         try:
