@@ -260,7 +260,7 @@ def test_only_miner_repairs_its_block_from_a_peer_that_has_never_announced_it(is
     assert peer.wanted(BLOCK) == [block.hash]
 
 
-def test_peer_with_too_little_work_is_asked_once_for_each_damaged_block(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_peer_that_has_shown_too_little_work_is_asked_again_for_a_repair(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.ledger.presync.THRESHOLD_BLOCKS", 2)
     blocks = Blocks("""
         genesis - a1..a9
@@ -273,15 +273,12 @@ def test_peer_with_too_little_work_is_asked_once_for_each_damaged_block(monkeypa
 
     node.deliver(BodyDamaged(blocks["a5"].hash))
     node.wait(SCHEDULING_S)
-    assert len(peer.all("get_headers")) == 1
-
     peer.announce(blocks["b1"])
-    node.wait(2 * LACKS_NS // NS)
+    node.wait(SCHEDULING_S)
     assert len(peer.all("get_headers")) == 1
 
-    # Meanwhile the peer has synced from this node, so it has announced none of its new blocks.
-    node.deliver(BodyDamaged(blocks["a6"].hash))
-    node.wait(SCHEDULING_S)
+    # Meanwhile the peer has changed to this node's chain, so it has no block to announce.
+    node.wait(LACKS_NS // NS)
     assert len(peer.all("get_headers")) == 2
     peer.announce(blocks["a9"])
-    assert peer.wanted(BLOCK) == [blocks["a5"].hash, blocks["a6"].hash]
+    assert peer.wanted(BLOCK) == [blocks["a5"].hash]
