@@ -538,6 +538,32 @@ def test_slow_link_excuses_only_a_timeout_between_its_own_hosts(pair, ends, rule
     assert pair.broken_rules() == rules
 
 
+def test_dead_link_to_another_peer_excuses_no_node_that_has_requested_nothing(pair):
+    other = pair.world.add("other", ["follower"])
+    other.start()
+    pair.world.run_for(5)
+    pair.world.silence(other)
+    pair.stop_relay()
+    pair.mine(wait_s=15)
+    assert pair.broken_rules() == {"block-relay"}
+
+
+def test_repaired_block_gives_its_holders_peers_only_one_further_minute(pair):
+    pair.stop_relay()
+    parent = pair.mine()
+    pair.miner.disk.damage(parent.hash)
+    assert pair.mine() is not None
+    del pair.miner.store._broken[parent.hash]  # a repair
+
+    # The parent was intact when it was announced, so its own deadline has not moved.
+    pair.world.run_for(20)
+    pair.inspector.violations.clear()
+    pair.world.run_for(35)
+    assert pair.broken_rules() == set()
+    pair.world.run_for(30)
+    assert pair.broken_rules() == {"block-relay"}
+
+
 def test_relay_of_a_branch_may_take_one_more_commit_for_each_further_block(pair):
     pair.follower.disk.commit_ns = 10 * NS
     pair.stop_relay()
