@@ -548,6 +548,21 @@ def test_dead_link_to_another_peer_excuses_no_node_that_has_requested_nothing(pa
     assert pair.broken_rules() == {"block-relay"}
 
 
+def test_dead_link_to_another_peer_excuses_no_request_on_a_live_link(pair):
+    other = pair.world.add("other", ["follower"])
+    other.start()
+    pair.world.run_for(5)
+    pair.world.silence(other)
+
+    # The follower receives the headers of a new branch, but its requests for the blocks are lost.
+    pair.stop_relay(pair.follower)
+    Forger(pair.inspector, pair.stage.random).reorganise(pair.miner, depth=1)
+    pair.world.run_for(15)
+
+    assert pair.queries.sync().in_flight > 0
+    assert pair.broken_rules() == {"block-relay"}
+
+
 def test_repaired_block_gives_its_holders_peers_only_one_further_minute(pair):
     pair.stop_relay()
     parent = pair.mine()
