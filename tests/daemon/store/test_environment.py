@@ -21,7 +21,7 @@ import lmdb
 import pytest
 
 from pychain.daemon.store.checked_table import CheckedTable
-from pychain.daemon.store.environment import SMALL_MAP_BYTES, Environment, to_store_error
+from pychain.daemon.store.environment import MAP_BYTES, SMALL_MAP_BYTES, Environment, to_store_error
 from pychain.daemon.store.header_pages import has_wrong_page_size, has_wrong_transaction_id
 from pychain.daemon.store.legacy_tables import OLD_SCHEMAS, RUNS_SCHEMA, OldTable
 from pychain.daemon.store.schema import SCHEMA, guess_format
@@ -224,9 +224,26 @@ def test_map_larger_than_the_address_space_starts_small(tmp_path: Path) -> None:
     environment.close()
 
 
-def test_file_system_without_shared_memory_gets_a_clear_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("read_only", [False, True])
+@pytest.mark.parametrize("refusal", [lmdb.MemoryError, lmdb.InvalidParameterError], ids=["ENOMEM", "EINVAL"])
+def test_store_opens_with_a_small_map_if_the_large_one_is_refused(tmp_path, monkeypatch, refusal, read_only):
+    open_lmdb = lmdb.open
+    open_lmdb(str(tmp_path)).close()
+
+    def refuse_large_map(path, map_size, **options):
+        if map_size > SMALL_MAP_BYTES:
+            raise refusal(path)
+        return open_lmdb(path, map_size=map_size, **options)
+
+    monkeypatch.setattr(lmdb, "open", refuse_large_map)
+    with closing(Environment(tmp_path, read_only=read_only, map_bytes=MAP_BYTES)) as environment:
+        assert environment.map_bytes() == SMALL_MAP_BYTES
+
+
+@pytest.mark.parametrize("refusal", [lmdb.Error, lmdb.InvalidParameterError])
+def test_file_system_without_shared_memory_gets_a_clear_error(tmp_path, monkeypatch, refusal):
     def refuse(path: str, **_options: object) -> None:
-        raise lmdb.Error(f"{path}: Invalid argument")
+        raise refusal(f"{path}: Invalid argument")
 
     monkeypatch.setattr(lmdb, "open", refuse)
     with pytest.raises(StoreError, match="choose a local disk"):
