@@ -1,0 +1,105 @@
+"""An excuse of the checkers lasts as long as its fault can delay a correct node, and no longer."""
+
+from dataclasses import replace
+
+import pytest
+
+from pychain.base.time import NS
+from pychain.ledger.store import DamagedBlockError
+from pychain.node.requests import LoadBlocks
+from pychain.sim.swarm.hostile import Forger
+from tests.sim.checked_pair import CheckedPair
+from tests.sim.test_rules_fire import time_out_a_prompt_peer
+
+ROUND_NS = 5 * NS
+"""The interval between two rounds of the checkers."""
+
+
+@pytest.fixture
+def pair(monkeypatch):
+    return CheckedPair(monkeypatch)
+
+
+def forge_branch(pair, depth, length):
+    """Returns the raw blocks of a branch that forks `depth` blocks below the miner's tip."""
+    forger = Forger(pair.inspector, pair.stage.random)
+    parent = pair.inspector.chains.tip(pair.miner).ancestor_by(depth)
+    raws = []
+    for _ in range(length):
+        raws.append(forger.draft(pair.miner, parent).make())
+        parent = pair.inspector.chains.judge_block(raws[-1])
+    return tuple(raws)
+
+
+def request_on_a_dead_link(pair, branch):
+    """Let the follower request a branch from a new peer, whose link then dies. Returns that peer."""
+    other = pair.world.add("other", ["follower"])
+    other.start()
+    pair.world.run_for(5)
+    other.ask(LoadBlocks(branch))
+    pair.world.run_until(lambda: pair.queries.sync().in_flight > 0, limit_s=5)
+    pair.world.silence(other)
+    return other
+
+
+def test_request_on_a_dead_link_is_no_excuse_after_another_peer_has_sent_the_block(pair):
+    branch = forge_branch(pair, depth=1, length=2)
+    request_on_a_dead_link(pair, branch)
+    pair.miner.ask(LoadBlocks(branch))
+    pair.world.run_until(lambda: pair.queries.tip.height == 3, limit_s=100)
+
+    # The follower's next requests are lost on the live link.
+    pair.stop_relay(pair.follower)
+    pair.miner.ask(LoadBlocks(forge_branch(pair, depth=1, length=2)))
+    pair.world.run_for(15)
+
+    assert pair.broken_rules() == {"block-relay"}
+
+
+@pytest.mark.parametrize(("is_stalled", "rules"), [(False, set()), (True, {"block-relay"})])
+def test_node_has_time_to_fetch_a_branch_after_its_dead_link_has_closed(monkeypatch, is_stalled, rules):
+    pair = CheckedPair(monkeypatch, blocks=22)
+    other = request_on_a_dead_link(pair, forge_branch(pair, depth=21, length=24))
+    pair.miner.ask(LoadBlocks(forge_branch(pair, depth=20, length=22)))
+    pair.world.run_for(12)
+
+    # The dead link closes just before a round. Only then does the follower request the miner's lighter branch.
+    until_round_ns = ROUND_NS - pair.world.heap.now_ns % ROUND_NS
+    pair.world.run_for(until_round_ns / NS - 0.015)
+    assert pair.queries.tip.height == 22
+    if is_stalled:
+        pair.stop_relay(pair.follower)
+    is_dead = iter([False, True])  # the links to the miner and to the other peer
+    pair.world.reset_connections(lambda: next(is_dead))
+    other.crash()
+    pair.world.run_for(10)
+
+    assert pair.broken_rules() == rules
+
+
+@pytest.mark.parametrize(("wait_s", "rules"), [(115, set()), (125, {"slow-peer-dropped"})])
+def test_restored_link_excuses_a_timeout_for_two_minutes(pair, wait_s, rules):
+    network = pair.world.network
+    network.set_one_way_link("miner", "follower", replace(network.link, latency_ns=100 * NS))
+    network.reset_links()
+
+    pair.world.run_for(wait_s)
+    time_out_a_prompt_peer(pair)
+
+    # The final checks would miss the redial, because the node knows nothing of this planted timeout.
+    assert {violation.rule for violation in pair.inspector.violations} == rules
+
+
+def test_block_that_is_damaged_after_its_announcement_gives_peers_one_further_minute(pair):
+    pair.stop_relay()
+    block = pair.mine(wait_s=1)
+    pair.miner.disk.damage(block.hash)
+    with pytest.raises(DamagedBlockError):
+        pair.miner.body(block.hash)
+    pair.world.run_for(1)
+    del pair.miner.store._broken[block.hash]  # a repair
+
+    pair.world.run_for(55)
+    assert pair.broken_rules() == set()
+    pair.world.run_for(30)
+    assert pair.broken_rules() == {"block-relay"}
