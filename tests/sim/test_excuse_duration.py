@@ -77,6 +77,19 @@ def test_node_has_time_to_fetch_a_branch_after_its_dead_link_has_closed(monkeypa
     assert pair.broken_rules() == rules
 
 
+def test_request_on_a_dead_link_extends_a_deadline_that_is_already_set(pair):
+    pair.stop_relay()
+    rival = forge_branch(pair, depth=1, length=2)
+    pair.miner.ask(LoadBlocks(forge_branch(pair, depth=2, length=4)))
+
+    # The miner's branch misses its usual deadline at 15 s. Its ancestors give it until the round at 20 s.
+    pair.world.run_for(11.5 - pair.world.heap.now_ns / NS)
+    request_on_a_dead_link(pair, rival)
+    pair.world.run_for(10)
+
+    assert not pair.inspector.violations
+
+
 @pytest.mark.parametrize(("wait_s", "rules"), [(115, set()), (125, {"slow-peer-dropped"})])
 def test_restored_link_excuses_a_timeout_for_two_minutes(pair, wait_s, rules):
     network = pair.world.network
@@ -90,14 +103,27 @@ def test_restored_link_excuses_a_timeout_for_two_minutes(pair, wait_s, rules):
     assert {violation.rule for violation in pair.inspector.violations} == rules
 
 
-def test_block_that_is_damaged_after_its_announcement_gives_peers_one_further_minute(pair):
-    pair.stop_relay()
-    block = pair.mine(wait_s=1)
+def damage_and_repair(pair, block):
+    """Let the miner find its copy of a block damaged, and repair it a second later."""
     pair.miner.disk.damage(block.hash)
     with pytest.raises(DamagedBlockError):
         pair.miner.body(block.hash)
     pair.world.run_for(1)
-    del pair.miner.store._broken[block.hash]  # a repair
+    del pair.miner.store._broken[block.hash]
+
+
+def test_block_that_was_repaired_before_an_announcement_gives_peers_no_further_time(pair):
+    pair.stop_relay()
+    damage_and_repair(pair, pair.mine(wait_s=1))
+
+    pair.mine(wait_s=25)
+
+    assert pair.broken_rules() == {"block-relay"}
+
+
+def test_block_that_is_damaged_after_its_announcement_gives_peers_one_further_minute(pair):
+    pair.stop_relay()
+    damage_and_repair(pair, pair.mine(wait_s=1))
 
     pair.world.run_for(55)
     assert pair.broken_rules() == set()

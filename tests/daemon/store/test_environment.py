@@ -240,8 +240,12 @@ def test_store_opens_with_a_small_map_if_the_large_one_is_refused(tmp_path, monk
         assert environment.map_bytes() == SMALL_MAP_BYTES
 
 
+@pytest.mark.parametrize("has_store", [False, True])
 @pytest.mark.parametrize("refusal", [lmdb.Error, lmdb.InvalidParameterError])
-def test_file_system_without_shared_memory_gets_a_clear_error(tmp_path, monkeypatch, refusal):
+def test_file_system_without_shared_memory_gets_a_clear_error(tmp_path, monkeypatch, refusal, has_store):
+    if has_store:
+        Environment(tmp_path, read_only=False, map_bytes=MIB).close()
+
     def refuse(path: str, **_options: object) -> None:
         raise refusal(f"{path}: Invalid argument")
 
