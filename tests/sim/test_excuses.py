@@ -448,6 +448,38 @@ def test_payment_may_wait_for_funding_only_if_that_was_evicted(pair, reason, rul
     assert pair.broken_rules() == rules
 
 
+@pytest.mark.parametrize(
+    ("event", "has_rival", "is_reported"),
+    [
+        (None, True, True),
+        ("reorganisation", True, False),
+        ("reorganisation", False, True),
+        ("restart", True, False),
+        ("restart", False, True),
+    ],
+)
+def test_replacement_needs_a_higher_fee_unless_the_transfer_may_have_left_the_mempool(
+    pair, event, has_rival, is_reported
+):
+    if has_rival:
+        pair.pay(pair.miner, fee=4_000)
+    own = pair.transfer(fee=5_000)
+    pair.inspector.payments.on_accepted(pair.follower, own.raw)
+
+    # The payments are not checked until the follower gives its reason.
+    with pair.patch.context() as patch:
+        patch.setattr(pair.inspector.payments, "_check", do_nothing)
+        if event == "reorganisation":
+            Forger(pair.inspector, pair.stage.random).reorganise(pair.miner, depth=1)
+        elif event == "restart":
+            pair.follower.crash()
+            pair.follower.start()
+        pair.world.run_for(5)
+    pair.patch.setattr(pair.queries, "dropped", {own.txid: DroppedTransfer(own, "replaced", 0)}.get)
+
+    assert pair.broken_rules() == ({"false-drop-reason"} if is_reported else set())
+
+
 def test_switch_to_a_stored_branch_may_take_one_job_of_the_disk_for_each_block(pair):
     for _ in range(3):
         pair.mine_with_tip_event(do_nothing)
