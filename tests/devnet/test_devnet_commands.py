@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from pychain.cli.devnet.common import directory_of
-from pychain.cli.devnet.life import absolute_network
+from pychain.cli.devnet.start import absolute_network
 from pychain.devnet.directory import is_up, running_nodes
 from pychain.devnet.record import require_record
 from pychain.system.identity import identify

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from pychain.chain.spec import packaged_spec
-from pychain.cli.devnet.life import up as up_command
+from pychain.cli.devnet.start import up as up_command
 from pychain.devnet.directory import clear, is_up, running_nodes
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.network import Devnet, Plan
