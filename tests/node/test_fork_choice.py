@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import math
+from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
 
 from pychain.chain.header import decode_header
+from pychain.consensus.fork_choice import Longest
 from pychain.consensus.specification.encoding import Reader
 from pychain.consensus.specification.headers import read_header
 from pychain.consensus.specification.retarget import next_bits
@@ -44,6 +47,62 @@ def test_far_lighter_chain_is_stored_only_if_its_length_wins(fork_choice: str, i
 
     assert node.tip == (light if is_followed else heavy)[-1].hash
     assert (node.queries.entry(light[0].hash) is not None) == is_followed
+
+
+RULES: dict[str, Callable[[int, int], float]] = {
+    "bonus": lambda work, height: work + 320 * height,
+    "product": lambda work, height: work * height**12,
+    "logarithm": lambda work, height: height + 8 * math.log2(work),
+    "negative": lambda work, height: work + 320 * height - 10**9,
+}
+"""Under each of these, several more blocks make up for far less work, but one more block does not."""
+
+
+def use_rule(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    """Give the network `LONGEST` another fork choice."""
+    monkeypatch.setattr(Longest, "weight", lambda self, spec, work, height: RULES[name](work, height))
+
+
+@pytest.mark.parametrize("rule", RULES)
+@pytest.mark.parametrize(
+    "answer_size", [pytest.param(2_000, id="one answer"), pytest.param(50, id="presync", marks=pytest.mark.wide)]
+)
+def test_heavier_chain_is_followed_after_a_deep_split(
+    monkeypatch: pytest.MonkeyPatch, rule: str, answer_size: int
+) -> None:
+    use_rule(monkeypatch, rule)
+    node = NodeWithChain(LONGEST, wall_s=CLOCK)
+    node.sync(forge_chain(LONGEST, 170, is_light=False))
+    light = forge_chain(LONGEST, 220, is_light=True)
+    monkeypatch.setattr("pychain.p2p.limits.MAX_HEADERS", answer_size)
+
+    node.connect_chain_peer(light, ready=False).greet(work=2**250, height=220)
+    node.wait(30)
+
+    assert node.tip == light[-1].hash
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_cheap_chain_that_weighs_far_less_is_not_stored(monkeypatch: pytest.MonkeyPatch, rule: str) -> None:
+    use_rule(monkeypatch, rule)
+    node = NodeWithChain(LONGEST, wall_s=CLOCK)
+    node.sync(forge_chain(LONGEST, 170, is_light=False))
+    light = forge_chain(LONGEST, 20, is_light=True)
+
+    node.connect_chain_peer(light, ready=False).greet(work=2**250, height=220)
+    node.wait(30)
+
+    assert node.queries.entry(light[0].hash) is None
+
+
+def test_rule_is_not_asked_about_a_peer_without_a_chain(monkeypatch: pytest.MonkeyPatch) -> None:
+    """`pychain network join` claims no work, and 0 has no logarithm."""
+    use_rule(monkeypatch, "logarithm")
+    node = NodeWithChain(LONGEST, wall_s=CLOCK)
+
+    node.connect_peer(ready=False).greet(work=0, height=0)
+
+    assert len(node.queries.peers()) == 1
 
 
 def test_sync_is_not_complete_while_a_longer_chain_with_less_work_is_missing() -> None:
