@@ -126,11 +126,11 @@ async def fetch_anchor(node: Client, found: Located, *, headers: bool) -> Anchor
     index = block["tx"].index(found.txid)
     # False asks for the raw header in hex instead of its fields.
     header = bytes.fromhex(await node.call("getblockheader", found.blockhash, False, result=str))
-    chain = await _download_headers(node, found.blockheight, header) if headers else None
+    chain = await download_headers(node, found.blockheight, header) if headers else None
     return Anchor(bytes.fromhex(found.hex), index, branch_of(txids, index), found.blockheight, header, chain)
 
 
-async def _download_headers(node: Client, height: int, header: bytes) -> bytes | None:
+async def download_headers(node: Client, height: int, header: bytes) -> bytes | None:
     """Download the active chain's headers from height 1, concatenated. Returns None if there are too many.
 
     Raises StampError if `header` is still not at `height` after several attempts.
