@@ -108,6 +108,64 @@ def test_status_explains_the_wait_after_a_lost_store(shell: Shell, tmp_path: Pat
     assert "paused after a restore or a loss of blocks" in shown
 
 
+def export_and_lose_store(shell: Shell, datadir: Path) -> None:
+    """Export 2 blocks to `2.chain` and 4 blocks to `4.chain`, and lose them."""
+    payee = encode_address(load_settings({"datadir": "admin"}).spec.hrp, dev_key(0).public_key)
+    shell.ok(*INVITE)
+    with Daemon(datadir).wait_ready() as node:
+        for height in (2, 4):
+            node.rpc("generatetoaddress", 2, payee)
+            shell.ok("chain", "export", f"{height}.chain", *ADMIN)
+        node.stop()
+    for name in STORE_DIRECTORIES:
+        shutil.rmtree(datadir / name)
+
+
+@pytest.mark.wide
+def test_wait_after_an_import_is_for_a_member_with_the_imported_chain(shell: Shell, tmp_path: Path) -> None:
+    export_and_lose_store(shell, tmp_path / "admin")
+    serial = read_manifest(Path("admin")).serial
+    Path("cut.chain").write_bytes(Path("4.chain").read_bytes()[:-1])
+
+    assert shell("chain", "import", "2.chain", *ADMIN).code == 0
+    assert read_backup(Path("admin")) == Backup(2, serial)
+
+    # Anna may have got her blocks from this node, but not those that it imports later.
+    record_behind(Path("admin"), "anna")
+    shell.ok("chain", "import", "2.chain", *ADMIN)
+    assert read_backup(Path("admin")) == Backup(2, serial, ("anna",))
+    assert shell("chain", "import", "cut.chain", *ADMIN).code == EXIT_FAILURE
+    assert read_backup(Path("admin")) == Backup(3, serial)
+
+    # No member can have a manifest that is signed during the wait.
+    invite_and_revoke(shell, tmp_path / "admin")
+    shell.ok("chain", "import", "4.chain", *ADMIN)
+    assert read_backup(Path("admin")) == Backup(4, serial)
+
+    # An import that adds no block does not lengthen the wait, and no import begins one.
+    mark_restored(Path("admin"), height=1)
+    shell.ok("chain", "import", "4.chain", *ADMIN)
+    assert read_backup(Path("admin")).height == 1
+    Path("admin", CATCH_UP_MARKER).unlink()
+    shell.ok("chain", "import", "4.chain", *ADMIN)
+    assert not waits("admin")
+
+
+@pytest.mark.wide
+def test_killed_import_waits_for_the_blocks_that_it_has_stored(shell: Shell, tmp_path: Path) -> None:
+    export_and_lose_store(shell, tmp_path / "admin")
+
+    states = states_after_each_write(tmp_path / "admin", lambda: shell("chain", "import", "4.chain", *ADMIN))
+
+    assert len(states) > 5
+    for state in states:
+        # The height None stands for all blocks that the node has when it starts.
+        exported = shell("chain", "export", "left.chain", "--datadir", str(state), "--json")
+        if exported.code == 0 and exported.json["height"]:
+            assert read_backup(state).height in (None, exported.json["height"])
+    assert read_backup(states[-1]).height == 4
+
+
 def test_network_of_one_node_does_not_wait(shell: Shell) -> None:
     assert "lists no member" in back_up_and_restore(shell, "admin", "new")
     shell.ok("network", "invite", "anna", "--host", "127.0.0.1:1", "--datadir", "new")
