@@ -120,7 +120,7 @@ def test_tilde_is_expanded_after_an_equals_sign(shell: Shell, home: Path) -> Non
     (home / "pychain.toml").write_text('network = "dev"\n')
     Keystore(home / "wallets").create("default", "", OpenWallet().with_watched("rent", dev_key(1).public_key))
     options = ("--config=~/pychain.toml", "--datadir=~")
-    address = shell.ok("wallet", "address", *options).out.strip()
+    address = shell.ok("wallet", "address", "--account=rent", *options).out.strip()
     pay = ("wallet", "send", address, "1", "--offline", "--sequence=0", "--fee=0.1", "--output=~/draft")
     shell.ok(*pay, *options)
     assert (home / "draft").is_file()
