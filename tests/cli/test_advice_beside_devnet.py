@@ -1,0 +1,63 @@
+"""A command that finds no node or chain names the running devnet."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pychain.system.layout import RESTORE_MARKER
+from pychain.system.networks import data_directory, default_devnet_directory
+from tests.cli.run import EXIT_UNREACHABLE, Shell
+from tests.cli.test_half_restored import list_node_commands
+from tests.daemon.process import Daemon
+
+pytestmark = pytest.mark.wide
+
+DENIES_A_NODE = re.compile(r"no node|no log|no chain|no store|nothing to back up|first starts|`pychain node")
+WRITING = ("node", "network create", "wallet create", "wallet contacts add", "wallet contacts remove")
+"""These would create the directory whose absence the test needs."""
+
+
+@pytest.fixture
+def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shell]:
+    """A shell beside the first node of a devnet on `dev`."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYCHAIN_P2P_PORT", "0")
+    monkeypatch.setenv("PYCHAIN_API_PORT", "0")
+    default_devnet_directory().mkdir(parents=True)
+    with Daemon(default_devnet_directory() / "node0", network="dev").wait_ready():
+        yield Shell(capsys)
+
+
+@pytest.mark.parametrize("options", [[], ["--network", "dev"]], ids=["default network", "network of the devnet"])
+def test_every_command_that_finds_no_node_names_the_devnet(shell: Shell, options: list[str]) -> None:
+    advice = f"--datadir {default_devnet_directory() / 'node0'}"
+    lines = [words for words in list_node_commands() if not " ".join(words).startswith(WRITING)]
+
+    results = {" ".join(words): shell(*words, *options) for words in lines}
+
+    texts = {line: result.out + result.err for line, result in results.items()}
+    denials = {line: text for line, text in texts.items() if DENIES_A_NODE.search(text)}
+    assert {"status", "logs", "backup 1", "chain export 1", "miner", "doctor"} <= denials.keys()
+    assert {line: text for line, text in denials.items() if advice not in text or "has run" in text} == {}
+    assert [path.name for path in default_devnet_directory().parent.iterdir()] == ["devnet"]
+
+
+def test_wallet_list_names_the_devnet_unless_a_network_is_chosen(shell: Shell) -> None:
+    assert "a devnet runs" in "".join(shell("wallet", "list")[1:])
+    assert "wallet create" in "".join(shell("wallet", "list", "--network", "dev")[1:])
+
+
+def test_half_restored_default_directory_does_not_hide_the_devnet(shell: Shell) -> None:
+    data_directory(None, "main").mkdir()
+    (data_directory(None, "main") / RESTORE_MARKER).touch()
+
+    assert "a devnet runs" in shell.fails(EXIT_UNREACHABLE, "status")
+
+
+def test_another_chosen_network_gets_no_advice_about_the_devnet(shell: Shell) -> None:
+    for line in ("logs", "backup b.tar", "chain export chain.dat", "chain reindex", "miner"):
+        assert "a devnet runs" not in shell(*line.split(), "--network", "test").err
