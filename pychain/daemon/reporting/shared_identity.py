@@ -35,7 +35,7 @@ class SharedIdentityWarning:
     def on_peer_up(self, _: PeerUp) -> None:
         if not self._has_logged and (peer := self._find_copy()) is not None:
             self._has_logged = True
-            _log.warning("%s (the other node is at %s)", SHARED_IDENTITY, peer.address.host)
+            _log.warning("%s (the other node is at %s)", SHARED_IDENTITY, peer.resolved.host)
 
     def _find_copy(self) -> Peer | None:
         # A connection of this node to itself has our peer id too, but its hello is never accepted.

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p.records import seal_record
-from pychain.p2p.netaddress import NetAddress
+from pychain.p2p.netaddress import NetAddress, ResolvedHost
 
 
 class AdvertisedAddresses:
@@ -43,11 +43,11 @@ class AdvertisedAddresses:
         self._records.clear()
         return True
 
-    def reachable_from(self, reader: NetAddress) -> tuple[Multiaddr, ...]:
+    def reachable_from(self, reader: ResolvedHost) -> tuple[Multiaddr, ...]:
         """Returns our addresses without the loopback and private ones that a peer at `reader` could not reach."""
         return tuple([address for address in self.all if is_in_scope(address, reader)])
 
-    def advertised_to(self, reader: NetAddress) -> tuple[Multiaddr, ...]:
+    def advertised_to(self, reader: ResolvedHost) -> tuple[Multiaddr, ...]:
         """Returns the addresses to advertise to a peer at `reader`.
 
         The result is empty if all our addresses use another IP version than `reader`. The peer may be unable to use
@@ -64,7 +64,7 @@ class AdvertisedAddresses:
         return self._records.get(addresses, b"")
 
 
-def is_in_scope(address: Multiaddr, reader: NetAddress) -> bool:
+def is_in_scope(address: Multiaddr, reader: ResolvedHost) -> bool:
     """Whether a multiaddr is meaningful to a peer at `reader`. Loopback and private IPs are so only to local peers."""
     protocol, host = address.parts[0]
     return protocol not in ("ip4", "ip6") or NetAddress(host, 0).is_in_scope_of(reader)

@@ -72,7 +72,10 @@ class Channel(Protocol):
         ...
 
     def on_opened(self, remote: Endpoint) -> None:
-        """Notify the channel that the connection to `remote` is open. This is called before it gets any bytes."""
+        """Notify the channel that the connection to `remote` is open. This is called before it gets any bytes.
+
+        remote: it has the IP address in place of a dialled name, unless only a proxy or a web server knows that.
+        """
         ...
 
     def receive(self, data: bytes) -> bytes:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from pychain.base.time import Now
 from pychain.ledger.outbox import Outbox
 from pychain.p2p import limits
+from pychain.p2p.connections.address_turns import AddressTurns
 from pychain.p2p.connections.channel import Channel
 from pychain.p2p.connections.peer import Peer, Traffic
 from pychain.p2p.connections.streams import Dial, HangUp, Send
@@ -43,6 +44,7 @@ class Peers:
         """Returns the peer with the given number, or None if it is no longer connected."""
         self.unsealed: dict[int, list[bytes]] = {}
         """The frames that wait for `flush`, by the number of their peer. Read-only for other classes."""
+        self.turns = AddressTurns()
         self._received = Traffic()
         self._sent = Traffic()
         """The traffic of the connections that have closed."""
@@ -169,7 +171,7 @@ class Peers:
 
     def dial(self, endpoint: Endpoint, *, from_listener: bool = False, as_listener: bool = False) -> None:
         """Ask the runtime to connect to `endpoint`. See `Dial` for the options."""
-        self.outbox.emit(Dial(endpoint, from_listener, as_listener))
+        self.outbox.emit(Dial(endpoint, from_listener, as_listener, self.turns.failed_hosts(endpoint.address)))
 
 
 def _sum(before: Traffic, now: Iterable[Traffic]) -> Traffic:

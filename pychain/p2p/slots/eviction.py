@@ -37,7 +37,7 @@ def choose_victim(inbound: Iterable[Peer], is_discouraged: Callable[[Peer], bool
         return None
     groups: dict[str, list[Peer]] = {}
     for peer in candidates:
-        groups.setdefault(peer.address.source_group, []).append(peer)
+        groups.setdefault(peer.resolved.source_group, []).append(peer)
     # Each group is sorted oldest first, so its last peer is its youngest.
     largest = max(groups.values(), key=lambda group: (len(group), _connection_order(group[-1])))
     return largest[-1]
@@ -56,7 +56,7 @@ def _without_groups(peers: list[Peer], secret: int) -> list[Peer]:
 
     oldest: dict[str, Peer] = {}
     for peer in sorted(peers, key=_connection_order):
-        oldest.setdefault(peer.address.source_group, peer)
+        oldest.setdefault(peer.resolved.source_group, peer)
     protected = {oldest[group].peer_id: None for group in sorted(oldest, key=order)[:EVICTION_PROTECTED_GROUPS]}
     return [peer for peer in peers if peer.peer_id not in protected]
 
@@ -81,7 +81,7 @@ def _without_oldest(peers: list[Peer]) -> list[Peer]:
     Private and loopback hosts are protected first, and may take up to half of the protected slots.
     """
     by_age = sorted(peers, key=_connection_order)
-    local = [peer for peer in by_age if peer.address.is_local][: len(by_age) // 4]
+    local = [peer for peer in by_age if peer.resolved.is_local][: len(by_age) // 4]
     others = [peer for peer in by_age if peer not in local]
     # The protected local peers count towards the protected half.
     return others[len(by_age) // 2 - len(local) :]

@@ -29,7 +29,7 @@ class HalfOpen(Manager):
         """Track a new inbound connection. Over the limit, drop the oldest one of the largest network group."""
         if not peer.inbound:
             return
-        self._groups.setdefault(peer.address.source_group, {})[peer.peer_id] = peer
+        self._groups.setdefault(peer.resolved.source_group, {})[peer.peer_id] = peer
         self._count += 1
         if self._count > self._most:
             largest = max(self._groups.values(), key=len)
@@ -45,9 +45,9 @@ class HalfOpen(Manager):
         self._forget(peer)
 
     def _forget(self, peer: Peer) -> None:
-        group = self._groups.get(peer.address.source_group, {})
+        group = self._groups.get(peer.resolved.source_group, {})
         if peer.peer_id in group:
             del group[peer.peer_id]
             self._count -= 1
             if not group:
-                del self._groups[peer.address.source_group]
+                del self._groups[peer.resolved.source_group]

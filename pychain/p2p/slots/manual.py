@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from pychain.base.entropy import Random, jitter_duration
 from pychain.base.time import Now
 from pychain.p2p import limits
+from pychain.p2p.connections.peer import Peer
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import AddressError, NetAddress
 from pychain.p2p.timers import Timers
@@ -24,6 +25,19 @@ class ManualPeer:
         self.failures = 0
         """Consecutive failures."""
 
+    def is_reached_by(self, peer: Peer) -> bool:
+        """Whether a connection leads to this manual peer, whichever side has dialled it.
+
+        An inbound peer has to prove this by its peer id, because its listening address is only a claim. On a channel
+        without authentication, the address decides, but never the IP address that a name has once led to.
+        """
+        address = self.endpoint.address
+        if peer.identity is None or (peer.address == address and not peer.inbound):
+            return peer.listen_address == address
+        # The name may have moved away from a node that we have dialled by its IP address. Only its own dial can tell.
+        may_have_moved = address.ip is None and self.endpoint.peer_id is None and not peer.inbound
+        return peer.identity == self.identity and not may_have_moved
+
 
 class ManualPeers:
     """The manual peers by address, and the times of their next dials."""
@@ -35,7 +49,7 @@ class ManualPeers:
         self._by_address: dict[NetAddress, ManualPeer] = {}
         self._redials: Timers[NetAddress] = Timers()
 
-    def __contains__(self, address: NetAddress | None) -> bool:
+    def __contains__(self, address: NetAddress) -> bool:
         return address in self._by_address
 
     def __iter__(self) -> Iterator[ManualPeer]:

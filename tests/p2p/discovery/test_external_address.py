@@ -131,7 +131,7 @@ def test_node_behind_a_proxy_advertises_only_configured_addresses() -> None:
         for number in range(4):
             node.receive_report(peer(number))
         assert node.external.addresses == addresses
-        assert node.ours.port_towards(public_address(1)) == 0
+        assert node.ours.port_towards(public_address(1).ip) == 0
 
 
 def test_reports_from_inbound_peers_are_ignored() -> None:
