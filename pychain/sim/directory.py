@@ -15,6 +15,8 @@ class Directory:
     def __init__(self, port: int) -> None:
         """`port`: the port on which every host listens."""
         self._port = port
+        self.is_private = False
+        """Whether the addresses that are assigned from now on are private."""
         self._addresses: dict[str, NetAddress] = {}
         """The address of each host, by host name."""
         self._taken: set[NetAddress] = set()
@@ -22,7 +24,7 @@ class Directory:
         """The addresses that each DNS name resolves to."""
 
     def address_of(self, host: str) -> NetAddress:
-        """Returns a host's unique public IPv4 address, assigning it on first use.
+        """Returns a host's unique IPv4 address, assigning it on first use.
 
         The address is a hash of the name, so hosts are spread over network groups, and adding a host changes no other
         address. On a collision, the later host draws again.
@@ -40,11 +42,12 @@ class Directory:
         return self.address_of(host)
 
     def _draws(self, host: str) -> Iterator[NetAddress]:
-        """Yields an endless sequence of public addresses that are derived from the host's name."""
+        """Yields an endless sequence of addresses that are derived from the host's name."""
         for draw in count():
             digest = native.sha256d(f"{host}/{draw}".encode())
-            address = NetAddress(".".join(map(str, digest[:4])), self._port)
-            if address.is_usable and not address.is_local:
+            octets = (10, *digest[1:4]) if self.is_private else digest[:4]
+            address = NetAddress(".".join(map(str, octets)), self._port)
+            if address.is_usable and address.is_local == self.is_private:
                 yield address
 
     def name(self, name: str, hosts: Iterable[str] | None) -> None:

@@ -89,7 +89,7 @@ def main(seeds: list[int]) -> None:
     reached: set[str] = set()
     for name, probe in PROBES.items():
         install(name, probe, reached)
-    for seed, failures in play_tiny_runs(seeds):
+    for seed, failures in play_tiny_runs(seeds, may_use_names=False):
         print(json.dumps({"seed": seed, "failures": failures, "states": sorted(reached)}))
         reached.clear()
 

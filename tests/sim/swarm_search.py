@@ -24,30 +24,35 @@ def shrink_for(seed: int) -> None:
     shrink(draw_for_swarm(seed // BATCH))
 
 
-def play_tiny_runs(seeds: Iterable[int]) -> Iterator[tuple[int, list[str]]]:
-    """Yields each seed of a tiny run with its failures. Large runs have more peers than the small limits allow."""
+def play_tiny_runs(seeds: Iterable[int], may_use_names: bool) -> Iterator[tuple[int, list[str]]]:
+    """Yields each seed of a tiny run with its failures. Large runs have more peers than the small limits allow.
+
+    may_use_names: False repeats a run that was found before the swarm had the gene `names`.
+    """
     from pychain.sim.play import play
     from pychain.sim.scenarios.swarm import SWARM
     from pychain.sim.swarm.faults import FAULTS
     from pychain.sim.swarm.plan import plan_of
+    from tests.sim.genes import NO_NAMES
 
     for seed in seeds:
         if plan_of(seed, {}, len(FAULTS)).storm is not None:
-            yield seed, play(SWARM, seed, {}).report.failures
+            genes = "" if may_use_names else f"storm:{seed}/{NO_NAMES}"
+            yield seed, play(SWARM, seed, {"genes": genes}).report.failures
 
 
-def search_batch(seeds: list[int]) -> None:
+def search_batch(seeds: list[int], may_use_names: bool) -> None:
     shrink_for(seeds[0])
-    for seed, failures in play_tiny_runs(seeds):
+    for seed, failures in play_tiny_runs(seeds, may_use_names):
         if failures:
             sys.exit("\n    ".join([f"python -m tests.sim.swarm_search {seed}", *failures]))
 
 
-def search(first_seed: int, count: int = 1) -> int:
+def search(first_seed: int, count: int = 1, *, may_use_names: bool = True) -> int:
     """Run the batches one after the other. Returns the exit code."""
     for _, batch in groupby(range(first_seed, first_seed + count), lambda seed: seed // BATCH):
         seeds = list(batch)
-        process = get_context("spawn").Process(target=search_batch, args=(seeds,))
+        process = get_context("spawn").Process(target=search_batch, args=(seeds, may_use_names))
         process.start()
         process.join()
         times = os.times()

@@ -27,6 +27,7 @@ from pychain.sim.swarm.faults import FAULTS, Faults, import_lost_blocks
 from pychain.sim.swarm.hostile import Forger
 from pychain.sim.swarm.latecomer import sync_latecomer
 from pychain.sim.swarm.layout import LIAR, SPOILER, Layout
+from pychain.sim.swarm.neighbours import check_neighbours_meet
 from pychain.sim.swarm.payers import EPISODES, Payers
 from pychain.sim.swarm.plan import Plan, parse_genes, plan_of
 from pychain.sim.swarm.storm import Storm
@@ -85,6 +86,7 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     coverage = Coverage()
     world.watchers.append(coverage)
     world.start()
+    check_neighbours_meet(stage, plan, layout.hosts)
     storm_faults = Storm(stage, plan.storm, layout, forger, payers, coverage).run() if plan.storm else 0
     # Phase 1: no faults.
     traffic = stage.pay(layout.hosts, 1 / plan.payments_s if plan.payments_s else 0)
