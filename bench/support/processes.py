@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import time
 from pathlib import Path
 
 SAMPLE_S = 0.02
+_SET_SUBREAPER = 36
+"""An operation of prctl(2)."""
 
 
 def cpu_seconds(pid: int) -> float:
@@ -46,3 +49,23 @@ def peak_anonymous_bytes(pid: int) -> int:
 
 def children(pid: int) -> list[int]:
     return [int(child) for file in Path(f"/proc/{pid}/task").glob("*/children") for child in file.read_text().split()]
+
+
+def process_clock_seconds(pid: int) -> float:
+    """Returns the CPU time of all threads that a process has had, to the nanosecond."""
+    clock = ctypes.c_int()
+    if code := ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise OSError(code, os.strerror(code))
+    return time.clock_gettime(clock.value)
+
+
+def proportional_bytes(pid: int) -> int:
+    """Returns the PSS of a process: its resident memory, with each shared page divided among its users."""
+    rollup = Path(f"/proc/{pid}/smaps_rollup").read_text()
+    return 1024 * int(rollup.partition("\nPss:")[2].split()[0])
+
+
+def adopt_orphans() -> None:
+    """Become the parent of each descendant whose own parent exits, so that `children` finds it."""
+    if ctypes.CDLL(None).prctl(_SET_SUBREAPER, 1, 0, 0, 0):
+        raise PermissionError("this process may not adopt others")
