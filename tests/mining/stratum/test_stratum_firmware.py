@@ -19,6 +19,10 @@ from tests.support.stratum import Work, sha256d
 
 OWNER = address(dev_key(5))
 BLOCKS = 3
+EASY_DIFFICULTY = 2.0**-24
+"""A share of this difficulty takes 256 hashes."""
+HIGHEST_DIFFICULTY = 2.0**-12
+"""The emulations hash in Python, so a share above this difficulty would take them too long."""
 
 
 @pytest.fixture(scope="module")
@@ -71,8 +75,14 @@ class Device:
             case _:
                 raise AssertionError(message)
 
+    def wait_for_success(self, message_id: int) -> None:
+        while message_id not in self.results:
+            self.read()
+        assert self.results[message_id] is True
+
     def find_nonce(self, work: Work, version: int) -> int:
         """Returns the first nonce of the job that is a share."""
+        assert work.difficulty <= HIGHEST_DIFFICULTY
         header = work.header(self.extranonce1, bytes.fromhex(self.extranonce2), work.time, 0, version)[:76]
         for nonce in range(self.first_nonce, 2**32):
             if int.from_bytes(sha256d(header + struct.pack("<I", nonce)), "little") <= work.share_target:
@@ -90,39 +100,38 @@ class Device:
             while not self.jobs or self.jobs[-1].job_id in finished_jobs:
                 self.read()
             work = self.jobs[-1]
-            message_id = self.submit(work)
-            while message_id not in self.results:
-                self.read()
-            assert self.results[message_id] is True
+            self.wait_for_success(self.submit(work))
             finished_jobs.add(work.job_id)
 
 
 class Bitaxe(Device):
-    """ESP-Miner: sends its first three messages without waiting, rolls versions, and writes 8 digits everywhere."""
+    """ESP-Miner: sends its first three messages without waiting, rolls versions, and writes 8 digits everywhere.
+
+    Once its login is accepted, it suggests its default difficulty. It does not subscribe to extranonces by default.
+    """
 
     first_nonce = 0
     extranonce2 = "0"
 
-    def connect(self) -> None:
+    def connect(self, password: str = "x") -> None:
         self.send(
-            f'{{"id":{self.next_id()},"method":"mining.configure","params":'
-            '[["version-rolling"],{"version-rolling.mask":"ffffffff"}]}\n'
+            f'{{"id": {self.next_id()}, "method": "mining.configure", "params": '
+            '[["version-rolling"], {"version-rolling.mask": "ffffffff"}]}\n'
         )
-        self.send(f'{{"id":{self.next_id()},"method":"mining.subscribe","params":["bitaxe/BM1370/v2.9.0"]}}\n')
-        login = self.next_id()
-        self.send(f'{{"id":{login},"method":"mining.authorize","params":["{self.user}","x"]}}\n')
-        while login not in self.results:
-            self.read()
-        assert self.results[login] is True
-        self.send(f'{{"id":{self.next_id()},"method":"mining.extranonce.subscribe","params":[]}}\n')
+        self.send(f'{{"id": {self.next_id()}, "method": "mining.subscribe", "params": ["bitaxe/BM1370/v2.9.0"]}}\n')
+        self.send(
+            f'{{"id": {self.next_id()}, "method": "mining.authorize", "params": ["{self.user}", "{password}"]}}\n'
+        )
+        self.wait_for_success(self.message_id)
+        self.send(f'{{"id": {self.next_id()}, "method": "mining.suggest_difficulty", "params": [1000]}}\n')
 
     def submit(self, work: Work) -> int:
         # The device rolls the lowest bit of the mask.
         bits = self.mask & -self.mask
         nonce, message_id = self.find_nonce(work, work.version | bits), self.next_id()
         self.send(
-            f'{{"id":{message_id},"method":"mining.submit","params":["{self.user}","{work.job_id}","{self.extranonce2}",'
-            f'"{work.time:08x}","{nonce:08x}","{bits:08x}"]}}\n'
+            f'{{"id": {message_id}, "method": "mining.submit", "params": ["{self.user}", "{work.job_id}", '
+            f'"{self.extranonce2}", "{work.time:08x}", "{nonce:08x}", "{bits:08x}"]}}\n'
         )
         return message_id
 
@@ -133,15 +142,17 @@ class NerdMiner(Device):
     first_nonce = 0x00A5_4E70
     extranonce2 = "1"
 
-    def connect(self) -> None:
+    def connect(self, password: str = "x") -> None:
         self.send(f'{{"id": {self.next_id()}, "method": "mining.subscribe", "params": ["NerdMinerV2/V1.8.3"]}}\n')
         self.read()
         assert self.extranonce1
-        self.send(f'{{"params": ["{self.user}", "x"], "id": {self.next_id()}, "method": "mining.authorize"}}\n')
+        self.send(
+            f'{{"params": ["{self.user}", "{password}"], "id": {self.next_id()}, "method": "mining.authorize"}}\n'
+        )
         self.keep_alive()
 
     def keep_alive(self) -> None:
-        """Sends the message that the device sends after half a minute without a share."""
+        """Suggests the default difficulty, as the device does after its login and each half minute without a share."""
         self.send(f'{{"id":{self.next_id()},"method":"mining.suggest_difficulty","params":[0.00015]}}\n')
 
     def submit(self, work: Work) -> int:
@@ -154,17 +165,42 @@ class NerdMiner(Device):
 
 
 @pytest.mark.wide
-@pytest.mark.parametrize("device", [Bitaxe, pytest.param(NerdMiner, marks=pytest.mark.wide)])
-def test_device_with_default_settings_mines_blocks(node: ApiNode, device: type[Bitaxe | NerdMiner]) -> None:
+@pytest.mark.parametrize(
+    ("device", "password"), [(Bitaxe, f"x,d={EASY_DIFFICULTY}"), (NerdMiner, "x")], ids=["Bitaxe", "NerdMiner"]
+)
+def test_device_mines_blocks(node: ApiNode, device: type[Bitaxe | NerdMiner], password: str) -> None:
+    """Only an ASIC finds shares at the difficulty that a Bitaxe suggests, so its password sets a lower one."""
     before = node.call("getblockcount")
     miner = device(node, f"{OWNER}.{device.__name__}")
     with miner.socket, miner.lines:
-        miner.connect()
+        miner.connect(password)
         miner.mine(BLOCKS)
     node.call("waitforblockheight", before + BLOCKS)
     [worker] = [each for each in node.call("getstratuminfo")["workers"] if each["user"] == miner.user]
     assert worker["shares"]["accepted"] == BLOCKS
     assert set(worker["shares"]["rejected"].values()) == {0}
+
+
+@pytest.mark.parametrize(
+    ("device", "password", "difficulty"),
+    [
+        (Bitaxe, "x", 1000 / 128),  # blocks are far easier here, so the server lowers the suggestion as far as it may
+        (Bitaxe, "x,d=0.5", 0.5),
+        (NerdMiner, "x,d=0.5", 0.00015),
+        (NerdMiner, "x,d=0.00001", 0.00001),
+    ],
+)
+def test_suggestion_of_a_device_never_raises_a_fixed_difficulty(
+    node: ApiNode, device: type[Bitaxe | NerdMiner], password: str, difficulty: float
+) -> None:
+    miner = device(node, f"{OWNER}.fixed")
+    with miner.socket, miner.lines:
+        miner.connect(password)
+        # The answer to a further call follows everything that the suggestion causes.
+        miner.send(f'{{"id": {miner.next_id()}, "method": "mining.extranonce.subscribe", "params": []}}\n')
+        miner.wait_for_success(miner.message_id)
+
+    assert miner.difficulty == difficulty
 
 
 def test_slow_miner_that_sends_only_keep_alives_stays_connected(node: ApiNode) -> None:

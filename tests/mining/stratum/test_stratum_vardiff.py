@@ -130,6 +130,31 @@ def test_suggested_fixed_and_minimum_difficulties_are_respected() -> None:
     assert low.difficulty == 2.0**-30, "an idle miner's own low difficulty must not be raised to the automatic minimum"
 
 
+def test_keep_alives_do_not_stop_the_difficulty_from_falling() -> None:
+    """A NerdMiner repeats its suggestion after each 30 seconds without a share."""
+    repeating, silent = VarDiff(0), VarDiff(0)
+    silent.suggest(0.00015, 0)
+
+    for now_s in range(0, 5 * RETARGET_WINDOW_S, 30):
+        repeating.suggest(0.00015, now_s * NS)
+        repeating.tick(now_s * NS)
+        silent.tick(now_s * NS)
+        assert repeating.difficulty == silent.difficulty
+
+    assert repeating.difficulty == MIN_AUTO_DIFFICULTY
+
+
+def test_only_a_new_suggestion_raises_a_variable_difficulty() -> None:
+    vardiff = VarDiff(0)
+    vardiff.suggest(4, 0)
+    vardiff.tick(RETARGET_WINDOW_S * NS)
+
+    vardiff.suggest(4, RETARGET_WINDOW_S * NS)
+    assert vardiff.difficulty < 4
+    vardiff.suggest(8, RETARGET_WINDOW_S * NS)
+    assert vardiff.difficulty == 8
+
+
 @pytest.mark.parametrize("seed", range(3))
 def test_share_meter_approximates_the_true_hash_rate(seed: int) -> None:
     meter = ShareMeter(0)
