@@ -17,6 +17,10 @@ stop_on_eof()
 from distributed.cli.dask_{0} import main
 main()
 """
+WITH_CORES = """
+import dask.system
+dask.system.CPU_COUNT = {0}
+"""
 
 
 class DaskCluster:
@@ -53,6 +57,11 @@ class DaskCluster:
                 self._read_log,
             )
 
+    def add_machine(self, cores: int, *options: str) -> None:
+        """Run `dask worker` with these options, as on a machine with this number of cores. This does not wait."""
+        arguments = (self.address, *options, "--local-directory", str(self._folder))
+        self._workers.append(self._start("worker", *arguments, preamble=WITH_CORES.format(cores)))
+
     def kill_worker(self) -> None:
         """Kill the most recently started worker."""
         _kill(self._workers.pop())
@@ -64,8 +73,9 @@ class DaskCluster:
         for process in (*self._workers, self._scheduler):
             _kill(process)
 
-    def _start(self, role: str, *arguments: str) -> subprocess.Popen[bytes]:
-        command = [sys.executable, "-c", PROGRAM.format(role), *arguments, "--host", "127.0.0.1", "--no-dashboard"]
+    def _start(self, role: str, *arguments: str, preamble: str = "") -> subprocess.Popen[bytes]:
+        program = preamble + PROGRAM.format(role)
+        command = [sys.executable, "-c", program, *arguments, "--host", "127.0.0.1", "--no-dashboard"]
         with (self._folder / "log").open("ab") as log:
             return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log)
 
