@@ -9,6 +9,8 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
+from msgspec import UNSET
+
 from pychain.cli.bench.labels import benchmark_label, conclusions, row_label
 from pychain.cli.bench.rows import Row
 
@@ -60,13 +62,19 @@ def find_doubt(seconds: float, load: LoadMeter) -> str | None:
 
 
 def closing_sentences(rows: Sequence[Row], doubt: str | None) -> Iterator[str]:
-    """Yields the caveat, if there is one, and then the conclusions. `doubt` is the result of `find_doubt`."""
+    """Yields the caveats, if there are any, and then the conclusions. `doubt` is the result of `find_doubt`."""
     noisy = [row for row in rows if row.spread > MOST_RELIABLE_SPREAD]
     if doubt:
         yield f"These results are unreliable: {doubt}."
     elif noisy:
         names = "; ".join(f"{row_label(row)} ({benchmark_label(row.benchmark).splitlines()[0]})" for row in noisy)
         yield f"The spread exceeds {MOST_RELIABLE_SPREAD:.0%} for {names}. Close other programs, or increase --seconds."
+
+    # The table shows whole percent, so a row that it gives as 100% needs no explanation.
+    too_fast = [row.name for row in rows if row.share_of_bound is not UNSET and round(row.share_of_bound, 2) > 1]
+    if too_fast:
+        kernels = ", ".join(dict.fromkeys(too_fast))
+        yield f"The estimated limit is too low for {kernels}, because the measured rate is above it."
 
     unreliable = rows if doubt else noisy
     for conclusion in conclusions(rows):
