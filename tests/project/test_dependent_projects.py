@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.environment import WITH_NAME_SERVER
 from tests.support.output import read_blocks
 
 pytestmark = [pytest.mark.wide, pytest.mark.timeout(900)]
@@ -29,7 +30,7 @@ def typed(commands: str, directory: Path) -> str:
     path = [folder for folder in os.environ["PATH"].split(":") if not Path(folder, "pychain").exists()]
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("PYTEST_", "VIRTUAL"))}
     words = ["bash", "-euxc", commands]
-    environment = {**kept, "HOME": str(directory), "PATH": ":".join(path)}
+    environment = {**kept, "HOME": str(directory), "PATH": ":".join(path), **WITH_NAME_SERVER}
     done = subprocess.run(
         words, cwd=directory, env=environment, capture_output=True, text=True, check=False, timeout=PATIENCE_S
     )

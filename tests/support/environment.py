@@ -17,6 +17,10 @@ SHELL_VARIABLES = (
 """The prefixes of variables that would change what pychain, Python, a terminal or a shell does in a test."""
 INSTALLATION_VARIABLES = ("PYTHONHOME", "PYTHONPATH", "PYTHONPYCACHEPREFIX", "PYTHONUSERBASE")
 """These stay, because a child process needs them to find the same packages."""
+NO_NAME_SERVER = {"RES_OPTIONS": "attempts:0"}
+"""glibc then asks no name server, even for a lookup that misses a test's mock. The hosts file still answers."""
+WITH_NAME_SERVER = {"RES_OPTIONS": ""}
+"""For a command that downloads packages, or that has a name server of its own."""
 
 
 @contextmanager
@@ -25,7 +29,8 @@ def isolated_environment(home, *, keep_home=False):
 
     Proxies stay for downloads, but not for loopback.
 
-    keep_home: leave HOME alone, because third-party toolchains and package managers keep their settings there.
+    keep_home: leave HOME alone, because third-party toolchains and package managers keep their settings there. They
+        also keep the name server.
     """
     with pytest.MonkeyPatch.context() as patch:
         for name in [*os.environ]:
@@ -39,7 +44,7 @@ def isolated_environment(home, *, keep_home=False):
             "TZ": "UTC",
         }
         if not keep_home:
-            variables |= {"HOME": home, "XDG_CONFIG_HOME": home / "config"}
+            variables |= {"HOME": home, "XDG_CONFIG_HOME": home / "config"} | NO_NAME_SERVER
         if (direct := os.getenv("no_proxy") or os.getenv("NO_PROXY", "")) != "*":
             variables["no_proxy"] = f"127.0.0.1,localhost,::1,{direct}".rstrip(",")
         for name, value in variables.items():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import hashlib
+import os
 import shlex
 import shutil
 import subprocess
@@ -14,6 +15,8 @@ from pathlib import Path
 
 import platformdirs
 import pytest
+
+from tests.support.environment import WITH_NAME_SERVER
 
 INSTALL_TIMEOUT_S = 1800.0
 DOWNLOAD_TIMEOUT_S = 300.0
@@ -122,7 +125,13 @@ def download(command: Sequence[str], directory: Path) -> None:
     """
     try:
         done = subprocess.run(
-            command, cwd=directory, capture_output=True, check=False, text=True, timeout=DOWNLOAD_TIMEOUT_S
+            command,
+            cwd=directory,
+            env=os.environ | WITH_NAME_SERVER,
+            capture_output=True,
+            check=False,
+            text=True,
+            timeout=DOWNLOAD_TIMEOUT_S,
         )
     except subprocess.TimeoutExpired:
         raise DownloadError(f"`{shlex.join(command)}` took over {DOWNLOAD_TIMEOUT_S:g} s") from None
