@@ -155,3 +155,35 @@ def test_dialled_non_member_receives_only_hello_and_goodbye() -> None:
     refusals = [event for event in member.events if isinstance(event, PeerDown) and "not_member" in event.reason]
     assert member.node.queries.sent().messages == {MessageType.HELLO: len(refusals), MessageType.GOODBYE: len(refusals)}
     assert member.node.queries.best_header.height == 0
+
+
+@pytest.mark.parametrize("accident", ["the name server fails", "the administrator moves"])
+def test_members_that_have_joined_by_name_meet_on_a_lan_and_find_the_administrator_again(accident: str) -> None:
+    rulebook = Rulebook(SPEC)
+    world, admin = World(rulebook, seed=1), Administrator(SPEC, packaged_text("dev"), seed=1)
+    world.use_private_addresses()
+    first, *members = [
+        world.add(member_name(index), discover=True, config=admin.configure(NodeConfig(rulebook), index))
+        for index in range(3)
+    ]
+    world.name("teacher.test", [first.name])
+    world.start()
+    for host in members:
+        host.ask(AddPeer(Endpoint.parse("teacher.test:30700")))
+    world.run_for(60)
+    assert are_connected(members)
+
+    # After a restart, the members have only the addresses that they have stored.
+    for host in members:
+        host.stop()
+    world.run_for(60)
+    first.crash()
+    if accident == "the administrator moves":
+        world.move(first)
+        world.name("teacher.test", [first.name])
+    else:
+        world.name("teacher.test", None)
+    world.network.hidden = tuple([host.name for host in members])  # so the administrator cannot dial them
+    world.start()
+    world.run_for(60)
+    assert all("admin" in peers_of(host) for host in members)
