@@ -6,6 +6,7 @@ import pytest
 
 from pychain.chain.transaction import decode_transfer
 from pychain.ledger.store import DamagedBlockError
+from pychain.node.effects import Dial
 from pychain.node.events import NewTip
 from pychain.node.requests import SetMining
 from pychain.sim.stage import Stage, reward_key, spec_of
@@ -93,5 +94,11 @@ class CheckedPair:
             self.follower.body(block.hash)
 
     def stop_dialling(self):
-        """Make the follower's further dials fail, although the checkers can reach the miner."""
-        del self.world._by_address[self.miner.address]
+        """Discard the further dials of all hosts, also of new ones, although the checkers can reach the miner."""
+
+        def discard_dials(host):
+            host._effect_handlers[Dial] = do_nothing
+
+        self.world.furnish = discard_dials
+        for host in self.world.hosts.values():
+            discard_dials(host)
