@@ -3,8 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import NamedTuple
 
 from pychain.base.time import MAX_WALL_S, NS, wall_time
+
+
+class ClockSetting(NamedTuple):
+    """A clock's offset, and the time at which it is frozen or None."""
+
+    offset_s: int
+    mocked_s: int | None
 
 
 class WallClock:
@@ -27,6 +35,16 @@ class WallClock:
     def set(self, offset_s: int, mocked_s: int | None) -> None:
         """Set the machine's clock offset and the node's frozen time (None for none), and invalidate the cache."""
         self.offset_s, self.mocked_s, self.until_ns = offset_s, mocked_s, 0
+
+    @property
+    def setting(self) -> ClockSetting:
+        return ClockSetting(self.offset_s, self.mocked_s)
+
+    def read_with(self, setting: ClockSetting, at_ns: int) -> int:
+        """Returns what the clock shows at a virtual time if it has this setting."""
+        clock = WallClock(self._start_s)
+        clock.set(setting.offset_s, setting.mocked_s)
+        return clock.read(at_ns)
 
     def machine_s(self, now_ns: int) -> int:
         """Returns the machine's Unix time at a virtual time, ignoring `mocked_s`."""

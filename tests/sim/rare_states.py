@@ -63,7 +63,10 @@ PROBES = {
         "p2p.connections.peers:Peers.hang_up", lambda self, peer, code, *_: code.name == "EVICTED"
     ),
     "a dead link times out": Probe(
-        "sim.world:World.hang_up", lambda self, host, peer, reason: peer in self._silenced and "timeout" in reason
+        "sim.world:World.hang_up",
+        lambda self, host, peer, reason: (
+            "timeout" in reason and peer in self._connections and self._connections[peer].stream is self._nowhere
+        ),
     ),
     "a crash tears a commit": Probe("sim.disk:Disk._tear_commit"),
     "a crash meets a download": on_crash(lambda parts: parts.sync.in_flight),

@@ -22,6 +22,7 @@ from pychain.sim.access import AccessLinks, lossy_bytes_per_s, stall_ns
 from pychain.sim.chronicle import Chronicle
 from pychain.sim.conditions import Conditions, links, set_conditions, set_hash_rates
 from pychain.sim.events import EventHeap
+from pychain.sim.fault_record import FaultRecord
 from pychain.sim.hashrate_profiles import HashTrace
 from pychain.sim.network import LinkModel, Network, Stream
 from pychain.sim.play import Value, play
@@ -217,7 +218,9 @@ class LimitedNetwork:
 
     def __init__(self, bandwidth: int, loss: float = 0.0) -> None:
         self.heap = EventHeap()
-        self.network = Network(self.heap, Random(1), LinkModel(latency_ns=2 * MS, bytes_per_s=10**9))
+        self.network = Network(
+            self.heap, Random(1), LinkModel(latency_ns=2 * MS, bytes_per_s=10**9), FaultRecord(self.heap)
+        )
         AccessLinks(self.network, lambda host: (bandwidth, bandwidth), loss).install()
         self.arrived: dict[str, int] = {}
         """The time at which the last byte of each stream arrived."""

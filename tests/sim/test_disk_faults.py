@@ -20,6 +20,7 @@ from pychain.ledger.store import Batch, DamagedBlockError
 from pychain.node.events import NewTip, Notice
 from pychain.sim.disk import COMMIT_NS, SLOW_FACTOR, Disk, DiskFaults
 from pychain.sim.events import EventHeap
+from pychain.sim.fault_record import FaultRecord
 from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.testing.conformance.keys import dev_signer
@@ -154,7 +155,8 @@ def test_torn_commit_is_applied_completely_or_not_at_all() -> None:
     """
     series, outcomes = BatchSeries(), Counter[str]()
     for seed in range(60):
-        disk = Disk(EventHeap(), seed, "host")
+        heap = EventHeap()
+        disk = Disk(heap, seed, "host", FaultRecord(heap))
         disk.store.commit(series.batch(0))
         first, second = series.batch(1), series.batch(2)
         torn = Batch(
@@ -192,7 +194,8 @@ def test_torn_commit_is_applied_completely_or_not_at_all() -> None:
 def test_torn_commit_on_a_full_disk_is_never_applied() -> None:
     series = BatchSeries()
     for seed in range(30):
-        disk = Disk(EventHeap(), seed, "host")
+        heap = EventHeap()
+        disk = Disk(heap, seed, "host", FaultRecord(heap))
         disk.fill()
         disk.store.start(series.batch(0))
         disk.tear_next_crash()
@@ -214,7 +217,7 @@ def test_slow_disk_delays_commits() -> None:
 
 def test_fault_schedule_injects_faults_until_it_is_stopped() -> None:
     heap = EventHeap()
-    disk = Disk(heap, 7, "host")
+    disk = Disk(heap, 7, "host", FaultRecord(heap))
     for number in range(5):
         disk.store.commit(BatchSeries().batch(number))
     disk.schedule(DiskFaults(damage_s=1, fill_s=1, full_for_s=0.5, slow_s=1, slow_for_s=0.5))

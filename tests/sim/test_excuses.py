@@ -12,7 +12,7 @@ from pychain.ledger.mempool.local import DroppedTransfer
 from pychain.node.inputs import CommitFailed
 from pychain.node.requests import InvalidateBlock, LoadBlocks, ReconsiderBlock, SetMining, SubmitHeader
 from pychain.sim.checkers import repairs
-from pychain.sim.checkers.chains import damaged_blocks
+from pychain.sim.fault_record import FaultKind
 from pychain.sim.stage import one_tip, reward_key
 from pychain.sim.swarm.hostile import LIES_S, Forger, Liar
 from pychain.sim.swarm.payers import account_key
@@ -80,10 +80,10 @@ def turn_the_clock_back_during_a_commit(pair):
 
 
 def impair(pair):
-    pair.inspector.links.impaired.append(pair.follower)
+    pair.world.faults.begin(FaultKind.OPERATOR, "follower")
     pair.stop_relay()
     pair.mine(wait_s=10)
-    pair.inspector.links.impaired.clear()
+    pair.world.faults.end(FaultKind.OPERATOR, "follower")
     pair.world.reset_connections(lambda: True)
     pair.world.run_for(10)
 
@@ -390,7 +390,7 @@ def undo_a_payment_in_a_damaged_block(pair):
 def test_lost_payment_is_excused_only_by_damage_to_its_own_block(pair, is_same_block, rules):
     block = undo_a_payment_in_a_damaged_block(pair)
     if not is_same_block:
-        del pair.follower.disk._originals[block.hash]
+        pair.world.faults.end(FaultKind.DAMAGE, "follower", subject=block.hash)
         pair.follower.disk.damage(pair.blocks[0].hash)
     pair.world.run_for(10)
 
@@ -636,7 +636,7 @@ def test_nodes_have_not_settled_while_a_block_is_being_written(pair):
 def test_damage_is_no_excuse_once_the_block_is_repaired(pair):
     pair.damage(pair.blocks[1])
     pair.inspector.run_checks()
-    assert damaged_blocks(pair.follower) == [pair.blocks[1].hash]
+    assert pair.world.faults.find_subjects(FaultKind.DAMAGE, "follower") == [pair.blocks[1].hash]
 
     pair.world.run_for(10)
-    assert damaged_blocks(pair.follower) == []
+    assert pair.world.faults.find_subjects(FaultKind.DAMAGE, "follower") == []

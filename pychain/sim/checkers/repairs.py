@@ -8,7 +8,7 @@ from pychain.base.time import NS
 from pychain.base.warnings import WarningCode
 from pychain.ledger.bodies import MAX_REPAIRS
 from pychain.sim.checkers.best_chain import PATIENCE_NS
-from pychain.sim.checkers.chains import has_damaged_body, has_intact_body
+from pychain.sim.checkers.chains import has_damaged_body, has_intact_body, is_in_chain
 from pychain.sim.checkers.links import Link, Links
 from pychain.sim.checkers.violation import CheckContext, is_honest
 from pychain.sim.host import Host
@@ -54,12 +54,6 @@ class RepairChecker:
 def known_damage(host: Host) -> list[bytes]:
     """Returns the blocks that a node has failed to read since its start, and that are still damaged."""
     return [block_hash for block_hash in host.disk._known_damage if has_damaged_body(host, block_hash)]
-
-
-def is_in_chain(host: Host, block_hash: bytes) -> bool:
-    """Returns True if a block is in the active chain of a running host."""
-    entry = host.node.queries.entry(block_hash)
-    return entry is not None and host.node.queries.is_active(entry)
 
 
 def can_supply(host: Host, block_hash: bytes) -> bool:

@@ -8,8 +8,8 @@ from types import MappingProxyType
 
 from pychain.base.entropy import Random
 from pychain.ledger.store import Batch
-from pychain.sim.checkers.chains import has_intact_body
-from pychain.sim.checkers.repairs import is_in_chain, warns_of_damage
+from pychain.sim.checkers.chains import has_intact_body, is_in_chain
+from pychain.sim.checkers.repairs import warns_of_damage
 from pychain.sim.host import Host
 from pychain.sim.stage import TRAVEL_S
 from pychain.sim.world import World

@@ -19,6 +19,7 @@ from pychain.base.errors import PychainError
 from pychain.base.time import NS
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import parse_hash_hex
+from pychain.sim.fault_record import FaultKind
 from pychain.sim.host import Host
 from pychain.sim.stage import TRAVEL_S, Stage, one_tip
 from pychain.sim.swarm.payers import FEE_RATE, SHOP, account_key
@@ -327,9 +328,10 @@ class Shop:
             self._set_clock(0)
 
     def _set_clock(self, offset_s: int) -> None:
-        till, inspector = self._till, self._stage.inspector
+        till = self._till
         if till.clock_offset_s != offset_s:
-            inspector.links.excuse(till, (MAX_WRONG_CLOCK_S + CATCH_UP_S) * NS)
+            until_ns = self._heap.now_ns + (MAX_WRONG_CLOCK_S + CATCH_UP_S) * NS
+            self._stage.world.faults.add(FaultKind.WRONG_CLOCK, till.name, until_ns=until_ns)
             till.clock_offset_s = offset_s
 
 
