@@ -47,7 +47,8 @@ class FaultKind(Enum):
     CUT = "a partition separates the hosts", Excuse.OUTAGE
     SILENCE = "a connection discards all traffic", Excuse.RELAY | Excuse.PROGRESS | Excuse.TIMEOUT
     LOST_CONNECTION = "a connection is reset, or a silenced one is closed", Excuse.DIAL
-    SLOW_LINK = "a link has an override", Excuse.TIMEOUT
+    SLOW_LINK = "a link has more delay or loss, or less bandwidth, than usual", Excuse.RELAY | Excuse.TIMEOUT
+    DELAYED_BYTES = "a link is restored, but bytes that it has delayed are on their way", Excuse.RELAY | Excuse.TIMEOUT
     CLOCK_CHANGE = "the clock is set, and the subject is its old setting", Excuse.TEMPLATE
 
     # The swarm records these faults itself, because the world does not know them as faults.

@@ -129,3 +129,49 @@ def test_block_that_is_damaged_after_its_announcement_gives_peers_one_further_mi
     assert pair.broken_rules() == set()
     pair.world.run_for(30)
     assert pair.broken_rules() == {"block-relay"}
+
+
+@pytest.mark.parametrize(
+    "change", [{}, {"latency_ns": 1}, {"bytes_per_s": 10**9}], ids=["restored", "less delay", "more bandwidth"]
+)
+def test_link_that_is_not_slower_than_usual_excuses_no_timeout(pair, change):
+    network = pair.world.network
+    network.set_link("miner", "follower", replace(network.link, latency_ns=NS))
+    network.set_link("miner", "follower", replace(network.link, **change))
+
+    pair.world.run_for(125)
+    time_out_a_prompt_peer(pair)
+
+    assert {violation.rule for violation in pair.inspector.violations} == {"slow-peer-dropped"}
+
+
+def delay_bytes_and_restore_the_link(pair):
+    """Leave a block on its way to the follower for 40 s, on a link that is fast again."""
+    network = pair.world.network
+    network.set_one_way_link("miner", "follower", replace(network.link, lag_ns=40 * NS))
+    pair.mine()
+    network.reset_links()
+    pair.world.run_for(1)
+
+
+def test_block_may_queue_behind_delayed_bytes_only_until_they_arrive(pair):
+    delay_bytes_and_restore_the_link(pair)
+    pair.mine(wait_s=30)
+    assert pair.queries.tip.height == 2
+    pair.world.run_for(10)
+    assert pair.broken_rules() == set()
+
+    pair.stop_relay()
+    pair.mine(wait_s=10)
+    assert pair.broken_rules() == {"block-relay"}
+
+
+def test_delayed_bytes_excuse_no_later_connection(pair):
+    delay_bytes_and_restore_the_link(pair)
+    pair.world.reset_connections(lambda: True)
+    pair.world.run_until(pair.world.agree, limit_s=10)
+    pair.world.run_for(1)
+
+    pair.stop_relay()
+    pair.mine(wait_s=10)
+    assert pair.broken_rules() == {"block-relay"}
