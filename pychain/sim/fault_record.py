@@ -55,7 +55,6 @@ class FaultKind(Enum):
     JITTER = "all that the host sends is delayed", Excuse.OUTAGE
     UNREACHABLE = "the host cannot be dialled", Excuse.OUTAGE
     SLOW_MACHINE = "the host's disk, processor or links cannot keep up", Excuse.OUTAGE
-    WRONG_CLOCK = "the clock is too far off to accept new blocks", Excuse.OUTAGE
     OPERATOR = "the operator keeps the node from its peers or from their blocks", Excuse.OUTAGE
 
     # What these faults excuse depends on a block, a transfer or a duration, so the checkers ask for them by kind.

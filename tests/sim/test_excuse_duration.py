@@ -6,10 +6,12 @@ import pytest
 
 from pychain.base.time import NS
 from pychain.ledger.store import DamagedBlockError
-from pychain.node.requests import LoadBlocks
+from pychain.node.requests import LoadBlocks, SubmitTransfer
+from pychain.p2p.blocks.serving import Serving
 from pychain.sim.swarm.hostile import Forger
+from pychain.testing.conformance.keys import dev_signer
 from tests.sim.checked_pair import CheckedPair
-from tests.sim.test_rules_fire import time_out_a_prompt_peer
+from tests.sim.test_rules_fire import follow_a_block_from_the_future, mine_on_an_old_template, time_out_a_prompt_peer
 
 ROUND_NS = 5 * NS
 """The interval between two rounds of the checkers."""
@@ -175,3 +177,69 @@ def test_delayed_bytes_excuse_no_later_connection(pair):
     pair.stop_relay()
     pair.mine(wait_s=10)
     assert pair.broken_rules() == {"block-relay"}
+
+
+@pytest.mark.parametrize("clock", ["behind", "frozen"])
+@pytest.mark.parametrize(("is_stalled", "rules"), [(False, set()), (True, {"best-chain"})])
+def test_node_must_fetch_the_blocks_that_its_wrong_clock_allows(pair, clock, is_stalled, rules):
+    pair.follower.crash()
+    pair.mine()
+    pair.follower.start()
+    max_future_s = pair.world.rulebook.spec.max_future_s
+    if clock == "behind":
+        pair.follower.clock_offset_s = -max_future_s - 30
+    else:
+        pair.follower.mocked_s = pair.follower.now.wall_s - max_future_s
+    if is_stalled:
+        pair.patch.setattr(Serving, "_can_serve", lambda *_: False)
+
+    # The miner's tip is always in the follower's future.
+    for _ in range(30):
+        pair.mine(wait_s=10)
+
+    assert pair.broken_rules() == rules
+
+
+def test_clock_that_was_ahead_excuses_no_block_that_is_found_afterwards(pair):
+    pair.follower.clock_offset_s = 86_400
+    pair.follower.clock_offset_s = 0
+    pair.world.run_for(1)
+
+    follow_a_block_from_the_future(pair)
+    assert "time-too-new" in pair.broken_rules()
+
+
+def test_node_may_connect_a_block_that_it_had_before_its_clock_was_set_back_while_it_was_down(pair):
+    pair.mine(wait_s=0)
+    pair.world.run_until(lambda: bool(pair.follower.store.under_way), limit_s=1)
+    pair.follower.crash()
+    pair.follower.clock_offset_s = -86_400
+    pair.follower.start()
+
+    block = pair.inspector.chains.heaviest
+    pair.inspector.chains._check_timestamps(pair.follower, [block])
+    assert pair.broken_rules() == set()
+
+
+def test_setting_a_clock_to_its_own_time_excuses_no_miner(pair):
+    pair.world.heap.after(10 * NS, lambda: setattr(pair.follower, "clock_offset_s", 0))
+    mine_on_an_old_template(pair)
+    assert pair.broken_rules() == {"not-mined"}
+
+
+@pytest.mark.parametrize(("sequence", "account", "rules"), [(1, 3, set()), (0, 5, {"transfer-relay"})])
+def test_corrected_clock_excuses_only_a_transfer_that_needed_a_refused_block(pair, sequence, account, rules):
+    pair.pay(pair.miner)
+    pair.follower.clock_offset_s = -pair.world.rulebook.spec.max_future_s - 1
+    block = pair.mine(wait_s=1)
+    assert pair.queries.tip.hash != block.hash
+
+    pair.stop_relay()
+    genesis = pair.world.rulebook.spec.genesis_hash
+    pair.miner.ask(SubmitTransfer(dev_signer(account).transfer(genesis, sequence, dev_signer(4).key, 1, 5_000)))
+    pair.world.run_for(1)
+    pair.follower.clock_offset_s = 0
+    pair.follower.ask(LoadBlocks((block.raw,)))
+    pair.world.run_for(45)
+
+    assert pair.broken_rules() == rules

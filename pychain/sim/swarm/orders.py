@@ -19,7 +19,6 @@ from pychain.base.errors import PychainError
 from pychain.base.time import NS
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import parse_hash_hex
-from pychain.sim.fault_record import FaultKind
 from pychain.sim.host import Host
 from pychain.sim.stage import TRAVEL_S, Stage, one_tip
 from pychain.sim.swarm.payers import FEE_RATE, SHOP, account_key
@@ -49,8 +48,6 @@ JUMPS_DAYS = (-400, -4, 4, 400)
 DEV_JUMPS_DAYS = (-1, 1)
 """On a development network, a jump of three days rightly expires the pending transfers."""
 MAX_WRONG_CLOCK_S = 30
-CATCH_UP_S = 60
-"""The time in which a node recovers the blocks and transfers that it has refused while its clock was wrong."""
 
 Script = Iterator[int]
 """A program, as a generator that yields the nanoseconds for which it sleeps."""
@@ -219,7 +216,7 @@ class Shop:
         """
         self._is_closing = True
         self._stage.until(lambda: not self._scripts and self._till.is_running, TRAVEL_S + mining_s)
-        self._set_clock(0)
+        self._till.clock_offset_s = 0
 
     def _run(self, script: Script) -> None:
         def resume() -> None:
@@ -317,7 +314,7 @@ class Shop:
     def jump(self) -> Script:
         """Set the till's clock forward or back by days, and correct it later. The till may restart in between."""
         days = DEV_JUMPS_DAYS if self._till.rulebook.spec.dev else JUMPS_DAYS
-        self._set_clock(self._random.choice(days) * DAY_S)
+        self._till.clock_offset_s = self._random.choice(days) * DAY_S
         self._jumps += 1
         self._heap.after(self._random.below(MAX_WRONG_CLOCK_S * NS), partial(self._correct_clock, self._jumps))
         if self._random.below(4) == 0:
@@ -325,14 +322,7 @@ class Shop:
 
     def _correct_clock(self, jump: int) -> None:
         if jump == self._jumps:
-            self._set_clock(0)
-
-    def _set_clock(self, offset_s: int) -> None:
-        till = self._till
-        if till.clock_offset_s != offset_s:
-            until_ns = self._heap.now_ns + (MAX_WRONG_CLOCK_S + CATCH_UP_S) * NS
-            self._stage.world.faults.add(FaultKind.WRONG_CLOCK, till.name, until_ns=until_ns)
-            till.clock_offset_s = offset_s
+            self._till.clock_offset_s = 0
 
 
 TILL_FAULTS: Mapping[str, Callable[[Shop], Script]] = MappingProxyType(
