@@ -5,12 +5,16 @@ from dataclasses import replace
 import pytest
 
 from pychain.base.time import NS
+from pychain.ledger.mempool.local import DroppedTransfer
 from pychain.ledger.store import DamagedBlockError
+from pychain.node.events import TransferAccepted
 from pychain.node.requests import LoadBlocks, SubmitTransfer
 from pychain.p2p.blocks.serving import Serving
 from pychain.sim.swarm.hostile import Forger
 from pychain.testing.conformance.keys import dev_signer
 from tests.sim.checked_pair import CheckedPair
+from tests.sim.planted import do_nothing
+from tests.sim.test_excuses import pay_from_mined_funding
 from tests.sim.test_rules_fire import follow_a_block_from_the_future, mine_on_an_old_template, time_out_a_prompt_peer
 
 ROUND_NS = 5 * NS
@@ -243,3 +247,67 @@ def test_corrected_clock_excuses_only_a_transfer_that_needed_a_refused_block(pai
     pair.world.run_for(45)
 
     assert pair.broken_rules() == rules
+
+
+def restart(pair):
+    pair.follower.crash()
+    pair.follower.start()
+
+
+def reorganise(pair):
+    Forger(pair.inspector, pair.stage.random).reorganise(pair.follower, depth=1)
+
+
+@pytest.mark.parametrize("event", [restart, reorganise])
+def test_replacement_needs_a_higher_fee_again_once_the_transfer_is_back_in_the_mempool(pair, event):
+    own = pair.pay()
+    event(pair)
+    pair.world.run_for(10)
+
+    pair.publish(TransferAccepted(pair.transfer(fee=4_000)))
+    pair.misreport_pending("get", None)
+    pair.patch.setattr(pair.queries, "dropped", {own.txid: DroppedTransfer(own, "replaced", 0)}.get)
+
+    assert pair.broken_rules() == {"false-drop-reason"}
+
+
+@pytest.mark.parametrize(("has_returned", "rules"), [(False, set()), (True, {"payment-not-mined"})])
+def test_crash_excuses_a_gap_only_until_the_missing_transfer_has_returned(pair, has_returned, rules):
+    first = pair.transfer()
+    pair.miner.ask(SubmitTransfer(first.raw))  # no node has to keep it, because the checker does not know its user
+    pair.world.run_for(5)
+    pair.pay(sequence=1)
+    pair.miner.crash()
+    restart(pair)
+    pair.world.run_for(5)
+    if has_returned:
+        pair.publish(TransferAccepted(first))
+
+    pair.inspector.payments.check_final([pair.follower], blocks=3)
+    assert pair.broken_rules() == rules
+
+
+class UnfundedTransfers(set):
+    """Replaces `queries.pending` with an answer that each transfer lacks its funds."""
+
+    def obstacle(self, txid):
+        return "bad-tx-balance"
+
+
+@pytest.mark.parametrize(("wait_s", "rules"), [(0, set()), (10, {"payment-not-mined"})])
+def test_restart_excuses_unnoticed_loss_of_funding_only_until_the_payment_is_back_in_the_mempool(pair, wait_s, rules):
+    funding, _ = pay_from_mined_funding(pair)
+    pair.miner.crash()
+    restart(pair)
+    pair.world.run_for(wait_s)
+
+    # The checker learns that the node's chain has a rival of the funding, and the node goes on waiting.
+    payments = pair.inspector.payments
+    genesis = pair.world.rulebook.spec.genesis_hash
+    rival = payments._history.judge(dev_signer(0).transfer(genesis, 0, dev_signer(4).key, 1, 9_000))
+    payments._nodes["follower"].chain.mined[rival.sender, funding.sequence] = rival.txid
+    pair.patch.setattr(pair.queries, "pending", UnfundedTransfers())
+    pair.patch.setattr(payments, "_check", do_nothing)
+
+    payments.check_final([pair.follower], blocks=3)
+    assert {violation.rule for violation in pair.inspector.violations} == rules
