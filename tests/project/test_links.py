@@ -24,7 +24,7 @@ NAMED_PATH = re.compile(r"(?<![\w/.-])((?:\.ci|bench|csrc|docs|examples|tests)/[
 """A path from the repository's root, with a test's name after `::`. A pattern with `*` does not match."""
 NAMED_PAGE = re.compile(r"(docs/(?<![\w/.-]docs/)[\w/-]+\.\w+)(?:#([\w-]+))?")
 """The path of a file of the manual, with a heading's anchor after `#`. A literal start makes the search fast."""
-SOURCE_SUFFIXES = (".c", ".h", ".html", ".ipynb", ".js", ".py", ".pyi", ".service", ".toml", ".yml")
+SOURCE_SUFFIXES = (".c", ".h", ".html", ".ipynb", ".js", ".py", ".pyi", ".service", ".toml", ".yaml", ".yml")
 
 
 def prose_of(page: Path) -> str:
