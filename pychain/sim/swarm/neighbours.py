@@ -22,15 +22,15 @@ def check_neighbours_meet(stage: Stage, plan: Plan, hosts: Sequence[Host]) -> No
     if plan.names is None or not (plan.names.is_lan and plan.discovers) or plan.discovery is not None:
         return
     links = plan.links
-    neighbours = {
+    neighbours = [
         (hosts[one], hosts[other])
         for one, other in combinations(range(len(hosts)), 2)
         if one not in links[other] and not set(links[one]).isdisjoint(links[other])
-    }
+    ]
     if not neighbours:
         return
     try:
-        stage.until(lambda: not neighbours.isdisjoint(stage.world.connected()), MEET_S)
+        stage.until(lambda: any(pair in neighbours for pair in stage.world.connected()), MEET_S)
     except NotReachedError:
-        pairs = ", ".join(sorted(f"{one.name} and {other.name}" for one, other in neighbours))
+        pairs = ", ".join([f"{one.name} and {other.name}" for one, other in neighbours])
         stage.fail(f"nodes that have dialled the same peer by its name have not met within {MEET_S} s: {pairs}")
