@@ -89,10 +89,25 @@ def test_cheap_chain_that_weighs_far_less_is_not_stored(monkeypatch: pytest.Monk
     node.sync(forge_chain(LONGEST, 170, is_light=False))
     light = forge_chain(LONGEST, 20, is_light=True)
 
-    node.connect_chain_peer(light, ready=False).greet(work=2**250, height=220)
+    peer = node.connect_chain_peer(light, ready=False)
+    peer.greet(work=2**250, height=220)
     node.wait(30)
 
     assert node.queries.entry(light[0].hash) is None
+    assert len(peer.all("get_headers")) == 1
+
+
+def test_peer_with_our_chain_becomes_a_source_under_negative_weights(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node has the headers already, and only this peer has their blocks."""
+    use_rule(monkeypatch, "negative")
+    node, chain = NodeWithChain(LONGEST, wall_s=CLOCK), forge_chain(LONGEST, 5, is_light=False)
+    for block in chain:
+        node.request(SubmitHeader(decode_header(block.header)))
+
+    node.connect_chain_peer(chain, ready=False).greet(work=node.queries.entry(chain[-1].hash).work, height=5)
+    node.wait(30)
+
+    assert node.tip == chain[-1].hash
 
 
 def test_rule_is_not_asked_about_a_peer_without_a_chain(monkeypatch: pytest.MonkeyPatch) -> None:
