@@ -110,14 +110,48 @@ def test_peer_with_our_chain_becomes_a_source_under_negative_weights(monkeypatch
     assert node.tip == chain[-1].hash
 
 
-def test_rule_is_not_asked_about_a_peer_without_a_chain(monkeypatch: pytest.MonkeyPatch) -> None:
-    """`pychain network join` claims no work, and 0 has no logarithm."""
-    use_rule(monkeypatch, "logarithm")
-    node = NodeWithChain(LONGEST, wall_s=CLOCK)
+@pytest.mark.parametrize(
+    ("rule", "work", "height"),
+    [
+        pytest.param(lambda work, height: math.log2(work), 0, 0, id="no work, as `network join` claims"),
+        pytest.param(lambda work, height: 1.001**height, 1, 2**63, id="overflow"),
+        pytest.param(lambda work, height: 1 << height, 1, 2**63, id="memory"),
+    ],
+)
+def test_claim_that_the_rule_cannot_weigh_does_not_stop_the_node(
+    monkeypatch: pytest.MonkeyPatch, rule: Callable[[int, int], float], work: int, height: int
+) -> None:
+    monkeypatch.setattr(Longest, "weight", lambda self, spec, work, height: rule(work, height))
+    node, chain = NodeWithChain(LONGEST, wall_s=CLOCK), forge_chain(LONGEST, 5, is_light=False)
 
-    node.connect_peer(ready=False).greet(work=0, height=0)
-
+    node.connect_peer(ready=False).greet(work=work, height=height)
     assert len(node.queries.peers()) == 1
+
+    node.sync(chain)
+    assert node.tip == chain[-1].hash
+
+
+def test_header_whose_bits_the_rule_cannot_weigh_does_not_stop_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Longest, "weight", lambda self, spec, work, height: height * 1.000001**work)
+    node = NodeWithChain(LONGEST, wall_s=CLOCK)
+    node.sync(forge_chain(LONGEST, 170, is_light=False))
+    peer = node.connect_peer()
+    (first,) = forge_chain(LONGEST, 1, is_light=True)
+    unmined = first.header[:72] + (0x03000001).to_bytes(4, "little") + first.header[76:]
+
+    peer.say("headers", [unmined])
+
+    assert node.queries.entry(decode_header(unmined).hash) is None
+
+
+def test_peer_that_claims_only_a_height_is_followed_under_longest() -> None:
+    """The `hello` of a test's puppet claims no work by default."""
+    node, chain = NodeWithChain(LONGEST, wall_s=CLOCK), forge_chain(LONGEST, 5, is_light=False)
+
+    node.connect_chain_peer(chain, ready=False).greet(work=0, height=5)
+    node.wait(5)
+
+    assert node.tip == chain[-1].hash
 
 
 def test_sync_is_not_complete_while_a_longer_chain_with_less_work_is_missing() -> None:
