@@ -15,12 +15,12 @@ import pytest
 
 import pychain
 from pychain.chain.spec import packaged_spec, packaged_text, parse_spec
-from pychain.cli.devnet.plugins import may_run_plugins
 from pychain.client import BlockingClient
 from pychain.devnet.config import SharedConfig
 from pychain.devnet.fork_server import FORK_SERVER
 from pychain.devnet.keys import node_address
 from pychain.devnet.network import Plan
+from pychain.devnet.plugins import may_run_plugins
 from pychain.system import forks
 from pychain.system.identity import identify
 from pychain.system.processes import isolated_python
