@@ -1,5 +1,6 @@
 """`devnet up` forks its nodes from one process, unless they may run a plugin or a fork is impossible."""
 
+import asyncio
 import json
 import os
 import signal
@@ -19,7 +20,7 @@ from pychain.client import BlockingClient
 from pychain.devnet.config import SharedConfig
 from pychain.devnet.fork_server import FORK_SERVER
 from pychain.devnet.keys import node_address
-from pychain.devnet.network import Plan
+from pychain.devnet.network import Devnet, Plan
 from pychain.devnet.plugins import may_run_plugins
 from pychain.system import forks
 from pychain.system.identity import identify
@@ -122,13 +123,38 @@ def test_rule_that_depends_on_hash_splits_nodes_that_name_it_in_their_own_files(
     assert len(demanded) == 2
 
 
+@pytest.mark.wide
+@pytest.mark.parametrize("detached", [True, False])
+def test_rule_that_depends_on_hash_splits_a_devnet_beside_test_nodes(tmp_path, monkeypatch, request, detached):
+    monkeypatch.setattr(subprocess, "Popen", ColdPopen)
+    request.addfinalizer(FORK_SERVER.disable)
+    FORK_SERVER.enable()  # as the first real network of a test does
+    Path("rule.py").write_text(UNSOUND_RULE)
+    Path("own.toml").write_text(text := own_spec("unsound-v1"))
+    options = ("--plugin", str(tmp_path / "rule.py"))
+    devnet = Devnet(Plan(tmp_path / "lab", str(tmp_path / "own.toml"), parse_spec(text), 2, options=options))
+
+    async def fetch_templates():
+        await devnet.start(detached=detached)
+        try:
+            template = {"address": node_address(DEV, 0)}
+            return [await node.client.call("getblocktemplate", template) for node in devnet.nodes]
+        finally:
+            await devnet.stop()
+
+    first, second = asyncio.run(fetch_templates())
+
+    assert first["bits"] != second["bits"]
+
+
 def test_plugins_are_found_in_the_options_the_config_and_a_named_network(tmp_path):
     plan = Plan(tmp_path, "dev", DEV, 2)
 
-    assert not may_run_plugins(plan, SharedConfig("lab.toml", "/", {"mine_load": 0.5}))
-    assert may_run_plugins(plan, SharedConfig("lab.toml", "/", {"plugins": ["/rule.py"]}))
-    assert may_run_plugins(Plan(tmp_path, "dev", DEV, 2, options=("--plugin", "/rule.py")), None)
-    assert may_run_plugins(Plan(tmp_path, "own", DEV, 2), None)
+    assert not may_run_plugins(plan, SharedConfig("lab.toml", "/", {"mine_load": 0.5}), 0)
+    assert may_run_plugins(plan, SharedConfig("lab.toml", "/", {"plugins": ["/rule.py"]}), 0)
+    for options in [("--plugin", "/rule.py"), ("--plugin=/rule.py",), ("--config", "/lab.toml")]:
+        assert may_run_plugins(Plan(tmp_path, "dev", DEV, 2, options=options), None, 0)
+    assert may_run_plugins(Plan(tmp_path, "own", DEV, 2), None, 0)
 
 
 @pytest.mark.parametrize(
@@ -142,7 +168,7 @@ def test_plugins_are_found_in_the_options_the_config_and_a_named_network(tmp_pat
     ids=["built-in", "retarget", "fork choice", "upgrade"],
 )
 def test_plugins_are_found_in_a_spec_that_names_an_installed_rule(tmp_path, text, expected):
-    assert may_run_plugins(Plan(tmp_path, "/own.toml", parse_spec(text), 2), None) == expected
+    assert may_run_plugins(Plan(tmp_path, "/own.toml", parse_spec(text), 2), None, 0) == expected
 
 
 @pytest.mark.parametrize(
@@ -157,7 +183,7 @@ def test_plugins_are_found_in_a_spec_that_names_an_installed_rule(tmp_path, text
 def test_plugins_are_found_in_the_directory_of_any_node(tmp_path, file, text, expected):
     Path("node1").mkdir()
     Path("node1", file).write_text(text)
-    assert may_run_plugins(Plan(tmp_path, "dev", DEV, 2), None) == expected
+    assert may_run_plugins(Plan(tmp_path, "dev", DEV, 2), None, 1) == expected
 
 
 @only_linux
