@@ -113,10 +113,11 @@ async def wait_until_mined(node: Client, txid: str, confirmations: int) -> Locat
     return await wait_for_confirmations(deadline, tips, txid, confirmations, find)
 
 
-async def fetch_anchor(node: Client, found: Located, *, headers: bool) -> Anchor:
+async def fetch_anchor(node: Client, found: Located, *, headers: bool, known: bytes = b"") -> Anchor:
     """Fetch the merkle branch and block header of a mined transaction. Raises StampError if it is not in a block.
 
     headers: also fetch all headers from height 1 to the tip. They are left out if there are more than `MAX_HEADERS`.
+    known: as in `download_headers`.
     """
     if found.blockhash is None or found.blockheight is None:
         raise StampError(f"the node does not say in which block transfer {found.txid} is")
@@ -126,17 +127,19 @@ async def fetch_anchor(node: Client, found: Located, *, headers: bool) -> Anchor
     index = block["tx"].index(found.txid)
     # False asks for the raw header in hex instead of its fields.
     header = bytes.fromhex(await node.call("getblockheader", found.blockhash, False, result=str))
-    chain = await download_headers(node, found.blockheight, header) if headers else None
+    chain = await download_headers(node, found.blockheight, header, known) if headers else None
     return Anchor(bytes.fromhex(found.hex), index, branch_of(txids, index), found.blockheight, header, chain)
 
 
-async def download_headers(node: Client, height: int, header: bytes) -> bytes | None:
+async def download_headers(node: Client, height: int, header: bytes, known: bytes = b"") -> bytes | None:
     """Download the active chain's headers from height 1, concatenated. Returns None if there are too many.
+
+    known: the result of an earlier download, which is continued unless the chain has changed.
 
     Raises StampError if `header` is still not at `height` after several attempts.
     """
-    for _ in range(_TRIES):
-        raw = bytearray()
+    for attempt in range(_TRIES):
+        raw = bytearray(known if attempt == 0 else b"")
         while True:
             count = len(raw) // HEADER_BYTES
             try:

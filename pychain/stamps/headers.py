@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from pychain.chain.header import HEADER_BYTES, Header, decode_header, decode_headers
@@ -45,9 +45,10 @@ class _Chain:
 
     def __init__(self, genesis: Header, raw: bytes) -> None:
         self.height = 0
+        self.work = work_from_bits(genesis.bits)
         self._raw = raw
         self._genesis = genesis
-        self._first = decode_header(raw[:HEADER_BYTES])
+        self._first = decode_header(raw[:HEADER_BYTES]) if raw else genesis
         self._recent = deque([genesis], _RECENT)
 
     @property
@@ -57,6 +58,7 @@ class _Chain:
     def add(self, header: Header) -> None:
         """Append a header that has been checked."""
         self.height += 1
+        self.work += work_from_bits(header.bits)
         self._recent.append(header)
 
     def header(self, height: int) -> Header:
@@ -75,13 +77,20 @@ class _Chain:
 
 
 def verify_header_chain(
-    rulebook: Rulebook, raw: bytes, height: int, wall_s: int, progress: Callable[[int], None] = lambda _: None
+    rulebook: Rulebook,
+    raw: bytes,
+    height: int,
+    wall_s: int,
+    progress: Callable[[int], None] = lambda _: None,
+    *,
+    checked: bytes = b"",
 ) -> Placed:
     """Validate a chain of headers, and return the confirmations and work of the block at `height`.
 
     raw: the concatenated 80-byte headers from height 1 to the tip.
     wall_s: the current Unix time, used to reject headers from the future.
     progress: called periodically with the number of headers checked.
+    checked: headers that have been validated before. If the chain begins with them, they are not validated again.
 
     Raises StampError if a header breaks a rule, or if the chain has less than the spec's `min_chain_work`.
     """
@@ -91,25 +100,44 @@ def verify_header_chain(
     if rest or not 1 <= height <= count:
         raise StampError(f"the proof's {count} headers do not reach block {height}")
     chain = _Chain(rulebook.spec.genesis.header, raw)
-    work = work_from_bits(chain.tip.bits)
+    checked_height = len(checked) // HEADER_BYTES if raw.startswith(checked) else 0
     work_below = median_time = 0
     block = chain.tip
-    for start in range(0, len(raw), _CHUNK * HEADER_BYTES):
-        progress(chain.height)
-        piece = raw[start : start + _CHUNK * HEADER_BYTES]
-        for header in decode_headers([piece[at : at + HEADER_BYTES] for at in range(0, len(piece), HEADER_BYTES)]):
+    for header in _decode_in_chunks(raw, progress):
+        if chain.height >= checked_height:
             _check_header(rulebook, chain, header, wall_s)
-            chain.add(header)
-            if chain.height == height:
-                block, work_below, median_time = header, work, median_time_past(chain)
-            work += work_from_bits(header.bits)
+        chain.add(header)
+        if chain.height == height:
+            block, work_below, median_time = header, chain.work - work_from_bits(header.bits), median_time_past(chain)
     progress(count)
     # Anyone can mine valid headers at a low difficulty, so validity alone does not identify the real chain.
-    if work < rulebook.spec.min_chain_work:
+    if chain.work < rulebook.spec.min_chain_work:
         raise StampError(
             f"the proof's chain has less work than the network '{rulebook.spec.name}' is known to have: it is another"
         )
-    return Placed(block, height, median_time, count - height + 1, work, work - work_below)
+    return Placed(block, height, median_time, count - height + 1, chain.work, chain.work - work_below)
+
+
+def verify_growing_chain(rulebook: Rulebook, raw: bytes, coming_blocks: int, wall_s: int) -> None:
+    """Raises StampError if `verify_header_chain` would reject a chain once it has grown.
+
+    raw: the headers from height 1 that exist so far, which may be none.
+    coming_blocks: how many blocks will follow. Each is expected to have the difficulty of the next one.
+    """
+    chain = _Chain(rulebook.spec.genesis.header, raw)
+    for header in _decode_in_chunks(raw):
+        _check_header(rulebook, chain, header, wall_s)
+        chain.add(header)
+    if chain.work + coming_blocks * work_from_bits(rulebook.next_bits(chain)) < rulebook.spec.min_chain_work:
+        raise StampError("the chain would still have less work than the spec's `min_chain_work`")
+
+
+def _decode_in_chunks(raw: bytes, progress: Callable[[int], None] = lambda _: None) -> Iterator[Header]:
+    """Yields concatenated headers one by one, and calls `progress` periodically with the number that it has yielded."""
+    for start in range(0, len(raw), _CHUNK * HEADER_BYTES):
+        progress(start // HEADER_BYTES)
+        piece = raw[start : start + _CHUNK * HEADER_BYTES]
+        yield from decode_headers([piece[at : at + HEADER_BYTES] for at in range(0, len(piece), HEADER_BYTES)])
 
 
 def _check_header(rulebook: Rulebook, chain: _Chain, header: Header, wall_s: int) -> None:

@@ -11,7 +11,9 @@ from types import SimpleNamespace
 import pytest
 
 from pychain.chain.address import encode_address
-from pychain.chain.spec import packaged_text
+from pychain.chain.spec import packaged_spec, packaged_text
+from pychain.chain.target import work_from_bits
+from pychain.stamps import headers
 from pychain.wallet.keys import dev_key
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
@@ -95,6 +97,36 @@ def test_chain_that_is_too_long_for_headers_needs_no_plugin(shell: Shell, monkey
     monkeypatch.setattr("pychain.cli.stamp.MAX_HEADERS", 1)
     monkeypatch.setattr("pychain.stamps.fetch.MAX_HEADERS", 1)
     assert shell("stamp", "file", "--account", "funded").code == 0
+
+
+def test_each_header_is_checked_once(shell: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    """That takes half a minute for a million headers."""
+    checked: list[object] = []
+    monkeypatch.setattr(headers, "check_proof_of_work", lambda spec, header: checked.append(header))
+
+    assert shell("stamp", "file", "--account", "funded", *PLUGIN).code == 0
+
+    assert len(checked) == node.rpc("getblockcount")
+
+
+def test_chain_needs_its_min_chain_work_only_with_the_block_of_the_stamp(
+    capsys: pytest.CaptureFixture[str], tmp_path_factory: pytest.TempPathFactory, shell: Shell
+) -> None:
+    folder = tmp_path_factory.mktemp("young")
+    work = 3 * work_from_bits(packaged_spec("dev").genesis_bits)  # that of the genesis and two blocks
+    text = packaged_text("dev").replace('name = "dev"', 'name = "young"')
+    (folder / "young.toml").write_text(text.replace("[node]", f'[node]\nmin_chain_work = "{work:064x}"'))
+    with Daemon(folder / "node", network=str(folder / "young.toml")).wait_ready() as young:
+        young.rpc("dev_automine", "transaction")
+        shell = Shell(capsys, "--datadir", str(young.datadir))
+        shell.ok("wallet", "create", "--kdf", "interactive")
+        shell.ok("wallet", "import", "funded", "--dev-key", "5")
+        assert "min_chain_work" in refuse(shell, young, "file")
+
+        young.rpc("generatetoaddress", 1, encode_address("dpyc", dev_key(9).public_key))
+
+        assert shell("stamp", "file", "--account", "funded").code == 0
+        shell.ok("verify", "file", "--offline")
 
 
 OBSTACLES: dict[str, tuple[str, Callable[[Path], object]]] = {

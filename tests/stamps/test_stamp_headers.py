@@ -127,3 +127,10 @@ def test_chain_below_the_minimum_work_is_refused(chain: StampedChain) -> None:
         else:
             with pytest.raises(StampError, match="less work than the network 'stamps' is known to have"):
                 verify_header_chain(rulebook, chain.headers, 1, NOW)
+
+
+def test_checked_headers_excuse_no_other_header(chain: StampedChain) -> None:
+    swapped = chain.headers[:240] + chain.headers[320:400] + chain.headers[240:320] + chain.headers[400:]
+    for checked in (chain.headers[:240], chain.headers):
+        with pytest.raises(StampError, match="header 4 "):
+            verify_header_chain(chain.rulebook, swapped, 1, NOW, checked=checked)
