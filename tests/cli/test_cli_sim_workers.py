@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cli.run import EXIT_FAILURE, Result, Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Result, Shell
 from tests.support.dask_cluster import DaskCluster
 from tests.support.waiting import wait_until
 
@@ -41,6 +41,16 @@ try:
     from lengths import BLOCKS
 except ImportError:
     BLOCKS = 2
+"""
+CHECKED_PARAMETERS = """
+BLOCKS = 2
+
+
+class Race(Race, frozen=True):
+    def __post_init__(self):
+        from limits import MAX_NODES
+
+        assert self.nodes <= MAX_NODES
 """
 PAUSING = """
 import select
@@ -99,8 +109,8 @@ def height_of(result: Result) -> float:
     return float(result.json["rows"][0]["figures"]["height"]["mean"])
 
 
-def assert_refused(result: Result, module: str) -> None:
-    assert result.code == EXIT_FAILURE
+def assert_refused(result: Result, module: str, code: int = EXIT_FAILURE) -> None:
+    assert result.code == code
     assert module in result.err
     assert "restart the workers" in result.err
 
@@ -161,6 +171,14 @@ def test_worker_refuses_after_an_optional_module_was_deleted(sweep: Sweep) -> No
     assert_refused(sweep(), "lengths")
 
 
+def test_worker_need_not_have_imported_a_module_before_its_run(sweep: Sweep) -> None:
+    """The sender imports the module when it checks the parameters, and the worker only in the run."""
+    write_plugin(CHECKED_PARAMETERS)
+    Path("limits.py").write_text("MAX_NODES = 100")
+
+    assert height_of(sweep()) == 2
+
+
 def test_worker_that_cannot_load_a_plugin_is_named_as_the_cause(sweep: Sweep) -> None:
     write_plugin("from lengths import BLOCKS")
     Path("lengths.py").write_text("BLOCKS = 2")
@@ -169,7 +187,7 @@ def test_worker_that_cannot_load_a_plugin_is_named_as_the_cause(sweep: Sweep) ->
     write_plugin("from lengths import LONGER as BLOCKS")
     Path("lengths.py").write_text("LONGER = 5")
 
-    assert_refused(sweep(), "lengths")
+    assert_refused(sweep(), "lengths", EXIT_USAGE)
 
 
 def test_worker_refuses_an_old_module_from_its_import_path(

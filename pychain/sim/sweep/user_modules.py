@@ -30,6 +30,8 @@ from pychain.system.plugins.tables import is_table
 
 _noted_digests: dict[str, str | None] = {}
 """The digest that each module's file had before this process imported it, by the module's name in `sys.modules`."""
+_missed: set[tuple[str | None, str]] = set()
+"""The plug-in and the name of each module whose file was missing before a run. The plug-in may have done without it."""
 
 
 class UserModule(NamedTuple):
@@ -38,7 +40,7 @@ class UserModule(NamedTuple):
     plugin: the absolute path of the plug-in's file, or None for an installed plug-in.
     name: the module's name, as an import statement has it.
     digest: the SHA-256 of its source, or None if it has none.
-    is_required: whether it is beside the plug-in's file, and was imported when the sender loaded that file.
+    is_required: whether it is beside the plug-in's file, and the sender has imported it.
     """
 
     plugin: str | None
@@ -65,15 +67,19 @@ def note_digests(modules: Iterable[UserModule]) -> None:
     for module in modules:
         key = _find_key(module.plugin, module.name)
         if key not in sys.modules or key not in _noted_digests:
-            _noted_digests[key] = _digest_of(_find_module(module.plugin, module.name))
+            spec = _find_module(module.plugin, module.name)
+            _noted_digests[key] = _digest_of(spec)
+            if spec is None:
+                _missed.add((module.plugin, module.name))
 
 
 def find_differing_module(modules: Iterable[UserModule]) -> UserModule | None:
-    """Returns a module that this worker has imported in another version, or lacks although the plug-in needs it."""
+    """Returns a module that this worker has imported in another version, or has missed although the sender uses it."""
     for module in modules:
         key = _find_key(module.plugin, module.name)
         if key not in sys.modules:
-            if module.is_required:
+            # A module that has always been there is no fault, because the sender also runs code that workers do not.
+            if module.is_required and (module.plugin, module.name) in _missed:
                 return module
             continue
         if module.digest is None and key == module.name:
