@@ -104,6 +104,19 @@ def test_network_whose_spec_is_yet_to_come_is_not_called_unknown(shell: Shell) -
     assert ADVICE in shell.fails(EXIT_FAILURE, "network", "create", "office")
 
 
+@pytest.mark.parametrize("moved", [[], ["spec.toml"]], ids=["without its spec", "with its spec"])
+@pytest.mark.parametrize("line", ["wallet address", "wallet list", "node --mine", "backup b.tar"])
+def test_command_without_a_network_advises_the_restore_of_another(shell: Shell, line: str, moved: list[str]) -> None:
+    shell.ok("network", "create", "office", "--datadir", "old")
+    cut_restore(Path("old"), data_directory(None, "office"), moved)
+
+    forgotten, chosen = shell(*line.split()), shell(*line.split(), "--network", "main")
+
+    assert f"{ADVICE} --network office`" in forgotten.out + forgotten.err
+    assert "wallet create" not in forgotten.out + forgotten.err
+    assert ADVICE not in chosen.out + chosen.err
+
+
 @pytest.mark.parametrize("command", ["status", "stop", "miner"])
 def test_script_still_learns_from_the_exit_code_that_no_node_runs(shell: Shell, command: str) -> None:
     Path("old").mkdir()
