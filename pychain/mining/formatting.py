@@ -12,18 +12,18 @@ from pychain.system.sensors import cpu_temperature
 
 @cache
 def _measure_bound(kernel: str) -> native.SearchBound | None:
-    """Returns the theoretical maximum of a kernel. It is cached, because measuring it takes milliseconds."""
+    """Returns the estimated limit of a kernel. It is cached, because measuring it takes milliseconds."""
     return native.search_bound(kernel)
 
 
 def rate_text(hash_rate: float, threads: int) -> str:
-    """Format a hash rate, with its share of this CPU's theoretical maximum and the CPU's temperature if they are known.
+    """Format a hash rate, with its share of this CPU's estimated limit and the CPU's temperature if they are known.
 
-    For example: "43.10 MH/s on 1 thread, 94% of this CPU's bound, at 61 °C".
+    For example: "43.10 MH/s on 1 thread, 94% of est. limit, at 61 °C".
     """
     text = f"{format_hash_rate(hash_rate)} on {threads} {'thread' if threads == 1 else 'threads'}"
     if hash_rate and (limit := _measure_bound(rolling_kernel())) is not None:
-        text += f", {limit.share(hash_rate / threads, versions=True):.0%} of this CPU's bound"
+        text += f", {limit.share(hash_rate / threads, versions=True):.0%} of est. limit"
     temperature = cpu_temperature()
     return text if temperature is None else f"{text}, at {temperature:.0f} °C"
 

@@ -16,7 +16,7 @@ class CpuInfo:
 
 @dataclass(frozen=True)
 class SearchBound:
-    """The theoretical limit of a kernel's search speed on this CPU.
+    """An estimate of the limit of a kernel's search speed on this CPU. A busy machine can make it too low.
 
     cycle_ns: the duration of a clock cycle.
     one_version: the fewest cycles that a hash can take with one header version.

@@ -54,7 +54,7 @@ class Case(NamedTuple):
     kernel: bool = False
     """Whether `name` is a native kernel, which must be selected while the case is measured."""
     searches: bool = False
-    """Whether the kernel searches for nonces. Such a case is also compared with the CPU's theoretical bound."""
+    """Whether the kernel searches for nonces. Such a case is also compared with the CPU's estimated limit."""
     threads: int = 1
 
     def select_kernel(self) -> AbstractContextManager[None]:
