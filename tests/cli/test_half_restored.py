@@ -17,6 +17,7 @@ from tests.cli.run import EXIT_FAILURE, EXIT_UNREACHABLE, EXIT_USAGE, Shell
 from tests.cli.test_common_options import ARGUMENTS, required_arguments
 from tests.cli.test_json_fields import list_commands
 from tests.daemon.process import Daemon
+from tests.devnet.test_devnet_up import run_devnet
 from tests.support.applications import FIRST, write_office_spec
 from tests.support.kills import read_tree
 
@@ -94,6 +95,23 @@ def test_every_command_leaves_a_half_restored_directory_alone_and_advises_the_re
 
             shell.ok("restore", "b.tar", "--datadir", str(datadir))
             assert read_tree(datadir) == read_tree(Path("whole"))
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("place", ["lab", "lab/node0"])
+def test_devnet_leaves_a_half_restored_directory_alone(shell: Shell, tmp_path: Path, place: str) -> None:
+    up = ("up", "-n", "1", "--network", "dev", "--no-mine", "--for", "0", "--config", "lab.toml", "--dir")
+    Path("lab.toml").write_text('log_format = "json"\n')
+    assert run_devnet(*up, "old").returncode == 0
+    shell.ok("devnet", "export", "old.tar.gz", "--dir", "old")
+    cut_restore(Path("old/node0"), Path(place), moved=[])
+    cut_restore(Path("old/node0"), Path("old/node1"), moved=["blocks", "state"])
+    before, advice = read_tree(Path(place)), f"{ADVICE} --datadir {tmp_path / place}"
+
+    assert advice in shell.fails(EXIT_FAILURE, "devnet", "import", "old.tar.gz", "--dir", "lab")
+    assert advice in run_devnet(*up, "lab").stderr
+    assert read_tree(Path(place)) == before
+    assert ADVICE in shell.fails(EXIT_FAILURE, "devnet", "export", "new.tar.gz", "--dir", "old")
 
 
 def test_network_whose_spec_is_yet_to_come_is_not_called_unknown(shell: Shell) -> None:
