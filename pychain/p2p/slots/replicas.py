@@ -31,6 +31,9 @@ REFUSAL_PAUSE_NS: Final = seconds(600)
 """How long an address is skipped after a refusal. Each refusal is logged, and most have a lasting cause."""
 _LATE_REFUSALS: Final = (GoodbyeCode.TOO_MANY_PEERS, GoodbyeCode.BANNED, GoodbyeCode.OTHER_RULES)
 """The goodbyes that refuse a node although its hello may have been accepted."""
+_INTERRUPTIONS: Final = (GoodbyeCode.REQUESTED, GoodbyeCode.SHUTTING_DOWN, GoodbyeCode.TIMEOUT)
+"""The goodbyes that end a handshake without refusing a node."""
+_OTHER_NETWORK: Final = (GoodbyeCode.WRONG_NETWORK, GoodbyeCode.NOT_MEMBER)
 
 
 class _Service:
@@ -45,6 +48,15 @@ class _Service:
         self.dialled: set[NetAddress] = set()
         """The addresses that were dialled only because they belong to the name."""
         self.skipped_until_ns: dict[NetAddress, int] = {}
+
+    def on_refused(self, peer: Peer, now: Now) -> None:
+        """Skip the address of a failed connection for a while, if we have dialled it and it belongs to the name."""
+        if peer.inbound or peer.resolved.address not in self.records or any(map(peer.has_goodbye, _INTERRUPTIONS)):
+            return
+        # If the name has left the node that we are connected to, its new nodes are dialled as eagerly as that one was.
+        has_moved = self.answered_at.address not in self.records
+        if not has_moved or any(map(peer.has_goodbye, _OTHER_NETWORK)):
+            self.skipped_until_ns[peer.resolved.address] = now.mono_ns + REFUSAL_PAUSE_NS
 
     def is_usable(self, address: NetAddress) -> bool:
         """Whether an address of the name is worth a dial.
@@ -94,8 +106,7 @@ class Replicas(Manager):
         is_refused = peer.hello is None or any(map(peer.has_goodbye, _LATE_REFUSALS))
         for name, service in self._services.items():
             if is_refused:
-                if not peer.inbound and peer.resolved.address in service.records:
-                    service.skipped_until_ns[peer.resolved.address] = now.mono_ns + REFUSAL_PAUSE_NS
+                service.on_refused(peer, now)
             elif peer.manual and self._slots.leads_to(peer, name):
                 # All addresses may have changed, so even our own may belong to another replica now.
                 service.skipped_until_ns.clear()
@@ -133,12 +144,10 @@ class Replicas(Manager):
         """Dial some of a name's addresses to which there is no connection."""
         slots = self._slots
         service.dialled = set(filter(slots.is_in_use, service.dialled))
-        # If the name has left the node that we are connected to, its new nodes are dialled as eagerly as that one was.
-        has_moved = service.answered_at.address not in service.records
         service.skipped_until_ns = {
             address: until_ns
             for address, until_ns in service.skipped_until_ns.items()
-            if address in service.records and now.mono_ns < until_ns and not has_moved
+            if address in service.records and now.mono_ns < until_ns
         }
         missing = [
             address
