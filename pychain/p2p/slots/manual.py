@@ -34,9 +34,10 @@ class ManualPeer:
         address = self.endpoint.address
         if peer.identity is None or (peer.address == address and not peer.inbound):
             return peer.listen_address == address
-        # The name may have moved away from a node that we have dialled by its IP address. Only its own dial can tell.
-        may_have_moved = address.ip is None and self.endpoint.peer_id is None and not peer.inbound
-        return peer.identity == self.identity and not may_have_moved
+        # A name is dialled even if we have dialled its node by another address, because the name may have moved, and
+        # because only its dial makes the connection manual.
+        needs_own_dial = address.ip is None and not peer.inbound
+        return peer.identity == self.identity and not needs_own_dial
 
 
 class ManualPeers:
