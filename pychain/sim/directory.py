@@ -55,6 +55,10 @@ class Directory:
         addresses = None if hosts is None else tuple(self.address_of(host) for host in hosts)
         self._names[NetAddress(name, self._port).host] = addresses
 
+    def has_name(self, name: str) -> bool:
+        """Whether `name` has been defined as a DNS name."""
+        return name.lower().removesuffix(".") in self._names
+
     def resolve(self, name: str, port: int) -> tuple[NetAddress, ...] | None:
         """Returns the addresses of a DNS name or IP literal: () for an unknown name, and None for a timeout."""
         asked = NetAddress(name, port)
