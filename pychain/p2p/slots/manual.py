@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from typing import Final
 
 from pychain.base.entropy import Random, jitter_duration
 from pychain.base.time import Now
@@ -12,11 +13,14 @@ from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import AddressError, NetAddress
 from pychain.p2p.timers import Timers
 
+MAX_TRIED_HOSTS: Final = 64
+"""A name that keeps giving new addresses which refuse us is dialled with backoff after this many."""
+
 
 class ManualPeer:
     """An endpoint to which the operator wants a connection."""
 
-    __slots__ = ("endpoint", "failures", "identity")
+    __slots__ = ("endpoint", "failures", "identity", "tried_hosts")
 
     def __init__(self, endpoint: Endpoint) -> None:
         self.endpoint = endpoint
@@ -24,6 +28,14 @@ class ManualPeer:
         """The peer id of the node there: the configured one, or the one that answered last."""
         self.failures = 0
         """Consecutive failures."""
+        self.tried_hosts: set[str] = set()
+        """The IP addresses that its name has led to since the last stable connection."""
+
+    def record_host(self, host: str) -> None:
+        """Start the backoff again if the name has led to a further host, so that all its nodes get their turn soon."""
+        if host not in self.tried_hosts and len(self.tried_hosts) < MAX_TRIED_HOSTS:
+            self.tried_hosts.add(host)
+            self.failures = 0
 
     def is_reached_by(self, peer: Peer) -> bool:
         """Whether a connection leads to this manual peer, whichever side has dialled it.
@@ -87,7 +99,11 @@ class ManualPeers:
         manual = self._by_address.get(address)
         if manual is None:
             return
-        manual.failures = manual.failures + 1 if has_failed else 0
+        if has_failed:
+            manual.failures += 1
+        else:
+            manual.failures = 0
+            manual.tried_hosts.clear()
         doublings = min(max(manual.failures - 1, 0), 16)
         wait = min(limits.REDIAL_BASE_NS << doublings, limits.REDIAL_MAX_NS)
         self._redial_at(address, now.mono_ns + jitter_duration(self._random, wait))
