@@ -42,7 +42,6 @@ class FaultKind(Enum):
 
     DOWN = "the node does not run", Excuse.OUTAGE
     PAUSE = "the process is frozen", Excuse.OUTAGE
-    FULL_DISK = "the disk is full", Excuse.OUTAGE
     SLOW_DISK = "a schedule has made the disk slow", Excuse.OUTAGE
     CUT = "a partition separates the hosts", Excuse.OUTAGE
     SILENCE = "a connection discards all traffic", Excuse.RELAY | Excuse.PROGRESS | Excuse.TIMEOUT

@@ -249,6 +249,16 @@ def test_corrected_clock_excuses_only_a_transfer_that_needed_a_refused_block(pai
     assert pair.broken_rules() == rules
 
 
+@pytest.mark.parametrize("is_full", [True, False], ids=["still full", "freed through the store"])
+def test_full_disk_excuses_nothing_until_it_stops_the_node(pair, is_full):
+    pair.follower.disk.fill()
+    pair.follower.store.full = is_full
+
+    pair.stop_relay()
+    pair.mine(wait_s=10)
+    assert pair.broken_rules() == {"block-relay"}
+
+
 def restart(pair):
     pair.follower.crash()
     pair.follower.start()
