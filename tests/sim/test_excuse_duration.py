@@ -151,6 +151,45 @@ def test_link_that_is_not_slower_than_usual_excuses_no_timeout(pair, change):
     assert {violation.rule for violation in pair.inspector.violations} == {"slow-peer-dropped"}
 
 
+def slow_by_item(network, slow):
+    network.links["miner", "follower"] = slow
+
+
+def slow_by_assignment(network, slow):
+    network.links = {("miner", "follower"): slow}
+
+
+def slow_by_a_faster_default(network, slow):
+    usual, network.link = network.link, slow
+    network.set_link("miner", "follower", slow)
+    network.link = usual
+
+
+@pytest.mark.parametrize("make_slow", [slow_by_item, slow_by_assignment, slow_by_a_faster_default])
+def test_link_that_is_slowed_through_the_attributes_excuses_relay_until_it_is_removed(pair, make_slow):
+    network = pair.world.network
+    make_slow(network, replace(network.link, lag_ns=20 * NS))
+    pair.mine(wait_s=70)
+    assert pair.broken_rules() == set()
+
+    network.links.clear()
+    pair.world.run_for(25)
+    pair.stop_relay()
+    pair.mine(wait_s=10)
+    assert pair.broken_rules() == {"block-relay"}
+
+
+def test_block_that_is_announced_while_all_links_lose_packets_has_no_deadline(pair):
+    network = pair.world.network
+    usual, network.link = network.link, replace(network.link, loss=0.01)
+    pair.stop_relay()  # a lost packet can take any time
+    pair.mine(wait_s=0.5)
+    network.link = usual
+
+    pair.world.run_for(20)
+    assert pair.broken_rules() == set()
+
+
 def delay_bytes_and_restore_the_link(pair):
     """Leave a block on its way to the follower for 40 s, on a link that is fast again."""
     network = pair.world.network

@@ -141,3 +141,16 @@ def test_repeated_fault_does_not_grow_the_record(monkeypatch):
         pair.world.run_for(5)
         sizes.add(len(list(pair.world.faults)))
     assert len(sizes) == 1
+
+
+def test_slow_link_forgets_its_closed_connections(monkeypatch):
+    pair = CheckedPair(monkeypatch)
+    network = pair.world.network
+    network.set_link("miner", "follower", replace(network.link, lag_ns=NS // 10))
+    for _ in range(5):
+        pair.world.reset_connections(lambda: True)
+        pair.world.run_for(40)
+        pair.mine()
+
+    network.reset_links()
+    assert len(pair.world.faults.find(FaultKind.DELAYED_BYTES, "miner", 0)) == 1
