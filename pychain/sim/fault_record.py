@@ -4,18 +4,28 @@ Whoever injects a fault records its start and its end here. The checkers ask whe
 since a deadline began, so a new kind of fault needs no change in them.
 
 Every question has the form "at any time since", so a fault replaces an earlier one of the same kind, hosts and subject.
+Faults are sorted by their end, so a question about recent times costs no more in a long run than in a short one.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left, insort
 from collections.abc import Hashable, Iterable, Iterator
 from enum import Enum, Flag, auto, unique
+from operator import attrgetter
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from pychain.base.deadlines import NEVER
+from pychain.base.time import NS
 from pychain.sim.events import EventHeap
+
+DETAIL_NS = 3600 * NS
+"""For this long after its end, the record keeps which links a fault has affected. Deadlines are much shorter."""
+
+_END = attrgetter("end_ns")
 
 
 class Excuse(Flag):
@@ -67,7 +77,7 @@ class FaultKind(Enum):
         self.excuses = excuses
 
 
-class Fault(Struct):
+class Fault(Struct, frozen=True, eq=False):
     """One fault of a host.
 
     peers: the hosts at the other end of the affected links. It is empty for a fault of the whole host.
@@ -83,6 +93,11 @@ class Fault(Struct):
     start_ns: int
     end_ns: int
 
+    @property
+    def key(self) -> tuple[FaultKind, str, frozenset[str], Hashable]:
+        """The record has only one fault with each key."""
+        return self.kind, self.host, self.peers, self.subject
+
     def affects(self, peer: str | None, connection: int | None) -> bool:
         """Returns True if the fault affects its host's link to `peer`. A `connection` of None means any connection."""
         if not self.peers:
@@ -95,13 +110,13 @@ class FaultRecord:
 
     def __init__(self, heap: EventHeap) -> None:
         self._heap = heap
-        self._faults: dict[str, dict[FaultKind, dict[tuple[frozenset[str], Hashable], Fault]]] = {}
-        """The faults by host, by kind, and then by peers and subject."""
+        self._faults: dict[tuple[FaultKind, str, frozenset[str], Hashable], Fault] = {}
+        """The faults by kind, host, peers and subject."""
+        self._by_end: dict[str, dict[FaultKind, list[Fault]]] = {}
+        """The same faults by host and kind, sorted by their end."""
 
     def __iter__(self) -> Iterator[Fault]:
-        for kinds in self._faults.values():
-            for faults in kinds.values():
-                yield from faults.values()
+        return iter(self._faults.values())
 
     # --- for whoever injects a fault
 
@@ -114,23 +129,49 @@ class FaultRecord:
     ) -> None:
         """Record a fault whose end is known. By default, it ends at once. An equal fault that lasts is extended."""
         now_ns, others = self._heap.now_ns, frozenset(peers)
-        faults = self._faults.setdefault(host, {}).setdefault(kind, {})
-        earlier = faults.get((others, subject))
+        earlier = self._faults.get((kind, host, others, subject))
         if earlier is None or earlier.end_ns < now_ns:
-            faults[others, subject] = Fault(kind, host, others, subject, now_ns, max(now_ns, until_ns))
+            self._store(Fault(kind, host, others, subject, now_ns, max(now_ns, until_ns)))
         else:
-            earlier.end_ns = max(earlier.end_ns, until_ns)
+            self._store(replace(earlier, end_ns=max(earlier.end_ns, until_ns)))
+        if others:
+            self._merge_old_faults(kind, host)
 
     def end(self, kind: FaultKind, host: str, peers: Iterable[str] = (), subject: Hashable = None) -> None:
         """End a fault now. Does nothing if there is no such fault, or if it has ended."""
-        if fault := self._of(kind, host).get((frozenset(peers), subject)):
-            fault.end_ns = min(fault.end_ns, self._heap.now_ns)
+        fault = self._faults.get((kind, host, frozenset(peers), subject))
+        if fault is not None and fault.end_ns > self._heap.now_ns:
+            self._store(replace(fault, end_ns=self._heap.now_ns))
 
     def end_all(self, kind: FaultKind) -> None:
         """End all faults of one kind now."""
-        for host in self._faults:
-            for fault in self._of(kind, host).values():
-                fault.end_ns = min(fault.end_ns, self._heap.now_ns)
+        for host in self._by_end:
+            for fault in self.find(kind, host, self._heap.now_ns + 1):
+                self.end(kind, host, fault.peers, fault.subject)
+
+    def _store(self, fault: Fault) -> None:
+        """Store a fault in place of any earlier one of the same kind, hosts and subject."""
+        if earlier := self._faults.get(fault.key):
+            self._remove(earlier)
+        self._faults[fault.key] = fault
+        insort(self._by_end.setdefault(fault.host, {}).setdefault(fault.kind, []), fault, key=_END)
+
+    def _remove(self, fault: Fault) -> None:
+        del self._faults[fault.key]
+        faults = self._by_end[fault.host][fault.kind]
+        del faults[faults.index(fault, bisect_left(faults, fault.end_ns, key=_END))]
+
+    def _merge_old_faults(self, kind: FaultKind, host: str) -> None:
+        """Replace the old faults of a host's links by one fault of the whole host, so that the record does not grow.
+
+        They are not just forgotten, because a scenario may run its checks only once in several hours.
+        """
+        faults = self._by_end[host][kind]
+        old = faults[: bisect_left(faults, self._heap.now_ns - DETAIL_NS, key=_END)]
+        if len(old) > 1:
+            for fault in old:
+                self._remove(fault)
+            self._store(Fault(kind, host, frozenset(), None, min([fault.start_ns for fault in old]), old[-1].end_ns))
 
     # --- for the checkers
 
@@ -144,23 +185,20 @@ class FaultRecord:
         """
         sides = [(host, peer)] if peer is None else [(host, peer), (peer, host)]
         return any(
-            fault.end_ns >= since_ns and fault.affects(other, connection)
+            excuse in kind.excuses and fault.affects(other, connection)
             for one, other in sides
-            for kind, faults in self._faults.get(one, {}).items()
-            if excuse in kind.excuses
-            for fault in faults.values()
+            for kind in self._by_end.get(one, ())
+            for fault in self.find(kind, one, since_ns)
         )
 
     def find(self, kind: FaultKind, host: str, since_ns: int) -> list[Fault]:
         """Returns a host's faults of one kind that have lasted until `since_ns` or longer."""
-        return [fault for fault in self._of(kind, host).values() if fault.end_ns >= since_ns]
+        faults = self._by_end.get(host, {}).get(kind, [])
+        return faults[bisect_left(faults, since_ns, key=_END) :]
 
     def find_subjects(self, kind: FaultKind, host: str) -> list[Any]:
         """Returns the subjects of a host's faults of one kind that have begun and not been ended."""
         return [fault.subject for fault in self.find(kind, host, NEVER)]
-
-    def _of(self, kind: FaultKind, host: str) -> dict[tuple[frozenset[str], Hashable], Fault]:
-        return self._faults.get(host, {}).get(kind, {})
 
 
 def connection_of(end: int) -> int:

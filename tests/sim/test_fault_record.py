@@ -21,6 +21,7 @@ from tests.sim.test_excuses import tear_a_block
 from tests.sim.test_rules_fire import mine_on_an_old_template, never_redial, time_out_a_prompt_peer
 from tests.support.examples import cases
 
+HOUR_NS = 3600 * NS
 LONG_AFTER_S = 300
 """By this time after a fault, it excuses nothing."""
 
@@ -154,3 +155,36 @@ def test_slow_link_forgets_its_closed_connections(monkeypatch):
 
     network.reset_links()
     assert len(pair.world.faults.find(FaultKind.DELAYED_BYTES, "miner", 0)) == 1
+
+
+def test_old_faults_of_links_are_merged_and_keep_their_excuse():
+    heap = EventHeap()
+    faults = FaultRecord(heap)
+    for hour in range(100):
+        heap.run(hour * HOUR_NS)
+        faults.add(FaultKind.CUT, "a", [f"peer{hour}"])
+
+    assert len(list(faults)) <= 3
+    assert faults.excuses(Excuse.RELAY, 50 * HOUR_NS, "a", "peer50")
+    assert faults.excuses(Excuse.RELAY, 99 * HOUR_NS, "a", "peer99")
+    assert not faults.excuses(Excuse.RELAY, 98 * HOUR_NS, "a", "peer50")
+
+
+def test_faults_are_found_by_their_end_whatever_the_order_of_their_starts():
+    heap = EventHeap()
+    faults = FaultRecord(heap)
+    faults.begin(FaultKind.SLOW_JOB, "a", subject="endless")
+    faults.begin(FaultKind.SLOW_JOB, "a", subject="ended")
+    faults.add(FaultKind.SLOW_JOB, "a", subject="extended", until_ns=1)
+    faults.add(FaultKind.SLOW_JOB, "a", subject="brief", until_ns=5)
+    faults.add(FaultKind.SLOW_JOB, "a", subject="extended", until_ns=9)
+    heap.run(2)
+    faults.end(FaultKind.SLOW_JOB, "a", subject="ended")
+
+    def find_subjects(since_ns):
+        return {fault.subject for fault in faults.find(FaultKind.SLOW_JOB, "a", since_ns)}
+
+    assert find_subjects(2) == {"ended", "brief", "extended", "endless"}
+    assert find_subjects(3) == {"brief", "extended", "endless"}
+    assert find_subjects(6) == {"extended", "endless"}
+    assert find_subjects(10) == {"endless"}
