@@ -190,6 +190,61 @@ def test_block_that_is_announced_while_all_links_lose_packets_has_no_deadline(pa
     assert pair.broken_rules() == set()
 
 
+def test_lossless_link_has_relay_deadlines_while_all_other_links_lose_packets(pair):
+    network = pair.world.network
+    usual, network.link = network.link, replace(network.link, loss=0.01)
+    network.set_link("miner", "follower", usual)
+    pair.world.run_for(1)
+
+    pair.stop_relay()
+    pair.mine(wait_s=10)
+    pair.pay(pair.miner)
+    pair.world.run_for(45)
+    assert pair.broken_rules() == {"block-relay", "transfer-relay"}
+
+
+def spare_one_direction(pair, lossless):
+    pair.world.network.set_one_way_link("miner", "follower", lossless)
+    pair.mine(wait_s=0.5)
+
+
+def spare_after_the_block(pair, lossless):
+    pair.mine(wait_s=0.5)
+    pair.world.network.set_link("miner", "follower", lossless)
+
+
+def spare_with_an_interruption(pair, lossless):
+    network = pair.world.network
+    network.set_link("miner", "follower", lossless)
+    pair.mine(wait_s=0.5)
+    network.reset_links()
+    pair.world.run_for(0.5)
+    network.set_link("miner", "follower", lossless)
+
+
+@pytest.mark.parametrize("spare_and_mine", [spare_one_direction, spare_after_the_block, spare_with_an_interruption])
+def test_link_that_is_only_partly_spared_from_packet_loss_has_no_deadline(pair, spare_and_mine):
+    network = pair.world.network
+    usual, network.link = network.link, replace(network.link, loss=0.01)
+    pair.stop_relay()
+    spare_and_mine(pair, usual)
+
+    pair.world.run_for(20)
+    assert pair.broken_rules() == set()
+
+
+def test_packet_loss_on_all_links_excuses_nothing_after_its_end(pair):
+    network = pair.world.network
+    usual, network.link = network.link, replace(network.link, loss=0.01)
+    pair.world.run_for(1)
+    network.link = usual
+    pair.world.run_for(1)
+
+    pair.stop_relay()
+    pair.mine(wait_s=10)
+    assert pair.broken_rules() == {"block-relay"}
+
+
 def delay_bytes_and_restore_the_link(pair):
     """Leave a block on its way to the follower for 40 s, on a link that is fast again."""
     network = pair.world.network
