@@ -35,3 +35,7 @@ class LinkOverrides(MutableMapping[Ends, "LinkModel"]):
 
     def __len__(self) -> int:
         return len(self._links)
+
+    def copy(self) -> dict[Ends, LinkModel]:
+        """Returns the overrides as a dictionary that does not affect the network."""
+        return self._links.copy()

@@ -10,6 +10,7 @@ from pychain.ledger.store import DamagedBlockError
 from pychain.node.events import TransferAccepted
 from pychain.node.requests import LoadBlocks, SubmitTransfer
 from pychain.p2p.blocks.serving import Serving
+from pychain.sim.fault_record import FaultKind
 from pychain.sim.swarm.hostile import Forger
 from pychain.testing.conformance.keys import dev_signer
 from tests.sim.checked_pair import CheckedPair
@@ -177,6 +178,21 @@ def test_link_that_is_slowed_through_the_attributes_excuses_relay_until_it_is_re
     pair.stop_relay()
     pair.mine(wait_s=10)
     assert pair.broken_rules() == {"block-relay"}
+
+
+@pytest.mark.parametrize("save", [lambda links: links, lambda links: links.copy()], ids=["itself", "copy"])
+def test_saved_links_are_slow_again_once_they_are_put_back(pair, save):
+    network = pair.world.network
+    slow = replace(network.link, lag_ns=20 * NS)
+    network.set_link("miner", "follower", slow)
+    saved = save(network.links)
+
+    network.links = {}
+    assert not pair.world.faults.find_subjects(FaultKind.SLOW_LINK, "miner")
+
+    network.links = saved
+    assert network.link_between("miner", "follower") == slow
+    assert pair.world.faults.find_subjects(FaultKind.SLOW_LINK, "miner")
 
 
 def test_block_that_is_announced_while_all_links_lose_packets_has_no_deadline(pair):
