@@ -161,6 +161,14 @@ def test_worker_refuses_after_an_optional_module_was_added(sweep: Sweep) -> None
     assert_refused(sweep(), "lengths")
 
 
+def test_worker_refuses_if_an_optional_module_fails_only_there(sweep: Sweep, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "senders_library", pytest)
+    write_plugin(OPTIONAL_IMPORT)
+    Path("lengths.py").write_text("__import__('senders_library'); BLOCKS = 5")
+
+    assert_refused(sweep(), "lengths")
+
+
 def test_worker_refuses_after_an_optional_module_was_deleted(sweep: Sweep) -> None:
     write_plugin(OPTIONAL_IMPORT)
     Path("lengths.py").write_text("BLOCKS = 5")

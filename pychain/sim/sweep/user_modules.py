@@ -25,7 +25,7 @@ from typing import NamedTuple
 
 from pychain.sim.registries import REGISTRIES
 from pychain.system.plugins import Source
-from pychain.system.plugins.neighbours import Neighbours
+from pychain.system.plugins.neighbours import Neighbours, has_import_failed
 from pychain.system.plugins.tables import is_table
 
 _noted_digests: dict[str, str | None] = {}
@@ -78,8 +78,9 @@ def find_differing_module(modules: Iterable[UserModule]) -> UserModule | None:
     for module in modules:
         key = _find_key(module.plugin, module.name)
         if key not in sys.modules:
-            # A module that has always been there is no fault, because the sender also runs code that workers do not.
-            if module.is_required and (module.plugin, module.name) in _missed:
+            # A module that was never tried is no fault, because the sender also runs code that workers do not.
+            was_unavailable = (module.plugin, module.name) in _missed or has_import_failed(key)
+            if module.is_required and was_unavailable:
                 return module
             continue
         if module.digest is None and key == module.name:
