@@ -199,6 +199,8 @@ def test_suggestion_of_a_device_never_raises_a_fixed_difficulty(
         # The answer to a further call follows everything that the suggestion causes.
         miner.send(f'{{"id": {miner.next_id()}, "method": "mining.extranonce.subscribe", "params": []}}\n')
         miner.wait_for_success(miner.message_id)
+        while not miner.jobs:  # a new node sends the difficulty only once it has a template
+            miner.read()
 
     assert miner.difficulty == difficulty
 
