@@ -8,6 +8,7 @@ from pychain.base.time import NS
 from pychain.chain.header import decode_header
 from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.bodies import Bodies
+from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.mempool.local import DroppedTransfer
 from pychain.node.inputs import CommitFailed
 from pychain.node.requests import InvalidateBlock, LoadBlocks, ReconsiderBlock, SetMining, SubmitHeader
@@ -370,17 +371,22 @@ def test_node_may_forget_a_repair_only_beyond_its_limit(pair, limit, rules):
     assert pair.broken_rules() == rules
 
 
+def undo_damaged_block(pair, block):
+    """Damage the follower's tip after a restart, which empties the cache of blocks, and replace it."""
+    pair.follower.stop()
+    pair.world.run_for(1)
+    pair.follower.start()
+    pair.follower.disk.damage(block.hash)
+    Forger(pair.inspector, pair.stage.random).reorganise(pair.follower, depth=1)
+
+
 def undo_a_payment_in_a_damaged_block(pair):
     """The follower mines the first of two payments, and loses it. Returns the block."""
     pair.world.cut([pair.miner], [pair.follower])
     pair.pay()
     block = pair.mine(pair.follower)
     pair.pay(sequence=1)
-    pair.follower.stop()
-    pair.world.run_for(1)
-    pair.follower.start()
-    pair.follower.disk.damage(block.hash)
-    Forger(pair.inspector, pair.stage.random).reorganise(pair.follower, depth=1)
+    undo_damaged_block(pair, block)
     return block
 
 
@@ -396,6 +402,22 @@ def test_lost_payment_is_excused_only_by_damage_to_its_own_block(pair, is_same_b
 
     pair.inspector.payments.check_final([pair.follower], blocks=3)
     assert pair.broken_rules() == rules
+
+
+def test_damaged_block_does_not_excuse_a_crash_that_loses_a_payment_which_was_submitted_again(pair):
+    pair.world.cut([pair.miner], [pair.follower])
+    transfer = pair.pay()
+    undo_damaged_block(pair, pair.mine(pair.follower))
+    pair.world.run_for(10)
+    assert transfer.txid not in pair.queries.pending
+    pair.pay()
+
+    with pair.inspector.payments.comparing_statuses():
+        pair.follower.crash()
+        pair.follower.disk.store = MemoryStore()
+        pair.follower.start()
+
+    assert "status-changed" in pair.broken_rules()
 
 
 def pay_from_mined_funding(pair):
