@@ -17,6 +17,7 @@ from pychain.stamps import headers
 from pychain.wallet.keys import dev_key
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.wide
 
@@ -48,6 +49,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
 @pytest.fixture
 def shell(capsys: pytest.CaptureFixture[str], node: Daemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
     """A shell in a directory with `file` and the plugin `rule.py`."""
+    wait_until(lambda: not node.rpc("getrawmempool"))  # an earlier test may not have waited for its block
     monkeypatch.setenv("PYCHAIN_PASSWORD", "secret")
     monkeypatch.chdir(tmp_path)
     Path("file").write_text("we agree")
