@@ -648,6 +648,26 @@ def test_failed_rebuild_of_a_requested_block_is_not_tried_again(failure: str) ->
     assert peer.all("get_block_txs") == requests
 
 
+@pytest.mark.parametrize("is_requested", [True, False], ids=["requested", "pushed"])
+def test_peer_that_cannot_send_the_transactions_is_asked_once_for_the_full_block(is_requested: bool) -> None:
+    """A node answers `get_block_txs` with `missing` if the block has left its cache, or if its send queue is full."""
+    transfers = independent_transfers(count=2)
+    block = first_block(transfers)
+    node = NodeWithChain(PAYERS_NETWORK)
+    peer = node.connect_peer()
+    peer.send_transfers(transfers[0])
+    if is_requested:
+        peer.announce(block)
+    push_compact_block(peer, block)
+
+    peer.say("missing", BLOCK, [block.hash])
+    assert peer.wanted(BLOCK) == [block.hash]
+
+    peer.say("missing", BLOCK, [block.hash])
+    node.wait(10)
+    assert peer.wanted(BLOCK) == [block.hash]
+
+
 @pytest.mark.parametrize("sent_bytes", [0, 100])
 def test_late_transactions_make_another_peer_send_the_full_block(sent_bytes: int) -> None:
     transfers = independent_transfers(count=2)
