@@ -38,11 +38,16 @@ def advise_restart(datadir: Path) -> str:
 
 def advise_mining(datadir: Path, options: str = "") -> str:
     """Like `advise_start`, for a node that should mine."""
-    if _advise_devnet(datadir):
+    if is_devnet_node(datadir):
         return "`pychain rpc setmining ADDRESS`"
     if service := _advise_service(datadir, "restart"):
         return f'{service}, after you have added `mine = "ADDRESS"` to {datadir / CONFIG_FILE}'
     return f"`pychain node{options} --mine`"
+
+
+def is_devnet_node(datadir: Path) -> bool:
+    """Returns True if a devnet's record lists the directory."""
+    return _advise_devnet(datadir) is not None
 
 
 def _advise_service(datadir: Path, verb: str) -> str | None:

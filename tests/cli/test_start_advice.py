@@ -83,6 +83,16 @@ def test_restore_asks_for_earlier_options_only_if_they_are_forgotten(shell, tmp_
     assert shown.count("options that you used before") == reminders
 
 
+@pytest.mark.wide
+@pytest.mark.parametrize(("name", "has_option"), [("node0", False), ("alone", True)])
+def test_restore_advises_no_option_that_a_devnet_lacks(shell, tmp_path, name, has_option):
+    shell.ok("network", "create", "office", "--datadir", "old")
+    assert shell("backup", "old.tar", "--datadir", "old").code == 0
+    write_record(tmp_path, Record("dev", "mesh", [NodeRecord("node0")]))
+
+    assert ("--no-mine-alone" in shell("restore", "old.tar", "--datadir", name).out) == has_option
+
+
 @pytest.mark.parametrize("content", [b"", b"\xff", b"[]", b"{}", b'{"nodes": [1]}'])
 def test_foreign_record_is_no_devnet(tmp_path, content):
     (tmp_path / "devnet.json").write_bytes(content)
