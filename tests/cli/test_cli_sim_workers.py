@@ -166,7 +166,9 @@ def test_worker_refuses_if_an_optional_module_fails_only_there(sweep: Sweep, mon
     write_plugin(OPTIONAL_IMPORT)
     Path("lengths.py").write_text("__import__('senders_library'); BLOCKS = 5")
 
-    assert_refused(sweep(), "lengths")
+    result = sweep()
+    assert_refused(result, "lengths")
+    assert "install the packages" in result.err
 
 
 def test_worker_refuses_after_an_optional_module_was_deleted(sweep: Sweep) -> None:
