@@ -84,9 +84,12 @@ def test_restore_asks_for_earlier_options_only_if_they_are_forgotten(shell, tmp_
 
 
 @pytest.mark.wide
-@pytest.mark.parametrize(("name", "has_option"), [("node0", False), ("alone", True)])
-def test_restore_advises_no_option_that_a_devnet_lacks(shell, tmp_path, name, has_option):
-    shell.ok("network", "create", "office", "--datadir", "old")
+@pytest.mark.parametrize(
+    ("name", "options", "has_option"), [("node0", ["--open"], False), ("alone", ["--open"], True), ("node0", [], True)]
+)
+def test_restore_advises_no_option_that_a_devnet_lacks(shell, tmp_path, name, options, has_option):
+    """A devnet cannot run a closed network, so such a backup keeps its advice."""
+    shell.ok("network", "create", "office", *options, "--datadir", "old")
     assert shell("backup", "old.tar", "--datadir", "old").code == 0
     write_record(tmp_path, Record("dev", "mesh", [NodeRecord("node0")]))
 
