@@ -15,7 +15,7 @@ from pychain.sim.swarm.hostile import Forger
 from pychain.testing.conformance.keys import dev_signer
 from tests.sim.checked_pair import CheckedPair
 from tests.sim.planted import do_nothing
-from tests.sim.test_excuses import pay_from_mined_funding
+from tests.sim.test_excuses import pay_from_mined_funding, undo_last_block
 from tests.sim.test_rules_fire import follow_a_block_from_the_future, mine_on_an_old_template, time_out_a_prompt_peer
 
 ROUND_NS = 5 * NS
@@ -412,6 +412,31 @@ class UnfundedTransfers(set):
 
     def obstacle(self, txid):
         return "bad-tx-balance"
+
+
+@pytest.mark.parametrize("exception", [None, "no crash", "the funding has returned", "a node must keep the funding"])
+def test_crash_excuses_the_loss_of_funding_that_came_from_a_peer(pair, exception):
+    funding, _ = pay_from_mined_funding(pair)
+    payments = pair.inspector.payments
+    if exception != "a node must keep the funding":
+        del payments._nodes["miner"]
+    pair.miner.crash()
+    undo_last_block(pair)
+    assert funding.txid in pair.queries.pending
+
+    if exception == "no crash":
+        pair.patch.setattr(pair.queries, "pending", UnfundedTransfers())
+        pair.patch.setattr(payments, "_check", do_nothing)
+    else:
+        restart(pair)
+        pair.world.run_for(5)
+    if exception == "the funding has returned":
+        pair.publish(TransferAccepted(funding))
+
+    payments.check_final([pair.follower], blocks=3)
+    assert {violation.rule for violation in pair.inspector.violations} == (
+        {"payment-not-mined"} if exception else set()
+    )
 
 
 @pytest.mark.parametrize(("wait_s", "rules"), [(0, set()), (10, {"payment-not-mined"})])
