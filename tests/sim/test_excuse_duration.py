@@ -439,6 +439,25 @@ def test_crash_excuses_the_loss_of_funding_that_came_from_a_peer(pair, exception
     )
 
 
+def test_crash_is_no_excuse_for_funding_that_a_later_reorganisation_fails_to_return(pair):
+    pay_from_mined_funding(pair)
+    payments = pair.inspector.payments
+    del payments._nodes["miner"]
+    pair.miner.crash()
+    restart(pair)
+    pair.world.run_for(5)
+    undo_last_block(pair)
+
+    # The checker sees a node that has never put the funding back into its mempool.
+    for holders in payments._holders.values():
+        holders.pop("follower", None)
+    pair.patch.setattr(pair.queries, "pending", UnfundedTransfers())
+    pair.patch.setattr(payments, "_check", do_nothing)
+
+    payments.check_final([pair.follower], blocks=3)
+    assert {violation.rule for violation in pair.inspector.violations} == {"payment-not-mined"}
+
+
 @pytest.mark.parametrize(("wait_s", "rules"), [(0, set()), (10, {"payment-not-mined"})])
 def test_restart_excuses_unnoticed_loss_of_funding_only_until_the_payment_is_back_in_the_mempool(pair, wait_s, rules):
     funding, _ = pay_from_mined_funding(pair)
