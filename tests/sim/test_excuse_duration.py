@@ -414,7 +414,17 @@ class UnfundedTransfers(set):
         return "bad-tx-balance"
 
 
-@pytest.mark.parametrize("exception", [None, "no crash", "the funding has returned", "a node must keep the funding"])
+@pytest.mark.parametrize(
+    "exception",
+    [
+        None,
+        "no crash",
+        "the funding has returned",
+        "a node must keep the funding",
+        "a running node has the funding",
+        "the payment came after the crash",
+    ],
+)
 def test_crash_excuses_the_loss_of_funding_that_came_from_a_peer(pair, exception):
     funding, _ = pay_from_mined_funding(pair)
     payments = pair.inspector.payments
@@ -432,6 +442,12 @@ def test_crash_excuses_the_loss_of_funding_that_came_from_a_peer(pair, exception
         pair.world.run_for(5)
     if exception == "the funding has returned":
         pair.publish(TransferAccepted(funding))
+    elif exception == "a running node has the funding":
+        pair.patch.setattr(pair.queries, "pending", UnfundedTransfers({funding.txid}))
+        pair.patch.setattr(payments, "_check", do_nothing)
+    elif exception == "the payment came after the crash":
+        (accepted,) = payments._nodes["follower"].accepted.values()
+        accepted.at_ns = payments._case.now_ns
 
     payments.check_final([pair.follower], blocks=3)
     assert {violation.rule for violation in pair.inspector.violations} == (
