@@ -9,7 +9,7 @@ from __future__ import annotations
 import pytest
 
 from pychain.node.effects import Commit
-from pychain.node.requests import InvalidateBlock, SubmitBlock
+from pychain.node.requests import InvalidateBlock, ReconsiderBlock, SubmitBlock
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.forge import Forged
 from tests.support.puppet import BLOCK, NO_STOP, Puppet
@@ -151,6 +151,18 @@ def test_tip_lowered_by_invalidateblock_is_not_announced() -> None:
     assert node.tip == blocks["a4"].hash
     assert announced_headers(peer) == []
     assert peer.received_inventory(BLOCK) == []
+
+
+def test_reconsidered_block_is_announced_again() -> None:
+    """A peer that has requested the block meanwhile has got `missing`, and takes no further step by itself."""
+    blocks = Blocks("genesis - a1")
+    node = NodeWithChain()
+    peer = node.connect_peer()
+    node.submit_blocks([blocks["a1"]])
+    assert node.request(InvalidateBlock(blocks["a1"].hash)) is ACCEPTED
+
+    assert node.request(ReconsiderBlock(blocks["a1"].hash)) is ACCEPTED
+    assert announced_headers(peer) == [blocks["a1"].header] * 2
 
 
 def test_block_inv_triggers_a_header_request() -> None:

@@ -220,6 +220,10 @@ def received_bytes(host: Host) -> int:
     return host.api.call("getnettotals")["totalbytesrecv"]
 
 
+def test_node_fetches_a_block_that_its_peer_has_invalidated_for_a_moment() -> None:
+    assert_nodes_recover(3655747837)
+
+
 @pytest.mark.parametrize(
     "seeds", [3, pytest.param(30, marks=pytest.mark.wide), pytest.param(300, marks=pytest.mark.long)]
 )
