@@ -160,6 +160,7 @@ def test_reconsidered_block_is_announced_again() -> None:
     peer = node.connect_peer()
     node.submit_blocks([blocks["a1"]])
     assert node.request(InvalidateBlock(blocks["a1"].hash)) is ACCEPTED
+    peer.say("want", BLOCK, [blocks["a1"].hash])
 
     assert node.request(ReconsiderBlock(blocks["a1"].hash)) is ACCEPTED
     assert announced_headers(peer) == [blocks["a1"].header] * 2

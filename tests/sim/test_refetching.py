@@ -266,3 +266,22 @@ def test_invalidateblock_shuns_no_honest_peer(invalidated: int, mined_later: int
     world.run_for(300)
 
     assert node.node.queries.tip.height == 25 + mined_later
+
+
+def test_reconsiderblock_costs_no_peer_that_has_invalidated_the_block_too() -> None:
+    accidents = Accidents(1)
+    world, miner = accidents.world, accidents.hosts[0]
+    node = world.add("operator", discover=True, seeds=[miner.name], config=NodeConfig(RULEBOOK))
+    node.start()
+    accidents.mine(miner, 3)
+    world.run_for(120)
+    peers = {peer.peer_id for peer in node.node.queries.peers()}
+    block = miner.node.queries.tip.ancestor(2).hash
+    accidents.call(node, InvalidateBlock(block))
+
+    for _ in range(25):
+        for request in (InvalidateBlock(block), ReconsiderBlock(block)):
+            accidents.call(miner, request)
+            world.run_for(0.2)
+
+    assert peers <= {peer.peer_id for peer in node.node.queries.peers()}

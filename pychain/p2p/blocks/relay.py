@@ -61,11 +61,6 @@ class RelayManager(Manager):
         """Forget which blocks a peer has, so that it gets an announcement of each block that joins our chain."""
         self._known[peer_id] = RollingSet(limits.KNOWN_BLOCKS)
 
-    def forget_all_known(self) -> None:
-        """Like `forget_known`, for all peers."""
-        for peer_id in self._known:
-            self.forget_known(peer_id)
-
     def knows(self, peer_id: int, block_hash: bytes) -> bool:
         """Whether the peer is known to have this block."""
         return block_hash in self._known.get(peer_id, ())
