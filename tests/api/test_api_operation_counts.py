@@ -12,7 +12,7 @@ from pychain.sim.host import Host
 from pychain.wallet.keys import PrivateKey
 from tests.api.node import address
 from tests.api.simulated import mine, pay, read, simulated
-from tests.support.operations import count_function_calls
+from tests.support.calls import count_calls
 
 LENGTH = 40
 
@@ -41,7 +41,7 @@ def hosts() -> tuple[Host, Host]:
 @pytest.mark.parametrize("target", ["/tree?depth=10", "/tree?depth=10&forks=true"])
 def test_tree_cost_ignores_branches_that_are_not_shown(hosts: tuple[Host, Host], target: str) -> None:
     assert len(read(hosts[0], target)["blocks"]) == len(read(hosts[1], target)["blocks"]) > 15
-    few, many = (count_function_calls(partial(read, host, target)) for host in hosts)
+    few, many = (count_calls(partial(read, host, target)) for host in hosts)
     assert many < 1.2 * few
 
 
@@ -52,7 +52,7 @@ def test_best_candidate_cost_ignores_stale_blocks(hosts: tuple[Host, Host]) -> N
         tree.activate(tree.genesis)
         tree.recompute_best()
         assert tree.best_candidate() is tip
-        operations = count_function_calls(tree.best_candidate)
+        operations = count_calls(tree.best_candidate)
         tree.activate(tip)
         return operations
 
@@ -67,7 +67,7 @@ def test_history_entry_cost_is_independent_of_block_size() -> None:
     full, _ = mine(host, key=new_key(50)), mine(host, key=new_key(51))
     targets = [f"/account/{address(new_key(key))}/history" for key in (50, 51)]
     read(host, targets[0])  # The first request does one-time work, which must not be counted.
-    large, small = (count_function_calls(partial(read, host, target)) for target in targets)
+    large, small = (count_calls(partial(read, host, target)) for target in targets)
     assert large < small + 50
     block = decode_block(bytes.fromhex(host.api.call("getblock", full[0], 0)))
     assert transactions_at(block.raw, [100, 0, 7]) == [block.transactions[at] for at in (100, 0, 7)]

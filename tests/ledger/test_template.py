@@ -28,8 +28,8 @@ from pychain.testing.conformance.driver import ACCEPTED
 from pychain.testing.conformance.network import EASY_BITS, GENESIS_TIME, Network
 from pychain.testing.conformance.reference import ReferenceChain
 from tests.ledger.mempool.pool_model import key, transfer
+from tests.support.calls import count_calls
 from tests.support.examples import examples
-from tests.support.operations import count_function_calls
 from tests.support.vocabulary import ALICE, BOB, CAROL
 
 BLOCK_OVERHEAD = 80 + 5 + 46 + 100
@@ -233,7 +233,7 @@ def test_search_in_a_full_block_stops_after_bounded_misses() -> None:
         selection = Selection(queues, BLOCK_OVERHEAD + TRANSFER_BYTES + 200)
         assert not selection.advance(2 * len(queues))  # this call only ranks the queues
 
-        calls = count_function_calls(lambda: selection.advance(UNLIMITED))
+        calls = count_calls(lambda: selection.advance(UNLIMITED))
         assert selection.is_complete
         assert len(selection.transfers) == 1
         return calls
@@ -275,7 +275,7 @@ def test_selection_slice_keeps_to_its_budget(accounts: int, length: int, first_f
 
     calls_per_slice, budget = [], 100
     while not selection.is_complete:
-        calls_per_slice.append(count_function_calls(lambda: selection.advance(budget)))
+        calls_per_slice.append(count_calls(lambda: selection.advance(budget)))
 
     # A slice may exceed its budget by one queue, and makes at most 20 calls for each unit.
     assert max(calls_per_slice) <= 20 * (budget + length)

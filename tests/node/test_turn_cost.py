@@ -29,7 +29,7 @@ from pychain.node.requests import GetTemplate
 from pychain.p2p.netaddress import NetAddress
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.forge import genesis
-from tests.support.operations import count_function_calls
+from tests.support.calls import collector_paused, count_calls
 from tests.support.puppet import BLOCK, NO_STOP, TRANSACTION, frame, message
 from tests.support.vocabulary import NETWORK, SHOP, Account, Blocks, NodeWithChain
 
@@ -78,11 +78,12 @@ def counting_calls(node: NodeWithChain) -> Iterator[list[int]]:
 
     def counting(incoming: Input, now: Now) -> list[Effect]:
         calls_per_turn.append(0)
-        sys.setprofile(on_event)
-        try:
-            return handle(incoming, now)
-        finally:
-            sys.setprofile(None)
+        with collector_paused():
+            sys.setprofile(on_event)
+            try:
+                return handle(incoming, now)
+            finally:
+                sys.setprofile(None)
 
     node.node.handle = counting  # type: ignore[method-assign]
     try:
@@ -248,7 +249,7 @@ def test_idle_peers_add_no_cost_to_a_turn() -> None:
         # The first tick dials this address. Outbound slots stay free, so the node keeps looking for more addresses.
         node.node._parts.addresses.add(NetAddress("198.51.100.1", 8333), node.now)
         node.node.handle(Tick(), node.now)
-        return count_function_calls(lambda: (node.node.handle(Tick(), node.now), node.node.deadline()))
+        return count_calls(lambda: (node.node.handle(Tick(), node.now), node.node.deadline()))
 
     assert calls_of_an_idle_tick(peer_count=100) <= calls_of_an_idle_tick(peer_count=10)
 

@@ -4,7 +4,20 @@ from __future__ import annotations
 
 import gc
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+
+@contextmanager
+def collector_paused() -> Iterator[None]:
+    """A collection would add to a count, because it runs Hypothesis's callback and the finalisers of other tests."""
+    was_collecting = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_collecting:
+            gc.enable()
 
 
 def count_calls(work: Callable[[], object]) -> int:
@@ -15,13 +28,10 @@ def count_calls(work: Callable[[], object]) -> int:
         nonlocal count
         count += event in ("call", "c_call")
 
-    was_collecting = gc.isenabled()
-    gc.disable()  # a collection could run the finalisers of other tests
-    sys.setprofile(on_event)
-    try:
-        work()
-    finally:
-        sys.setprofile(None)
-        if was_collecting:
-            gc.enable()
+    with collector_paused():
+        sys.setprofile(on_event)
+        try:
+            work()
+        finally:
+            sys.setprofile(None)
     return count

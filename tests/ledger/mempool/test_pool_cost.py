@@ -13,7 +13,7 @@ from pychain.chain.transaction import TRANSFER_BYTES
 from pychain.ledger.mempool import Mempool, MempoolLimits, Policy
 from tests.ledger.mempool.pool_model import ALICE, BOB, NEWCOMER, FakeChain, key, transfer
 from tests.ledger.mempool.pool_steps import MAX_MEMO, RICH, UNLIMITED, admit, connect_block, rejection_reason
-from tests.support.operations import count_function_calls
+from tests.support.calls import collector_paused, count_calls
 
 
 def filled_pool(*, accounts: int, per_account: int, max_bytes: int = 10**9) -> tuple[Mempool, FakeChain, list[bytes]]:
@@ -38,7 +38,7 @@ def test_admission_costs_the_same_in_a_large_pool(free_bytes: int) -> None:
         pool, _, _ = filled_pool(accounts=accounts, per_account=2, max_bytes=max_bytes)
         # These payments have a higher fee than any in the pool, so a full pool admits them too.
         payments = [transfer(ALICE, sequence=sequence, fee=9_999) for sequence in range(40)]
-        return max(count_function_calls(partial(admit, pool, payment)) for payment in payments)
+        return max(count_calls(partial(admit, pool, payment)) for payment in payments)
 
     # The upkeep of the indexes may add a few calls. A scan of the large pool would add thousands.
     tolerated_extra_calls = 40
@@ -52,7 +52,7 @@ def test_repeated_rejections_in_a_full_pool_do_not_get_slower() -> None:
 
     # The mempool is now full, and this large transfer pays too little to evict others.
     reject = partial(rejection_reason, pool, transfer(ALICE, sequence=0, fee=120, memo_bytes=MAX_MEMO))
-    costs = [count_function_calls(reject) for _ in range(500)]
+    costs = [count_calls(reject) for _ in range(500)]
     assert costs[-1] <= costs[0]
 
 
@@ -119,11 +119,12 @@ def count_executed_lines(call: Callable[[], object]) -> int:
         return trace
 
     before = sys.gettrace()
-    sys.settrace(trace)
-    try:
-        call()
-    finally:
-        sys.settrace(before)
+    with collector_paused():
+        sys.settrace(trace)
+        try:
+            call()
+        finally:
+            sys.settrace(before)
     return events.count("line")
 
 
