@@ -6,13 +6,12 @@ from collections.abc import Sequence
 
 from msgspec import UNSET, Struct, UnsetType
 
+from pychain.api.services.fees import sorted_offers
 from pychain.api.types import Amount, Bytes, Count, FeeRate, HashHex, Height, UnixTime
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import ChainSpec
-from pychain.chain.transaction import Transfer
 from pychain.consensus.subsidy import subsidy
-from pychain.ledger.mempool.pending import fee_rate
 
 _PERCENTILES = (10, 25, 50, 75, 90)
 
@@ -50,17 +49,16 @@ class BlockStats(Struct, kw_only=True):
 def block_stats(spec: ChainSpec, raw: bytes, height: int, median_time: int) -> BlockStats:
     """Compute all statistics of a valid serialised block."""
     block = decode_block(raw)
-    transfers = [each for each in block.transactions if isinstance(each, Transfer)]
-    fees = sorted(transfer.fee for transfer in transfers)
-    sizes = sorted(len(transfer.raw) for transfer in transfers)
-    rates = sorted((fee_rate(transfer), len(transfer.raw)) for transfer in transfers)
+    fees = sorted(fee for _, _, _, _, fee in block.moves)
+    rates = sorted_offers(block)
+    sizes = sorted(size for _, size in rates)
     total_size = sum(sizes)
     return BlockStats(
         blockhash=hash_hex(block.hash),
         height=height,
         time=block.header.time,
         mediantime=median_time,
-        txs=len(block.transactions),
+        txs=block.count,
         subsidy=subsidy(spec, height) if height else 0,
         totalfee=sum(fees),
         avgfee=sum(fees) // max(1, len(fees)),
@@ -71,7 +69,7 @@ def block_stats(spec: ChainSpec, raw: bytes, height: int, median_time: int) -> B
         minfeerate=rates[0][0] if rates else 0,
         maxfeerate=rates[-1][0] if rates else 0,
         feerate_percentiles=_percentiles(rates, total_size),
-        total_out=sum(transfer.amount for transfer in transfers),
+        total_out=sum(amount for _, _, _, amount, _ in block.moves),
         total_size=total_size,
         avgtxsize=total_size // max(1, len(sizes)),
         mediantxsize=_median(sizes),

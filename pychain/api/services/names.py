@@ -8,7 +8,7 @@ import msgspec
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 
 from pychain.api.types import Address
-from pychain.chain.address import encode_address
+from pychain.chain.address_tables import cached_address
 from pychain.node.queries import Queries
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ class Names:
         if manifest is None or manifest is self._manifest:
             return
         self._manifest = manifest
-        self._accounts = [NamedAccount(name, encode_address(hrp, key)) for name, key in manifest.accounts.items()]
-        revoked = [AccountName(name, encode_address(hrp, key), True) for key, name in manifest.former_names.items()]
+        self._accounts = [NamedAccount(name, cached_address(hrp, key)) for name, key in manifest.accounts.items()]
+        revoked = [AccountName(name, cached_address(hrp, key), True) for key, name in manifest.former_names.items()]
         self._json = Raw(msgspec.json.encode(self._accounts))
         self._json_with_revoked = Raw(msgspec.json.encode([*self._accounts, *revoked]))

@@ -17,7 +17,8 @@ from pychain.api.backend import Backend
 from pychain.api.consistency import wait_until_consistent
 from pychain.api.render import compute_once
 from pychain.base.errors import DecodeError
-from pychain.chain.address import encode_address, key_prefix
+from pychain.chain.address import key_prefix
+from pychain.chain.address_tables import cached_address
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import HASH_BYTES, hash_hex, search_hashes
 from pychain.ledger.tree import Entry
@@ -106,7 +107,7 @@ class AbbreviationSearch:
         pieces = self._backend.store.scan_accounts(prefix)
 
         def search() -> list[str]:
-            addresses = (encode_address(hrp, key) for piece in pieces for key in piece)
+            addresses = (cached_address(hrp, key) for piece in pieces for key in piece)
             return list(islice((address for address in addresses if part.matches(address)), MAX_MATCHES))
 
         return await self._backend.run_in_thread(search)
