@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 import signal
 import sys
 import time
+from types import SimpleNamespace
 
 import pytest
 from rich.text import Text
 
 from pychain.system.terminal import is_drawable
+from pychain.system.terminal import screen as screen_module
 from pychain.system.terminal.layout import Section
 from pychain.system.terminal.screen import Screen
 from tests.cli.terminal import Terminal
@@ -32,6 +35,14 @@ os.write = write
 main()
 """
 """The program, with Ctrl-C at the moment at which its first frame is written."""
+ONE_LARGE_FRAME = """
+from rich.text import Text
+from pychain.system.terminal import layout, screen
+
+screen.FRAME_PATIENCE_S = 60  # for a busy machine
+with screen.Screen(lambda columns, rows: [layout.Section(0, Text("\\n".join(["#" * 70] * 20)))]) as view:
+    view.draw()
+"""
 
 
 def main() -> None:
@@ -103,6 +114,70 @@ def test_paused_terminal_does_not_block_termination() -> None:
         terminal.press(CTRL_S)
         terminal.send_signal(signal.SIGTERM)
         assert terminal.read_until_exit() == -signal.SIGTERM
+
+
+def test_large_frame_arrives_whole() -> None:
+    with Terminal(program=[sys.executable, "-c", ONE_LARGE_FRAME]) as terminal:
+        assert terminal.read_until_exit() == 0
+        assert terminal.output.count("#") == 70 * 20
+
+
+class SmallQueue:
+    """A terminal that queues 1,024 bytes, and whose program reads them only while the writer waits."""
+
+    def __init__(self) -> None:
+        self.received = b""
+        self.is_stalled = False
+        self.waited_s = 0.0
+        self._room = 1024
+
+    def write(self, _: int, data: bytes) -> int:
+        if not self._room:
+            raise BlockingIOError
+        count = min(len(data), self._room)
+        self.received += data[:count]
+        self._room -= count
+        return count
+
+    def select(self, _: list[int], writers: list[int], __: list[int], timeout_s: float) -> tuple[list[int], ...]:
+        if not self._room and timeout_s > 0:
+            self.waited_s += timeout_s if self.is_stalled else 0.001
+            self._room = 0 if self.is_stalled else 1024
+        return [], writers if self._room else [], []
+
+
+@pytest.fixture
+def queue(monkeypatch: pytest.MonkeyPatch) -> SmallQueue:
+    """Gives every `Screen` a `SmallQueue` as its terminal, and a clock that runs only while it waits."""
+    queue = SmallQueue()
+    monkeypatch.setattr(screen_module, "os", SimpleNamespace(**vars(os) | {"write": queue.write}))
+    monkeypatch.setattr(screen_module, "select", queue)
+    monkeypatch.setattr(screen_module, "time", SimpleNamespace(monotonic=lambda: queue.waited_s), raising=False)
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setenv("LINES", "24")
+    return queue
+
+
+def make_large_screen(monkeypatch: pytest.MonkeyPatch, platform: str) -> Screen:
+    """Returns a screen on `platform` whose frames have 1,400 number signs."""
+    monkeypatch.setattr(screen_module, "sys", SimpleNamespace(platform=platform, stdout=sys.stdout))
+    return Screen(lambda columns, rows: [Section(0, Text("\n".join(["#" * 70] * 20)))])
+
+
+def test_frame_waits_for_a_small_queue_on_macos(queue: SmallQueue, monkeypatch: pytest.MonkeyPatch) -> None:
+    make_large_screen(monkeypatch, "darwin").draw()
+    assert queue.received.count(b"#") == 1400
+
+
+@pytest.mark.parametrize(("platform", "wait_s"), [("linux", 0), ("darwin", 0.02)])
+def test_stalled_terminal_holds_up_at_most_one_frame(
+    queue: SmallQueue, monkeypatch: pytest.MonkeyPatch, platform: str, wait_s: float
+) -> None:
+    queue.is_stalled = True
+    screen = make_large_screen(monkeypatch, platform)
+    for _ in range(5):
+        screen.draw()
+    assert (len(queue.received), queue.waited_s) == (1024, wait_s)
 
 
 def test_view_is_drawn_only_on_a_capable_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
