@@ -1,0 +1,91 @@
+"""Every process of a devnet notices the end of the owner's named pipe, although macOS wakes only one reader."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from pychain.devnet.processes import NodeProcess
+from pychain.devnet.programs import Program
+from pychain.system.processes import STOP_ON_EOF, ParentPipe, open_parent_pipe
+from tests.support.waiting import wait_until
+
+
+class Owner:
+    """Starts nodes as a devnet's owner does."""
+
+    def __init__(self, directory: Path, stack: ExitStack) -> None:
+        self.pipe = ParentPipe(directory / "pipe")
+        self._directory = directory
+        self._stack = stack
+
+    def start(self, name: str, program: Program | None = None) -> tuple[NodeProcess, bool]:
+        """Returns a new node, and whether its standard input blocks."""
+        reader = open_parent_pipe(self._directory / "pipe")
+        self._stack.callback(os.close, reader)
+        node = NodeProcess.start(self._directory / name, "dev", ["--p2p-port", "0", "--api-port", "0"], reader, program)
+        self._stack.callback(lambda: asyncio.run(node.kill_and_wait()))
+        return node, os.get_blocking(reader)
+
+    def make_old_program(self, *lacks: str) -> Program:
+        """Returns an installation whose node runs until it is killed."""
+        script = self._directory / "old"
+        script.write_text("#!/bin/sh\nexec sleep 600\n")
+        script.chmod(0o755)
+        return Program(str(script), "dev", lacks)
+
+
+@pytest.fixture
+def as_on_macos(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.devnet.processes.sys", SimpleNamespace(platform="darwin"), raising=False)
+
+
+@pytest.fixture
+def owner(tmp_path: Path) -> Iterator[Owner]:
+    with ExitStack() as stack:
+        yield Owner(tmp_path, stack)
+
+
+@pytest.mark.usefixtures("as_on_macos")
+def test_nodes_on_macos_poll_the_pipe_and_stop_at_its_end(owner: Owner) -> None:
+    nodes, blocking = zip(*[owner.start(name) for name in ("a", "b")], strict=True)
+    for node in nodes:
+        asyncio.run(node.ready())
+    assert all(node.is_running for node in nodes)
+
+    owner.pipe.close()
+    wait_until(lambda: all(node.has_stopped_cleanly for node in nodes))
+    assert blocking == (False, False)
+
+
+@pytest.mark.wide
+@pytest.mark.usefixtures("as_on_macos")
+def test_watchdogs_on_macos_poll_the_pipe_and_kill_old_nodes(owner: Owner) -> None:
+    program = owner.make_old_program(STOP_ON_EOF)
+    nodes, blocking = zip(*[owner.start(name, program) for name in ("a", "b")], strict=True)
+    assert all(node.is_running for node in nodes)
+
+    owner.pipe.close()
+    wait_until(lambda: not any(node.is_running for node in nodes))
+    assert blocking == (False, False)
+
+
+@pytest.mark.usefixtures("as_on_macos")
+def test_pipe_of_another_installation_blocks_on_macos(owner: Owner) -> None:
+    """The node of an earlier release would take a read that finds no data for the pipe's end."""
+    _, is_blocking = owner.start("a", owner.make_old_program())
+    owner.pipe.close()
+    assert is_blocking
+
+
+@pytest.mark.linux("named pipes that wake every reader")
+def test_pipe_blocks_on_linux(owner: Owner) -> None:
+    _, is_blocking = owner.start("a")
+    owner.pipe.close()
+    assert is_blocking
