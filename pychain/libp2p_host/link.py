@@ -133,7 +133,8 @@ class Link(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        self.remote_host = transport.get_extra_info("peername")[0]
+        if remote := transport.get_extra_info("peername"):  # a connection that was reset already may have none
+            self.remote_host = remote[0]
         self.flush()
 
     def data_received(self, data: bytes) -> None:
