@@ -211,6 +211,16 @@ def make_payments(count: int) -> list[Transfer]:
     ]
 
 
+def test_command_that_exits_just_before_its_kill_is_reaped_on_macos(monkeypatch: pytest.MonkeyPatch) -> None:
+    """macOS refuses a signal to a group that has only a zombie."""
+    monkeypatch.setattr("os.killpg", Mock(side_effect=PermissionError))
+    process = Mock(poll=Mock(return_value=None))
+    notifier = Notifier(Mock(), "block", None, [], 3600)
+    notifier._processes[process] = Mock()
+    notifier.kill_commands()
+    process.wait.assert_called_once()
+
+
 @pytest.mark.wide
 def test_every_payment_of_a_full_block_is_notified(monkeypatch: pytest.MonkeyPatch) -> None:
     paid = make_payments(3000)
