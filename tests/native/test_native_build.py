@@ -233,6 +233,40 @@ def test_rebuild_compiles_exactly_what_an_edit_affects(tmp_path: Path, build_com
     assert "does not link" in failed.stderr
 
 
+UNIVERSAL_COMPILER = """#!/bin/sh
+# Like Apple's clang, this refuses -E with two architectures. Each architecture becomes a macro.
+case "$*" in *-arch*-arch*" -E"*) exit 1 ;; esac
+for word; do
+    shift
+    case $word in
+    -arch) ;;
+    arm64 | x86_64) set -- "$@" "-DFOR_$word" ;;
+    *) set -- "$@" "$word" ;;
+    esac
+done
+exec cc "$@"
+"""
+
+
+@pytest.mark.wide
+@pytest.mark.skipif(not has_compiler(), reason="no C compiler here: nothing was built")
+def test_universal_build_reuses_objects_until_either_kernel_changes(tmp_path: Path, build_command: list[str]) -> None:
+    (tmp_path / "clang").write_text(UNIVERSAL_COMPILER)
+    (tmp_path / "clang").chmod(0o755)
+    env = os.environ | {"CC": str(tmp_path / "clang"), "CFLAGS": "-arch arm64 -arch x86_64"}
+
+    def compiled(arm: int, intel: int) -> list[str]:
+        kernels = f"#ifndef FOR_x86_64\nint arm = {arm};\n#endif\n#ifndef FOR_arm64\nint intel = {intel};\n#endif\n"
+        (tmp_path / "part1.c").write_text(kernels)
+        output = subprocess.check_output(build_command, cwd=tmp_path, env=env, text=True, timeout=TIMEOUT_S)
+        return re.findall(r" -c (\w+)\.c ", output)
+
+    assert len(compiled(arm=1, intel=1)) == 7
+    assert compiled(arm=1, intel=1) == []
+    assert compiled(arm=2, intel=1) == ["part1"]
+    assert compiled(arm=2, intel=2) == ["part1"]
+
+
 @pytest.mark.wide
 @pytest.mark.skipif(not shutil.which("cc"), reason="no C compiler here: nothing was built")
 @pytest.mark.parametrize("flag", ["-ffast-math", "-Ofast", "-funsafe-math-optimizations"])
