@@ -26,7 +26,7 @@ TIMEOUT_S = 60.0
 OLD_VERSION_SCRIPT = """#!/bin/sh
 # A program that lacks what came after version 0.2.0, encrypted connections included.
 case "$*" in
-"node --help") {python} -m pychain node --help | sed 's/--\\(plain\\|allow-slow\\|stop-on-eof\\)/--later/' ;;
+"node --help") {python} -m pychain node --help | sed -E 's/--(plain|allow-slow|stop-on-eof)/--later/' ;;
 *--stop-on-eof* | *--allow-slow* | *--plain*) echo "no such option" >&2; exit 2 ;;
 *) exec {python} -m pychain "$@" --plain ;;
 esac
