@@ -9,7 +9,6 @@ import sys
 from types import ModuleType
 
 NEED_THE_REAL_KERNEL = {
-    "pychain.daemon.net.listeners",  # the numbers of ioctl requests
     "tests.fuzz.core_build",  # the linker's flags
     "tests.support.warm",  # without warm starts the run would take twice as long
 }
