@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -43,6 +44,28 @@ def test_failure_is_logged_once_for_each_outage_and_shown_until_the_peer_connect
 
     node.deliver(REFUSED)
     assert (failures(node), node.logged_warnings()) == ([line], [line, line])
+
+
+@pytest.mark.parametrize(
+    ("address", "advised"),
+    [
+        ("203.0.113.7:30700", ["0.0.0.0"]),
+        ("[2001:db8::7]:30700", ["::"]),
+        ("/dns4/hub/tcp/30700", ["0.0.0.0"]),
+        ("/dns6/hub/tcp/30700", ["::"]),
+        ("hub:30700", ["0.0.0.0", "::"]),
+        ("127.0.0.1:30700", []),
+        ("[::1]:30700", ["::1"]),
+    ],
+)
+def test_advice_on_listen_fits_the_peers_ip_version(address: str, advised: list[str]) -> None:
+    peer = Endpoint(NetAddress.parse(address))
+    node = NodeWithChain(connect=(peer,))
+
+    node.deliver(DialFailed(peer, "connection refused"))
+
+    [warning] = failures(node)
+    assert re.findall(r"--listen ([\d.:]+)", warning) == advised
 
 
 def test_peer_that_connects_to_us_ends_its_warning() -> None:
