@@ -25,7 +25,7 @@ def test_compiled_modules_derive_exceptions_only_from_builtin_ones():
 
 @pytest.mark.wide
 def test_no_plain_class_derives_from_a_compiled_one():
-    """Only the compiled wheel would fail, and only when it creates an instance."""
+    """Only the compiled build would fail, and only when it creates an instance."""
     compiled = {ROOT / f"{name.replace('.', '/')}.py" for name in NAMES}
     for path in sorted(set((ROOT / "pychain").rglob("*.py")) - compiled):
         nodes = list(ast.walk(ast.parse(path.read_bytes())))

@@ -1,4 +1,4 @@
-"""Two simulated nodes under all checkers, with ways to plant a fault that also work on the compiled wheel."""
+"""Two simulated nodes under all checkers, with ways to plant a fault that also work on the compiled build."""
 
 from types import SimpleNamespace
 
