@@ -105,11 +105,13 @@ converged_within = "5s"
 class Release:
     """An installed release in a directory of its own, where it keeps everything."""
 
-    def __init__(self, program: Path, home: Path) -> None:
+    def __init__(self, program: Path, home: Path, *, has_password: bool = True) -> None:
         self.home = home
         self._program = program
         kept = {name: value for name, value in os.environ.items() if not name.startswith("XDG_")}
-        self._environment = {**kept, "HOME": str(home), "PYCHAIN_PASSWORD": PASSWORD}
+        self._environment = {**kept, "HOME": str(home)}
+        if has_password:
+            self._environment["PYCHAIN_PASSWORD"] = PASSWORD
 
     def try_run(self, *arguments: str) -> str | None:
         """Returns what a command prints, or None if it fails."""
@@ -259,7 +261,7 @@ def kill_while_mining(release: Release) -> dict[str, Any]:
         last_block = {"height": node.rpc("getblockcount"), "hash": node.rpc("getbestblockhash")}
         with suppress(OSError, HTTPException), ThreadPoolExecutor() as pool:
             pool.submit(node.rpc, "generatetoaddress", 100_000, address)
-            time.sleep(0.2)
+            time.sleep(0.05)
             node.kill()
     return last_block
 
@@ -592,26 +594,85 @@ def run_client_script(package: Path, script: str, *arguments: str) -> Any:
         return json.loads(subprocess.check_output(command, cwd=client))
 
 
-def write_notify_backlog(release: Release) -> list[str]:
-    """Stop a node whose `walletnotify` commands are still running, so that it writes the backlog that came with 0.12.
-
-    Returns the txids of those commands.
-    """
-    (release.home / "node").mkdir(mode=0o700, parents=True)
-    (release.home / "node" / "pychain.toml").write_text(NOTIFY_SETTINGS)
-    with release.node("node") as node:
-        hashes = node.rpc("generatetoaddress", 3, DEV_ADDRESS)
-        return [node.rpc("getblock", block_hash)["tx"][0] for block_hash in hashes]
-
-
-NOTIFY_SETTINGS = f"""\
+NOTIFY_SETTINGS = """\
 network = "dev"
 listen = ["127.0.0.1"]
 p2p_port = 0
 api_port = 0
-watch = ["{DEV_ADDRESS}"]
-walletnotify = "sleep 60"
 """
+
+
+@contextmanager
+def run_unfinished_notifications(release: Release) -> Iterator[tuple[Node, list[str]]]:
+    """Run a node whose `walletnotify` commands outlast it. Yields the node, and the txids of those commands."""
+    (release.home / "node" / "pychain.toml").write_text(NOTIFY_SETTINGS)
+    with tempfile.NamedTemporaryFile() as hold:
+        command = f"while [ -e '{hold.name}' ]; do sleep 0.1; done"
+        with release.node("node", "--watch", DEV_ADDRESS, "--walletnotify", command) as node:
+            hashes = node.rpc("generatetoaddress", 3, DEV_ADDRESS)
+            yield node, [node.rpc("getblock", block_hash)["tx"][0] for block_hash in hashes]
+
+
+def write_notify_backlog(release: Release) -> list[str]:
+    """Stop a node with unfinished commands, so that it writes the backlog that came with 0.12. Returns their txids."""
+    (release.home / "node").mkdir(mode=0o700, parents=True)
+    with run_unfinished_notifications(release) as (_, txids):
+        return txids
+
+
+def write_notify_crash(release: Release) -> dict[str, Any]:
+    """Kill a node with unfinished commands, so that it leaves the `.notified` that came with 0.16.
+
+    The node has also renamed a damaged backlog, and has a wallet without a password.
+    """
+    (release.home / "node").mkdir(mode=0o700, parents=True)
+    (release.home / "node" / "walletnotify.json").write_text("{")
+    options = ("--datadir", "node", "--network", "dev")
+    release.run_json("wallet", "create", *options)
+    phrase = release.run_json("wallet", "export", *options)["mnemonic"]
+    with run_unfinished_notifications(release) as (node, txids):
+        node.kill()
+    return {"txids": txids, "phrase": phrase}
+
+
+MAKE_AN_EXPIRED_CERTIFICATE = """
+from datetime import UTC, datetime
+from pathlib import Path
+
+from pychain.daemon.web.tls import own_certificate
+
+own_certificate(Path("node"), [], datetime(2020, 1, 1, tzinfo=UTC))
+"""
+
+
+def write_replaced_files(release: Release) -> dict[str, Any]:
+    """Write the copies that a node keeps of a replaced spec, certificate, application and network key.
+
+    Returns the shop's digest and prices from before its change.
+    """
+    datadir = ("--datadir", "node")
+    (release.home / "node").mkdir(mode=0o700, parents=True)
+    (release.home / "office.toml").write_text(SPEC)
+    (release.home / "shop.py").write_text(SHOP.format(markup=0))
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS)
+    release.run_json("wallet", "create", "--kdf", "interactive", *datadir)
+    own = release.run_json("wallet", "address", *datadir)["address"]
+    with release.node("node", "--app", "shop.py") as node:
+        node.mine(5, own)
+        release.run_json("app", "call", "shop", "price", "key=rice", "value=40", *datadir)
+        node.mine(1, own)
+        answers = {"prices": node.rpc("getapprows", "shop", "prices"), "digest": node.rpc("getapp", "shop")["digest"]}
+
+    # Only a node outside development networks keeps an application's old files.
+    (release.home / "office.toml").write_text(SPEC.replace("dev = true", "dev = false"))
+    (release.home / "shop.py").write_text(SHOP.format(markup=1))
+    release.python(MAKE_AN_EXPIRED_CERTIFICATE)
+    with release.node("node", "--app", "shop.py", "--api-tls-port", "0") as node:
+        node.wait_until(lambda: node.rpc("getapp", "shop")["history_changed"])
+
+    release.run_json("network", "close", "--network", "office.toml", "--datadir", "rekeyed")
+    release.run_json("network", "close", "--new-key", "--datadir", "rekeyed")
+    return answers
 
 
 def make(program: Path, target: Path) -> None:
@@ -649,13 +710,17 @@ def make(program: Path, target: Path) -> None:
             answers["backup"] = write_backup(Release(program, release.home / "backup"))
         if "--public-url" in (release.try_run("node", "--help") or ""):
             answers["url"] = write_network_with_url(Release(program, release.home / "url"))
-        if Version(answers["version"].split()[1]) >= Version("0.12"):
+        version = Version(answers["version"].split()[1])
+        if version >= Version("0.12"):
             answers["notify"] = write_notify_backlog(Release(program, release.home / "notify"))
+        if version >= Version("0.16"):
+            answers["crashed"] = write_notify_crash(Release(program, release.home / "crashed", has_password=False))
+            answers["replaced"] = write_replaced_files(Release(program, release.home / "replaced"))
         pack(release.home, target, answers)
 
 
 def pack(home: Path, target: Path, answers: dict[str, Any]) -> None:
-    """Write the two files of a release; none is ever replaced."""
+    """Write the two files of a release into a new directory."""
     target.mkdir()
     with tarfile.open(target / "files.tar.gz", "w:gz") as archive:
         archive.add(home, ".", filter=_is_kept)

@@ -1,6 +1,6 @@
-"""The data of every release opens with this version, gives the same answers, and stays usable.
+"""The data of earlier releases opens with this version, gives the same answers, and stays usable.
 
-`make.py` made the folders. None is ever removed.
+`make.py` made the folders. They have the first data of each format, and the newest data.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from pychain.chain.spec import packaged_spec, parse_spec
 from pychain.daemon.store.lmdb_store import LmdbStore
 from pychain.devnet.archive import export_devnet, import_devnet
 from pychain.sim.record import decode_record
-from pychain.system.layout import NOTIFY_FILE
+from pychain.system.layout import NOTIFIED_FILE, NOTIFY_FILE
 from pychain.testing import network, run_schedule
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
@@ -32,6 +32,7 @@ RELEASES = sorted(
 )
 SINCE_0_3 = [release for release in RELEASES if (release / "answers.json").read_text().count('"multisig": {')]
 SINCE_0_12 = [release for release in RELEASES if Version(release.name) >= Version("0.12")]
+SINCE_0_16 = [release for release in RELEASES if Version(release.name) >= Version("0.16")]
 
 
 class ReleaseData:
@@ -237,3 +238,44 @@ def test_stored_backlog_of_walletnotify_is_run(release: Path, tmp_path: Path) ->
         node.wait_ready().wait_until(lambda: not (datadir / NOTIFY_FILE).exists())
 
     assert sorted(notified.read_text().split()) == sorted(stored.answers["notify"])
+
+
+@pytest.mark.parametrize("release", SINCE_0_16, ids=lambda release: release.name)
+def test_walletnotify_continues_after_a_stored_crash(release: Path, tmp_path: Path) -> None:
+    stored = ReleaseData(release, tmp_path / "stored")
+    datadir = stored.folder / "crashed" / "node"
+    notified = tmp_path / "notified"
+    assert (datadir / NOTIFIED_FILE).exists()
+    assert not (datadir / NOTIFY_FILE).exists()
+
+    with Daemon(datadir, network="dev", watch=[DEV_ADDRESS], walletnotify=f"echo %s >> '{notified}'") as node:
+        node.wait_ready().wait_until(lambda: not (datadir / NOTIFY_FILE).exists())
+
+    assert sorted(notified.read_text().split()) == sorted(stored.answers["crashed"]["txids"])
+
+
+@pytest.mark.parametrize("release", SINCE_0_16, ids=lambda release: release.name)
+def test_stored_wallet_without_a_password_opens(
+    release: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    stored = ReleaseData(release, tmp_path)
+    shell = Shell(capsys, "--datadir", str(tmp_path / "crashed" / "node"), "--json")
+
+    assert shell.ok("wallet", "export").json["mnemonic"] == stored.answers["crashed"]["phrase"]
+
+
+@pytest.mark.wide
+@pytest.mark.parametrize("release", SINCE_0_16, ids=lambda release: release.name)
+def test_stored_previous_application_is_reported_and_brings_its_results_back(release: Path, tmp_path: Path) -> None:
+    before = ReleaseData(release, tmp_path).answers["replaced"]
+    home = tmp_path / "replaced"
+    options = {"network": str(home / "office.toml"), "connect_only": True}
+
+    with Daemon(home / "node", apps=[str(home / "shop.py")], **options).wait_ready() as node:
+        node.wait_until(lambda: node.rpc("listapps")[0]["previous"])
+        previous = node.rpc("listapps")[0]["previous"]
+        node.stop()
+
+    with Daemon(home / "node", apps=[previous], **options).wait_ready() as node:
+        node.wait_until(lambda: node.rpc("listapps")[0]["digest"] == before["digest"])
+        assert node.rpc("getapprows", "shop", "prices")["rows"] == before["prices"]["rows"]
