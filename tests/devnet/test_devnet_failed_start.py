@@ -1,0 +1,51 @@
+"""A devnet starts wherever its own directory is writable, and otherwise names the cause of its failure."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from pychain.devnet import control
+from pychain.devnet.control import RelayProcess, set_links
+from pychain.devnet.errors import DevnetError
+
+
+@pytest.fixture
+def no_temporary_directory(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object, **__: object) -> str:
+        raise OSError(errno.EROFS, "Read-only file system", "/tmp")
+
+    monkeypatch.setattr(tempfile, "mkdtemp", refuse)
+
+
+async def start_and_ask_relay(directory: Path, *, as_path: Path) -> None:
+    """Start a relay in `directory`, which the client calls `as_path`."""
+    relay = RelayProcess.start(directory)
+    try:
+        await relay.ready(as_path)
+        assert await set_links(as_path) == []
+    finally:
+        await relay.kill_and_wait()
+
+
+@pytest.mark.usefixtures("no_temporary_directory")
+def test_relay_on_a_short_path_needs_no_temporary_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)  # pytest's own path may be long
+
+    asyncio.run(start_and_ask_relay(tmp_path, as_path=Path()))
+
+
+@pytest.mark.usefixtures("no_temporary_directory")
+def test_relay_that_cannot_be_reached_is_reported_with_the_cause(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(control, "START_TIMEOUT_S", 0)
+    directory = tmp_path / ("long" * 30)
+    directory.mkdir()
+
+    with pytest.raises(DevnetError, match="Read-only file system: '/tmp'"):
+        asyncio.run(start_and_ask_relay(directory, as_path=directory))
