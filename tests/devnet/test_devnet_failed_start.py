@@ -9,9 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from pychain.chain.spec import packaged_spec
 from pychain.devnet import control
 from pychain.devnet.control import RelayProcess, set_links
 from pychain.devnet.errors import DevnetError
+from pychain.devnet.network import Devnet, Plan
+from pychain.devnet.record import NodeRecord, Record, read_record, write_record
 
 
 @pytest.fixture
@@ -49,3 +52,27 @@ def test_relay_that_cannot_be_reached_is_reported_with_the_cause(
 
     with pytest.raises(DevnetError, match="Read-only file system: '/tmp'"):
         asyncio.run(start_and_ask_relay(directory, as_path=directory))
+
+
+@pytest.mark.parametrize("earlier", [None, Record("dev", "line", [NodeRecord("node0")])], ids=["first", "replacing"])
+@pytest.mark.parametrize(
+    ("step", "cause"),
+    [
+        ("write_record", OSError(errno.ENOSPC, "No space left on device")),
+        ("identify", OSError(errno.EPERM, "Operation not permitted", "ps")),
+    ],
+)
+def test_start_that_fails_before_its_record_raises_the_cause(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, earlier: Record | None, step: str, cause: OSError
+) -> None:
+    def fail(*_: object) -> None:
+        raise cause
+
+    if earlier is not None:
+        write_record(tmp_path, earlier)
+    monkeypatch.setattr(f"pychain.devnet.network.{step}", fail)
+
+    with pytest.raises(OSError, match=cause.strerror):
+        asyncio.run(Devnet(Plan(tmp_path, "dev", packaged_spec("dev"), 1)).start(fresh=True))
+
+    assert read_record(tmp_path) == earlier
