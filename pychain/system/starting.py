@@ -47,7 +47,7 @@ def advise_mining(datadir: Path, options: str = "") -> str:
 
 def is_devnet_node(datadir: Path) -> bool:
     """Returns True if a devnet's record lists the directory."""
-    return _advise_devnet(datadir) is not None
+    return _find_devnet_node(datadir) is not None
 
 
 def _advise_service(datadir: Path, verb: str) -> str | None:
@@ -62,17 +62,26 @@ def _advise_service(datadir: Path, verb: str) -> str | None:
 
 def _advise_devnet(datadir: Path) -> str | None:
     """Returns the command for a directory that a devnet's record lists, and None for any other."""
+    found = _find_devnet_node(datadir)
+    if found is None:
+        return None
+    node, pids = found
+    here = f"--dir {shell_path(str(node.parent))}"
+    # If another program has got such an id meanwhile, `restart` advises `up`.
+    if any(map(_is_process, pids)):
+        return f"`pychain devnet restart {shell_path(node.name)} {here}`"
+    return f"`pychain devnet up --detach {here}`{WITH_EARLIER_OPTIONS}"
+
+
+def _find_devnet_node(datadir: Path) -> tuple[Path, list[int]] | None:
+    """Returns the directory's path within its devnet and the devnet's process ids, or None if no record lists it."""
     for node in map(Path, (os.path.abspath(datadir), os.path.realpath(datadir))):
         # The record is read without its types, because the client needs this advice, and `devnet` imports the client.
-        with suppress(OSError, ValueError, KeyError, TypeError, RecursionError):
+        with suppress(OSError, ValueError, KeyError, TypeError, OverflowError, RecursionError):
             record = json.loads((node.parent / DEVNET_RECORD_FILE).read_bytes())
             if node.name in [each["directory"] for each in record["nodes"]]:
                 processes = filter(None, [record.get("relay"), *(each.get("process") for each in record["nodes"])])
-                # If another program has got such an id meanwhile, `restart` advises `up`.
-                is_up = any(_is_process(process["pid"]) for process in processes)
-                action = f"restart {shell_path(node.name)}" if is_up else "up --detach"
-                command = f"`pychain devnet {action} --dir {shell_path(str(node.parent))}`"
-                return command if is_up else command + WITH_EARLIER_OPTIONS
+                return node, [int(process["pid"]) for process in processes]
     return None
 
 
