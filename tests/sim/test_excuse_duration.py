@@ -12,7 +12,10 @@ from pychain.node.requests import LoadBlocks, SubmitTransfer
 from pychain.p2p.blocks.serving import Serving
 from pychain.sim.fault_record import FaultKind
 from pychain.sim.swarm.hostile import Forger
+from pychain.sim.swarm.payers import account_key
 from pychain.testing.conformance.keys import dev_signer
+from pychain.wallet.keys import dev_key
+from pychain.wallet.payment import Payment, sign_transfer
 from tests.sim.checked_pair import CheckedPair
 from tests.sim.planted import do_nothing
 from tests.sim.test_excuses import pay_from_mined_funding, undo_last_block
@@ -453,6 +456,45 @@ def test_crash_excuses_the_loss_of_funding_that_came_from_a_peer(pair, exception
     assert {violation.rule for violation in pair.inspector.violations} == (
         {"payment-not-mined"} if exception else set()
     )
+
+
+@pytest.mark.parametrize("loss", ["crash", "eviction"])
+@pytest.mark.parametrize(("balance", "is_reported"), [(60_000, True), (59_999, False)])
+def test_lost_funding_excuses_only_a_payment_that_needs_it(pair, loss, balance, is_reported):
+    payments, genesis = pair.inspector.payments, pair.world.rulebook.spec.genesis_hash
+    key = account_key("fresh", 0)
+
+    def pay(host, sender, sequence, recipient, amount, fee=5_000):
+        transfer = sign_transfer(sender, genesis, sequence, Payment(recipient.public_key, amount, fee))
+        payments.submit(host, transfer.raw)
+        pair.world.run_for(3)
+        return transfer
+
+    # The account keeps `balance` after a mined payment, which must not count again.
+    pay(pair.miner, dev_key(1), 0, key, balance + 6_000)
+    pair.mine()
+    pay(pair.miner, key, 0, dev_key(5), 1_000)
+    pair.mine()
+    funding = pay(pair.miner, dev_key(2), 0, key, 10**6)
+    pair.mine()
+    del payments._nodes["miner"]
+    pair.miner.crash()
+
+    # The last payment needs 60,000 with its predecessor. The transfer that this has replaced costs nothing.
+    pay(pair.follower, key, 1, dev_key(5), 10_000)
+    pay(pair.follower, key, 1, dev_key(5), 10_000, fee=20_000)
+    last = pay(pair.follower, key, 2, dev_key(5), 25_000)
+    undo_last_block(pair)
+    if loss == "crash":
+        restart(pair)
+        pair.world.run_for(5)
+    else:
+        pair.patch.setattr(pair.queries, "dropped", {funding.txid: DroppedTransfer(funding, "mempool-full", 0)}.get)
+    pair.patch.setattr(pair.queries, "pending", UnfundedTransfers())
+    pair.patch.setattr(payments, "_check", do_nothing)
+
+    blamed = [transfer.txid for _, transfer in payments.waiting_transfers([pair.follower])]
+    assert (last.txid in blamed) == is_reported
 
 
 def test_crash_is_no_excuse_for_funding_that_a_later_reorganisation_fails_to_return(pair):
