@@ -1,6 +1,7 @@
 """`.ci/macos` really gives a test's processes the properties of macOS. Otherwise its stage would prove nothing."""
 
 import errno
+import fcntl
 import os
 import signal
 import socket
@@ -12,6 +13,7 @@ import lmdb
 import psutil
 import pytest
 
+from pychain.daemon.net import listeners
 from tests.support.connections import need_ipv6, reset_connection
 from tests.support.waiting import TIMEOUT_S, wait_until
 
@@ -82,6 +84,13 @@ def test_wildcard_shares_its_port_with_a_single_address() -> None:
             single.accept()[0].close()
             with pytest.raises(OSError, match=f"Errno {errno.EADDRINUSE}"):
                 socket.create_server(address)
+
+
+def test_listeners_ask_for_an_interface_as_on_macos() -> None:
+    assert listeners._GET_ADDRESS == 0xC0206921
+    with socket.socket() as probe:
+        answer = fcntl.ioctl(probe, listeners._GET_ADDRESS, b"lo".ljust(40, b"\0"))
+    assert socket.inet_aton("127.0.0.1") in answer
 
 
 def test_reset_ipv6_connection_has_no_address() -> None:
