@@ -1,4 +1,4 @@
-"""A late block of a long simulation costs the checkers no more than an early one. Calls are counted, not timed."""
+"""A late block of a long simulation costs no more than an early one. Calls are counted, not timed."""
 
 from __future__ import annotations
 
@@ -13,11 +13,14 @@ from pychain.consensus.specification.retarget import RETARGET_RULES
 from pychain.node.config import NodeConfig
 from pychain.sim.checkers import Inspector
 from pychain.sim.checkers.oracle import HeadersOf, JudgedBlock, Oracle
+from pychain.sim.participants.strategist import Strategist
+from pychain.sim.participants.strategy import Action
 from pychain.sim.swarm.forge import Draft
 from pychain.sim.world import World
+from pychain.wallet.keys import dev_key
 from tests.api.simulated import mine
 from tests.support.calls import count_calls
-from tests.support.networks import quick_spec
+from tests.support.networks import HASH_RATE, host_height, quick_spec
 
 WINDOW = 20
 """The window of each retarget rule that has one, and the number of blocks whose cost is counted."""
@@ -74,6 +77,23 @@ def test_checker_cost_of_another_networks_block_ignores_its_height() -> None:
 
     assert growth(partial(mine, away)) < 1.2
     assert not inspector.violations
+
+
+@pytest.mark.wide
+def test_strategist_cost_of_a_block_ignores_the_length_of_its_fork() -> None:
+    world = World(Rulebook(quick_spec(retarget="fixed")), seed=1)
+    honest = world.add("honest", mine_to=dev_key(0).public_key, hash_rate=HASH_RATE)
+    never_publishes = Strategist(lambda own, public, fork: Action.WAIT)
+    attacker = world.add(
+        "attacker", ["honest"], mine_to=dev_key(1).public_key, hash_rate=2 * HASH_RATE, participant=never_publishes
+    )
+    world.start()
+
+    def add_blocks(count: int) -> None:
+        goal = host_height(honest) + host_height(attacker) + 2 * count
+        world.run_until(lambda: host_height(honest) + host_height(attacker) >= goal, 10_000)
+
+    assert growth(add_blocks) < 1.5
 
 
 def test_headers_of_a_branch_behave_like_a_list() -> None:
