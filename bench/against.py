@@ -1,6 +1,6 @@
-"""The CPU time of syncs and imports, the start of a node with a long chain, and the instructions of short commands.
+"""The CPU time of syncs, imports and reads, a node's start on a long chain, and the instructions of short commands.
 
-    python bench/against.py [PYTHON] [--only empty peers distant full latency reindex start commands]
+    python bench/against.py [PYTHON] [--only empty peers distant full latency reindex reads start commands]
                             [--transports plain libp2p] [--rounds N] [--blocks N] [--transfers N] [--keep DIRECTORY]
 
 PYTHON is the interpreter of another installation to compare with. Each side makes its own data directories from the
@@ -9,6 +9,7 @@ the connection until both nodes have stopped. `peers` syncs the empty blocks fro
 a second. `reindex` compares this installation's reindex with its import, on both chains. `latency` calls the API often
 during a sync of the full chain. `commands` needs valgrind. --keep keeps the chain files for the next run.
 `distant` syncs the empty blocks over a ping of 200 ms. `syncs.py` simulates other links and peers.
+`reads` requests blocks, histories and a mempool of 20,000 transfers. It ignores --transfers.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from store import directory_bytes
 from support.chain_sides import OverLibp2p, Pychain, Unencrypted, sync
 from support.daemons import TIMEOUT_S, cache_bytecode, wait_for_exit, wait_until
 from support.processes import anonymous_bytes, cpu_seconds, peak_anonymous_bytes, peak_resident_bytes, resident_bytes
+from support.reads import measure_reads
 from support.rounds import Results, compare
 
 from pychain.chain.address import encode_address
@@ -194,6 +196,13 @@ def compare_reindex(kept: Path, directory: Path, shape: chains.Shape, rounds: in
     compare([side], measure_reindex, rounds)
 
 
+def compare_reads(sides: list[Pychain], rounds: int) -> None:
+    print("# reads", flush=True)
+    for side in sides:
+        side.prepare()
+    compare(sides, measure_reads, rounds)
+
+
 def compare_starts(sides: list[Pychain], rounds: int) -> None:
     for side in sides:  # an unmeasured start compiles the modules and fills the page cache
         with side.run_node(side.source):
@@ -204,7 +213,7 @@ def compare_starts(sides: list[Pychain], rounds: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("python", nargs="?")
-    parts = ["empty", "peers", "distant", "full", "latency", "reindex", "start", "commands"]
+    parts = ["empty", "peers", "distant", "full", "latency", "reindex", "reads", "start", "commands"]
     parser.add_argument("--only", nargs="+", choices=parts, default=parts)
     parser.add_argument("--transports", nargs="+", choices=TRANSPORTS, default=[])
     parser.add_argument("--rounds", type=int, default=5)
@@ -241,6 +250,10 @@ def main() -> None:
             compare_reindex(kept, directory / "reindex-empty", empty, arguments.rounds)
             compare_reindex(
                 kept, directory / "reindex-full", chains.Shape(transfers=arguments.transfers), arguments.rounds
+            )
+        if "reads" in arguments.only:
+            compare_reads(
+                [Pychain(name, program, kept / "reads") for name, program in programs.items()], arguments.rounds
             )
         if "start" in arguments.only:
             print(f"# a start with {START_BLOCKS:,} empty blocks", flush=True)

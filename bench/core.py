@@ -1,6 +1,7 @@
 """Compares pychain with Bitcoin Core: both do the same work on loopback, in alternating rounds.
 
-    python bench/core.py BITCOIND [--only import sync send rest] [--rounds N] [--against PYTHON]... [--keep DIRECTORY]
+    python bench/core.py BITCOIND [--only import sync send reads rest] [--rounds N] [--against PYTHON]...
+                                  [--keep DIRECTORY]
 
 Both chains have 210,000 signed transfers of 10,000 keys, in blocks of 2,000. Core runs on regtest without the
 consistency checks of regtest, and checks every signature. --against adds the pychain of another interpreter. --keep
@@ -16,11 +17,13 @@ import subprocess
 import sys
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 from statistics import quantiles
 
 from support.chain_sides import Core, Pychain, sync
 from support.processes import resident_bytes
+from support.reads import measure_reads
 from support.rounds import Results, compare
 
 CONNECTIONS = 16
@@ -77,7 +80,13 @@ def measure_idle_memory(side: Pychain, datadir: Path) -> Results:
         return {"resident memory at rest, MiB": resident_bytes(node.process.pid) / 2**20}
 
 
-MEASUREMENTS = {"import": measure_import, "sync": measure_sync, "send": measure_send, "rest": measure_idle_memory}
+MEASUREMENTS = {
+    "import": measure_import,
+    "sync": measure_sync,
+    "send": measure_send,
+    "reads": partial(measure_reads, common_only=True),
+    "rest": measure_idle_memory,
+}
 
 
 def main() -> None:
