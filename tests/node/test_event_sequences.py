@@ -79,6 +79,7 @@ class Peer(ChainPuppet):
     """A peer that announces and answers as a node does, until an event changes that."""
 
     pushes = is_pruned = is_overloaded = has_payment = False
+    last_announced = BLOCKS["t1"]
     delayed: list[ReceivedMessage] | None = None
     """The requests that wait on a slow link, or None if the link is fast."""
 
@@ -86,6 +87,7 @@ class Peer(ChainPuppet):
         """Change to another chain, and announce its new blocks. The blocks that it replaces count as invalid."""
         new = [block for block in BLOCKS.up_to(tip) if block.hash not in self._heights]
         self.follow(BLOCKS.up_to(tip))
+        self.last_announced = new[-1] if new else self.last_announced
         if len(new) > MAX_ANNOUNCED_HEADERS:
             self.say("inv", BLOCK, [new[-1].hash])
         elif len(new) == 1 and self.pushes:
@@ -249,11 +251,20 @@ def is_queued_behind_another_branch(run: Run) -> bool:
     return run.node.queries.sync().behind and any(is_needed) and not is_needed[0]
 
 
+def has_withdrawn_unknown_block(run: Run) -> bool:
+    block = run.honest.last_announced
+    return block not in run.honest.chain and run.node.queries.entry(block.hash) is None
+
+
 class Wait(NamedTuple):
-    """A wait that we accept. `applies` is asked once `SOON_S` have passed, and the wait may last `seconds` longer."""
+    """A wait that we accept.
+
+    seconds: how long it may last after `SOON_S`, or None if it lasts until the next block.
+    applies: whether a run is in this wait after `SOON_S`.
+    """
 
     reason: str
-    seconds: int
+    seconds: int | None
     applies: Callable[[Run], bool]
     world: str
     example: str
@@ -288,6 +299,20 @@ ACCEPTED_WAITS = [
         "late answers",
         "honest.adopt a2, invalidate, honest.answer",
     ),
+    Wait(
+        "A peer invalidates a block between its `inv` and our `get_headers`. An empty answer does not show its tip.",
+        None,
+        has_withdrawn_unknown_block,
+        "long fork",
+        "other.adopt a20, other.answer, honest.adopt c20, honest.adopt a19",
+    ),
+    Wait(
+        "A refused transfer's second announcement is ignored, because liars could otherwise hold the transfer up.",
+        None,
+        lambda run: run.lacks_payment() and {"honest.overload", "honest.delay", "other.pay"} <= set(run.events),
+        "payment",
+        "honest.delay, honest.pay, other.pay, honest.overload",
+    ),
 ]
 
 
@@ -297,7 +322,9 @@ def find_wait(world: str, events: Sequence[str]) -> Wait | str | None:
     if run.catches_up(SOON_S):
         return None
     wait = next((each for each in ACCEPTED_WAITS if each.applies(run)), None)
-    return wait if wait is not None and run.catches_up(wait.seconds) else ", ".join(events)
+    if wait is not None and (wait.seconds is None or run.catches_up(wait.seconds)):
+        return wait
+    return ", ".join(events)
 
 
 def list_sequences(world: str, length: int) -> list[tuple[str, ...]]:
