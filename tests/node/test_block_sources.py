@@ -180,14 +180,15 @@ def test_rival_is_fetched_in_full_if_its_compact_form_fails() -> None:
 
 def test_withheld_branches_of_older_peers_do_not_hide_a_rival() -> None:
     blocks = Blocks("""
-        genesis - w1..w15
+        genesis - w1..w15 - first
+                      w15 - second
         genesis - h1
     """)
     node = NodeWithChain()
-    for number in range(5):
+    for _ in range(30):
         silent = node.connect_peer()
-        silent.announce(*blocks.up_to("w15"), forge(NETWORK, f"first {number}", blocks["w15"]))
-        silent.announce(forge(NETWORK, f"second {number}", blocks["w15"]))
+        silent.announce(*blocks.up_to("first"))
+        silent.announce(blocks["second"])
 
     node.connect_chain_peer(blocks.up_to("h1"))
     assert node.tip == blocks["h1"].hash
@@ -215,9 +216,7 @@ def test_stale_tips_of_peers_add_little_work_to_a_sync() -> None:
         slow = node.connect_chain_peer(blocks.up_to("a300"), ignores={"want"})
         slow.silent.add("get_headers")
         for tip in tips:
-            peer = node.connect_chain_peer(blocks.up_to("a290"))
-            peer.lacks = {blocks["a1"].hash}
-            peer.announce(tip)
+            node.connect_peer().announce(tip)
         return count_calls(lambda: slow.say("inv", BLOCK, [bytes(32)]))
 
     stale = [forge(NETWORK, f"stale {number}", blocks["a290"]) for number in range(30)]
