@@ -70,9 +70,11 @@ def begin_lookup(host: str, port: int, family: int = socket.AF_UNSPEC) -> Future
 
 
 def unpack_outcome(outcome: Outcome) -> list[AddressInfo]:
-    """Returns a lookup's addresses, or raises its error. Each caller gets a copy, with a traceback of its own."""
-    if isinstance(outcome, Exception):
-        raise copy(outcome)
+    """Returns a lookup's addresses, or raises its error."""
+    if type(outcome) is socket.gaierror:
+        raise copy(outcome)  # so that each caller has a traceback of its own
+    if isinstance(outcome, Exception):  # an error from a program's own resolver may not survive a copy
+        raise outcome
     return list(outcome)
 
 

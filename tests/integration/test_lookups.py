@@ -163,6 +163,18 @@ def test_failed_lookup_gives_each_caller_its_own_error(run, resolver):
     assert {(type(error), error.errno) for error in (first, second)} == {(socket.gaierror, socket.EAI_NONAME)}
 
 
+def test_error_of_a_programs_own_resolver_reaches_the_caller_unchanged(run, resolver):
+    class BlockedError(OSError):
+        def __init__(self, host, port):
+            super().__init__(f"tests may not reach {host}:{port}")
+
+    resolver.error = BlockedError(NAME, PORT)
+    resolver.may_answer.set()
+
+    with pytest.raises(BlockedError, match=f"^tests may not reach {NAME}:{PORT}$"):
+        run(look_up(NAME, PORT))
+
+
 def test_lookup_without_a_thread_fails_and_does_not_hold_up_the_next(run, resolver, monkeypatch):
     def refuse(_):
         raise RuntimeError("can't start new thread")
