@@ -7,6 +7,11 @@ from pychain.client.errors import RefusedError as RpcError
 
 __all__ = ["RpcError", "UnansweredError", "WaitError"]
 
+NETWORK_IS_CLOSED = (
+    "the network is closed, because its `with` block or its test has ended, "
+    "or because its fixture has `return` instead of `yield`"
+)
+
 
 class WaitError(AssertionError):
     """Raised when a condition that a test waits for does not become true before the timeout.
