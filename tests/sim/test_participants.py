@@ -26,6 +26,7 @@ from pychain.sim.scenarios.attack import AttackFigures
 from pychain.sim.world import World
 from pychain.testing.conformance.keys import dev_signer
 from pychain.wallet.keys import DEV_KEY_COUNT, dev_key
+from tests.api.simulated import mine
 from tests.support.networks import HASH_RATE, line_world, quick_spec
 
 OTHER_KEY = dev_key(7).public_key
@@ -513,3 +514,21 @@ def test_participant_randomness_depends_on_the_seed() -> None:
     draws = [host.random.below(2**32) for host in (miner, again.hosts["m"], other)]  # type: ignore[attr-defined]
     assert draws[0] == draws[1] != draws[2]
     assert draws[0] != Random(1).below(2**32)
+
+
+def test_selfish_miner_adopts_the_public_chain_after_a_crash_has_lost_its_block() -> None:
+    world = World(Rulebook(quick_spec(retarget="fixed")), seed=1)
+    honest, selfish = world.add("honest"), SelfishMiner()
+    attacker = world.add("attacker", ["honest"], mine_to=OTHER_KEY, hash_rate=HASH_RATE, participant=selfish)
+    world.start()
+    world.run_until(lambda: selfish._tip is not None, 600)
+    attacker.crash()
+    attacker.start()
+    attacker.ask(SetMining(None))
+    assert attacker.node.queries.known_headers == 1, "the block was not durable yet"
+
+    mine(honest, 2)
+    world.run_until(lambda: height(attacker) == 2, 600)
+
+    assert selfish._tip is not None
+    assert selfish._tip.hash == honest.node.queries.tip.hash
