@@ -76,3 +76,12 @@ def test_start_that_fails_before_its_record_raises_the_cause(
         asyncio.run(Devnet(Plan(tmp_path, "dev", packaged_spec("dev"), 1)).start(fresh=True))
 
     assert read_record(tmp_path) == earlier
+
+
+def test_start_is_refused_if_ps_shows_no_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A child that `ps` does not show would count as ended, and the wait for its exit code would never end."""
+    monkeypatch.setattr("pychain.devnet.network.identify", lambda _: None)
+    monkeypatch.setattr(RelayProcess, "start", lambda *_: pytest.fail("a process was started"))
+
+    with pytest.raises(DevnetError, match="cannot see any process"):
+        asyncio.run(Devnet(Plan(tmp_path, "dev", packaged_spec("dev"), 1)).start())
