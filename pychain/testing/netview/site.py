@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import Iterator, Mapping
 from http import HTTPStatus
 from importlib.resources import files
@@ -15,6 +14,7 @@ from pychain.api.http.limiter import RateLimiter
 from pychain.api.http.message import JSON, NO_SNIFF, Files, Request, Response, RouteDef
 from pychain.api.http.router import Router
 from pychain.api.http.server import HttpServer
+from pychain.daemon.net.listeners import bind_listeners
 from pychain.testing.netview.document import STATIC_FOLDERS, document
 from pychain.testing.netview.recording import Recording
 
@@ -58,7 +58,7 @@ class ViewSite:
 
     async def start(self, port: int = 0) -> None:
         """Listen on a loopback port and set `url`. Port 0 chooses a free port."""
-        listener = socket.create_server(("127.0.0.1", port))
+        (listener,) = bind_listeners(["127.0.0.1"], port)
         self.url = f"http://127.0.0.1:{listener.getsockname()[1]}/"
         await self._server.start(listener)
 

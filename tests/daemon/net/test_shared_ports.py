@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import socket
 import sys
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from pychain.cli.doctor.machine import check_ports
 from pychain.daemon.net.listeners import Flags, bind_listeners
 from pychain.daemon.settings import load_settings
+from pychain.testing.netview.recording import Recording
+from pychain.testing.netview.site import ViewSite
+from pychain.testing.sim_server.hosts import HostSite
 from tests.support.connections import need_ipv6
 from tests.support.ports import reserve_port
 
@@ -78,3 +83,18 @@ def test_doctor_reports_a_port_that_another_program_has_on_the_wildcard(tmp_path
         flags = {"network": "dev", "datadir": str(tmp_path), "p2p_port": 0, "api_port": other.getsockname()[1]}
         (finding,) = check_ports(load_settings(flags, {}))
     assert "address already in use" in str(finding)
+
+
+@pytest.mark.usefixtures("as_on_macos")
+@pytest.mark.parametrize("server", ["control", "node"])
+def test_served_simulation_refuses_a_port_that_another_program_has_on_the_wildcard(server: str) -> None:
+    site = ViewSite(Recording("title")) if server == "control" else HostSite(Mock(), Mock(), "password")
+
+    async def start_and_close(port: int) -> None:
+        await site.start(port)
+        await site.close()
+
+    with listen_on("0.0.0.0") as other:
+        port = other.getsockname()[1]
+        with pytest.raises(OSError, match=f"127.0.0.1:{port}: address already in use"):
+            asyncio.run(start_and_close(port))
