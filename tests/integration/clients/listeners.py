@@ -13,6 +13,7 @@ import socket
 import struct
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from random import Random
 
@@ -166,7 +167,8 @@ class Listener:
                 self._on_line(line.decode().split())
             raise AssertionError(f"{self.name} has ended")
         finally:
-            os.killpg(process.pid, signal.SIGTERM)
+            with suppress(ProcessLookupError, PermissionError):  # it has ended, which must stay the error
+                os.killpg(process.pid, signal.SIGTERM)
             await process.wait()
             await self.relay.close()
 
