@@ -1,4 +1,8 @@
-"""Sorts requests into lanes. A request waits for a slot only behind the requests of its own lane."""
+"""Sorts requests into lanes. A request waits for a slot only behind the requests of its own lane.
+
+Long polls are known by name. A slow call looks just like a long poll, so a client that guessed from the time would
+answer load with more load. The cost is a list of methods, which a test compares with the node's.
+"""
 
 from __future__ import annotations
 

@@ -6,7 +6,10 @@ when its time is nearly over. It would time out and lose its connection, so the 
 So if a call has waited for most of its time, starts and is then cancelled, all later calls get a *lead* of that wait.
 They queue as if they had come that much earlier. Continuing timeouts thus put the newest calls first, while a single
 cancellation delays a waiting call by only one such wait. Calls that begin together have the same lead, and so keep
-their order.
+their order. The cost is that frequent cancellations can make other waiting calls time out.
+
+Always starting the newest call would starve a pool of workers. Calls cannot be ordered by their deadlines either,
+because the client does not see a caller's `asyncio.timeout`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Caches of pure functions that all hosts of a simulation share, so that each result is computed once."""
+"""Caches of pure functions that all hosts of a simulation share, so that each result is computed once.
+
+Each node exchanges real bytes and runs all of its code, but identical frames are encoded, decoded and verified only
+once. The cost is that a node must never modify a message or block that it has received.
+"""
 
 from __future__ import annotations
 

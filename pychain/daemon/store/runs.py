@@ -3,6 +3,8 @@
 The store has two such indexes: one by txid, and one by account. Their keys are random, so adding them to one B-tree
 would rewrite nearly all of its pages in every sweep, and the bytes written would grow with the square of the chain.
 Here a sweep only adds a new run, and a record is written again only when its run is merged into a larger one.
+The runs are in LMDB, which keeps one commit point and one library. The cost is that a lookup reads every run. Accounts
+stay in a B-tree, because validation reads them for every transfer.
 
 - A *record* is a key followed by a transaction number (see `pack_tx_number`). It is never changed or removed.
 - A *run* is a sorted sequence of records. It is stored in *chunks* of one page, each an LMDB row whose key is the run's
