@@ -116,6 +116,23 @@ def test_peer_that_announces_an_invalid_block_before_its_turn_is_still_asked_for
     assert waiting.all("get_headers"), "only the answer lowers its claim, which would keep an outage from ending"
 
 
+def test_peer_with_a_lighter_claim_that_announces_an_invalid_block_is_still_asked_for_headers() -> None:
+    blocks = Blocks("""
+        genesis - a1..a3
+        genesis - b1..b9
+    """)
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a3"))
+    node.request(InvalidateBlock(blocks["a2"].hash))
+    node.connect_chain_peer(blocks.up_to("b5"), ignores={"want"})
+    node.connect_chain_peer(blocks.up_to("b9"), ignores={"get_headers"}, inbound=False)
+    waiting = node.connect_chain_peer(blocks.up_to("a3"))
+
+    waiting.announce(blocks["a3"])
+    node.wait(2)
+    assert waiting.all("get_headers"), "its claim would keep an outage from ending if b2 proved invalid"
+
+
 def test_late_missing_for_transactions_leaves_the_peer_a_source_of_the_block() -> None:
     block = Blocks().add("a1", on="genesis", transfers=[ALICE.pay(SHOP)])
     node = NodeWithChain()
