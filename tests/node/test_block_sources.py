@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 import pytest
 
+from pychain.node.effects import VerifyBlocks
 from pychain.node.requests import InvalidateBlock, ReconsiderBlock
 from pychain.testing.conformance.forge import Forged, forge
 from tests.node.test_compact_blocks import push_compact_block
@@ -70,6 +71,30 @@ def test_peer_that_offers_an_invalid_block_is_a_source_once_it_is_reconsidered(o
 
     node.request(ReconsiderBlock(blocks["a2"].hash))
     assert node.height == 3
+
+
+@with_each_offer
+def test_peer_that_offers_a_stored_branch_is_asked_for_a_block_that_proves_damaged(
+    monkeypatch: pytest.MonkeyPatch, offer: Offer
+) -> None:
+    monkeypatch.setattr("pychain.ledger.bodies.RECENT_BYTES", 0)
+    blocks = Blocks("""
+        genesis - a1..a2
+        genesis - b1..b3
+    """)
+    node = NodeWithChain()
+    node.sync(blocks.up_to("a2"))
+    honest, leaver = node.connect_chain_peer(), node.connect_chain_peer(blocks.up_to("b2"))
+    node.wait_until_saved()
+    node.store.damage(blocks["b1"].hash)
+    node.hold(VerifyBlocks)
+    push_compact_block(leaver, blocks["b3"])
+    leaver.leave()
+
+    honest.follow(blocks.up_to("b3"))
+    offer(honest, blocks["b3"])
+    node.release()
+    assert node.tip == blocks["b3"].hash
 
 
 def test_announcement_counts_if_another_peer_sends_its_header_first() -> None:
