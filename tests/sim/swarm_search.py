@@ -3,7 +3,7 @@
     python -m tests.sim.swarm_search FIRST_SEED [COUNT]
 
 It stops at the first failure, and prints the command that repeats it. Each `BATCH` of seeds has its own limits. They
-can be set only before the node is imported, so each batch runs in a new process, and never with the compiled wheel.
+can be set only before the node is imported, so each batch runs in a new process, and never with the compiled build.
 """
 
 from __future__ import annotations
