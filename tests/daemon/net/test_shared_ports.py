@@ -64,7 +64,7 @@ def test_wildcard_is_refused_if_another_program_has_the_port_on_an_interface(mon
 @pytest.mark.usefixtures("as_on_macos")
 @pytest.mark.parametrize("hosts", ["0.0.0.0 127.0.0.1", "127.0.0.1 0.0.0.0"])
 def test_own_listeners_may_overlap_on_macos(hosts: str) -> None:
-    port = reserve_port()
+    port = reserve_port("0.0.0.0")
     first, second = bind_listeners(hosts.split(), port)
     with first, second:
         assert [first.getsockname(), second.getsockname()] == [(host, port) for host in hosts.split()]
@@ -72,8 +72,9 @@ def test_own_listeners_may_overlap_on_macos(hosts: str) -> None:
 
 @pytest.mark.linux("the address 127.0.0.2")
 def test_two_addresses_share_a_port_on_linux() -> None:
-    with listen_on("127.0.0.2") as other:
-        (ours,) = bind_listeners(["127.0.0.1"], reserve_port(port=other.getsockname()[1]))
+    port = reserve_port("0.0.0.0")
+    with socket.create_server(("127.0.0.2", port)):
+        (ours,) = bind_listeners(["127.0.0.1"], port)
         ours.close()
 
 
