@@ -299,6 +299,9 @@ def test_disabled_mechanism_is_detected_by_its_checker(name: str, monkeypatch: p
         monkeypatch.setattr(
             "pychain.p2p.transfers.local_announcer.FIRST_PEER_RATE", Rate(tokens=1, period_ns=1, burst=10**6)
         )
+    if method == "_heavier_than_tip":
+        # A node also fetches short rivals, which would hide that it follows no lighter branch.
+        monkeypatch.setattr(Targets, "competing_blocks", lambda _: iter(()))
     with monkeypatch.context() as patch:
         patch.setattr(owner, method, replacement)
         seed = next((seed for seed in range(MAX_RUNS) if rule in broken_rules(seed, genes)), None)

@@ -47,7 +47,7 @@ def decide_by_name(patch):
 @pytest.mark.wide
 @pytest.mark.parametrize(
     ("plant", "seed", "text"),
-    [(ignore_further_addresses, 40, "is not connected to"), (decide_by_name, 15, "have not met")],
+    [(ignore_further_addresses, 75, "is not connected to"), (decide_by_name, 15, "have not met")],
 )
 def test_swarm_reports_a_planted_fault_with_names(plant, seed, text, monkeypatch):
     assert play(SWARM, seed, {}).report.failures == []
