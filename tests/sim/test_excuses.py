@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from pychain.base.deadlines import NEVER
 from pychain.base.time import NS
 from pychain.chain.header import decode_header
 from pychain.consensus.rulebook import Rulebook
@@ -542,6 +543,19 @@ def test_block_that_the_last_crash_has_torn_is_no_excuse_for_a_lost_payment(pair
     Forger(pair.inspector, pair.stage.random).reorganise(pair.follower, depth=1)
     pair.world.run_for(10)
     assert pair.broken_rules() == rules
+
+
+@pytest.mark.parametrize(("read_bytes", "is_reported"), [(0, True), (1, False)])
+def test_idle_pause_is_reported_unless_the_node_has_read_from_the_peer_meanwhile(pair, read_bytes, is_reported):
+    (peer,) = pair.queries.peers()
+    peer.paused_until_ns = NEVER
+
+    for _ in range(20):
+        peer.received.bytes += read_bytes
+        pair.world.run_for(1)
+
+    texts = [violation.text for violation in pair.inspector.violations]
+    assert any("though it is not busy" in text for text in texts) is is_reported
 
 
 def test_hostile_peer_may_stay_only_until_backpressure_has_ended(pair):
