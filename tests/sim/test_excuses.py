@@ -13,6 +13,7 @@ from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.mempool.local import DroppedTransfer
 from pychain.node.inputs import CommitFailed
 from pychain.node.requests import InvalidateBlock, LoadBlocks, ReconsiderBlock, SetMining, SubmitHeader
+from pychain.p2p.messages import MessageType
 from pychain.sim.checkers import repairs
 from pychain.sim.fault_record import FaultKind
 from pychain.sim.stage import one_tip, reward_key
@@ -545,13 +546,15 @@ def test_block_that_the_last_crash_has_torn_is_no_excuse_for_a_lost_payment(pair
     assert pair.broken_rules() == rules
 
 
-@pytest.mark.parametrize(("read_bytes", "is_reported"), [(0, True), (1, False)])
-def test_idle_pause_is_reported_unless_the_node_has_read_from_the_peer_meanwhile(pair, read_bytes, is_reported):
+@pytest.mark.parametrize(("is_reading", "is_reported"), [(False, True), (True, False)])
+def test_idle_pause_is_reported_unless_the_node_has_read_from_the_peer_meanwhile(pair, is_reading, is_reported):
     (peer,) = pair.queries.peers()
     peer.paused_until_ns = NEVER
 
     for _ in range(20):
-        peer.received.bytes += read_bytes
+        pair.follower.count_padding(peer.peer_id, 1_000)  # padding is counted during a pause too
+        if is_reading:
+            peer.received.count(MessageType.PING, 10)
         pair.world.run_for(1)
 
     texts = [violation.text for violation in pair.inspector.violations]
