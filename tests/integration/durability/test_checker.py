@@ -105,6 +105,16 @@ def test_confirmation_must_follow_the_commit() -> None:
     assert find_faults(*request, COMMIT, mark("answered")) == ["the trace has no reply"]
 
 
+def test_wakeup_by_a_signal_handler_is_no_report() -> None:
+    signal, wakeup = "1 --- SIGTERM {si_signo=SIGTERM} ---", '1 write(5<socket:[7]>, "\\17", 1) = 1'
+    unsynced = ["the content of key is not synced before a report"]
+
+    assert find_faults(write("key"), signal, wakeup, sync("key")) == []
+    assert find_faults(write("key"), wakeup, sync("key")) == unsynced
+    assert find_faults(write("key"), signal, wakeup, wakeup, sync("key")) == unsynced
+    assert find_faults(write("key"), signal, REPLY, sync("key")) == unsynced
+
+
 def test_only_listed_files_and_test_data_need_no_sync() -> None:
     assert find_faults(write("n/node.log"), EXIT) == []
     assert find_faults(write("n/new.log"), EXIT) == ["the content of n/new.log is not synced before the end"]

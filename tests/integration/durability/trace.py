@@ -33,6 +33,8 @@ _DESCRIPTOR = re.compile(r"(\d+)<([^>]*)>(\(deleted\))?")
 _PATH = re.compile(rf"(?:\w+<([^>]*)>, )?{_STRING}")
 """A path, after the descriptor of the directory to which it is relative."""
 _CALL = re.compile(r"(\w+)\((.*)\) += (.*)")
+_WAKEUP = re.compile(r'write\(\d+<socket:\[\d+\]>, "[^"]+", 1\) += 1')
+"""Python's signal handler sends the signal's number to the event loop, from whichever thread it has interrupted."""
 _UNFINISHED = " <unfinished ...>"
 _MARK = "mark: "
 
@@ -110,8 +112,13 @@ class _Reader:
         self._processes: dict[int, int] = {}
         self._directories: dict[int, str] = {}
         self._is_synchronous: dict[tuple[int, str], bool] = {}
+        self._last_lines: dict[int, str] = {}
 
     def read(self, began: int, ended: int, thread: int, text: str) -> Iterator[Event]:
+        follows_signal = self._last_lines.get(thread, "").startswith("--- SIG")
+        self._last_lines[thread] = text
+        if follows_signal and _WAKEUP.fullmatch(text):
+            return
         if (call := _CALL.fullmatch(text)) is None or call[1] not in _ACTIONS:
             return  # a signal, or the end of a thread
         name, arguments, result = call.groups()
