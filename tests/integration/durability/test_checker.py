@@ -112,7 +112,8 @@ def test_wakeup_by_a_signal_handler_is_no_report() -> None:
     assert find_faults(write("key"), signal, wakeup, sync("key")) == []
     assert find_faults(write("key"), wakeup, sync("key")) == unsynced
     assert find_faults(write("key"), signal, wakeup, wakeup, sync("key")) == unsynced
-    assert find_faults(write("key"), signal, REPLY, sync("key")) == unsynced
+    assert find_faults(write("key"), signal, '1 write(5<socket:[7]>, "saved", 5) = 5', sync("key")) == unsynced
+    assert find_faults(write("key"), signal.replace("1", "2"), wakeup, sync("key")) == unsynced
 
 
 def test_only_listed_files_and_test_data_need_no_sync() -> None:
