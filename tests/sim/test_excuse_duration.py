@@ -18,7 +18,7 @@ from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.sim.checked_pair import CheckedPair
 from tests.sim.planted import do_nothing
-from tests.sim.test_excuses import pay_from_mined_funding, undo_last_block
+from tests.sim.test_excuses import invalidate, pay_from_mined_funding, undo_last_block
 from tests.sim.test_rules_fire import follow_a_block_from_the_future, mine_on_an_old_template, time_out_a_prompt_peer
 
 ROUND_NS = 5 * NS
@@ -533,3 +533,71 @@ def test_restart_excuses_unnoticed_loss_of_funding_only_until_the_payment_is_bac
 
     payments.check_final([pair.follower], blocks=3)
     assert {violation.rule for violation in pair.inspector.violations} == rules
+
+
+def undo_and_restore_funding(pair, *, is_damaged):
+    """Undo the block that funds the follower's payment, and let it return intact."""
+    _, block = pay_from_mined_funding(pair)
+    pair.miner.crash()
+    restart(pair)  # this empties the cache of blocks
+    pair.world.run_for(3)
+    pair.damage(block if is_damaged else pair.blocks[0])
+    undo_last_block(pair)
+
+    pair.follower.ask(LoadBlocks((block.raw, *forge_branch(pair, depth=0, length=2))))
+    pair.world.run_for(10)
+    assert block.hash not in pair.world.faults.find_subjects(FaultKind.DAMAGE, "follower")
+    assert len(pair.queries.mempool) == 1
+
+
+def test_funding_that_was_undone_in_a_damaged_block_is_an_excuse_also_after_the_repair(pair):
+    undo_and_restore_funding(pair, is_damaged=True)
+    Forger(pair.inspector, pair.stage.random).disconnect_transfers(pair.follower, dev_key(0), conflicts=True)
+    pair.world.run_for(10)
+    assert pair.inspector.payments.dropped == 0
+
+    pair.inspector.payments.check_final([pair.follower], blocks=3)
+    assert pair.inspector.violations == []
+
+
+@pytest.mark.parametrize("exception", [None, "another block was damaged", "the node has restarted"])
+def test_repaired_block_excuses_only_its_own_funding_and_only_until_a_restart(pair, exception):
+    undo_and_restore_funding(pair, is_damaged=exception != "another block was damaged")
+    if exception == "the node has restarted":
+        restart(pair)
+        pair.world.run_for(10)
+
+    # A double spend of the funding wins, and the checker sees a node that goes on waiting.
+    payments = pair.inspector.payments
+    pair.patch.setattr(payments, "_check", payments._follow_tip)
+    Forger(pair.inspector, pair.stage.random).disconnect_transfers(pair.follower, dev_key(0), conflicts=True)
+    pair.world.run_for(10)
+    (accepted,) = payments._nodes["follower"].accepted.values()
+    accepted.reason = None
+    pair.patch.setattr(pair.queries, "pending", UnfundedTransfers())
+
+    payments.check_final([pair.follower], blocks=3)
+    assert {violation.rule for violation in pair.inspector.violations} == (
+        {"payment-not-mined"} if exception else set()
+    )
+
+
+@pytest.mark.parametrize("exception", [None, "the holder stays", "the holder builds on it", "nothing is invalidated"])
+def test_block_may_be_missing_only_if_its_holder_has_left_it_for_an_invalidated_branch(pair, exception):
+    rival, heavier = forge_branch(pair, depth=1, length=3), forge_branch(pair, depth=0, length=2)
+    if exception == "the holder builds on it":
+        pair.inspector.chains.invalidated[pair.follower] = pair.inspector.chains.judge_block(rival[2])
+    elif exception != "nothing is invalidated":
+        invalidate(pair, pair.blocks[1])
+    pair.world.run_for(5)
+
+    # The miner's tip is block 3 of the rival branch for a moment, and the follower does not get it.
+    pair.stop_relay()
+    pair.miner.ask(LoadBlocks(rival[:2]))
+    pair.world.run_for(0.1)
+    if exception != "the holder stays":
+        pair.miner.ask(LoadBlocks(rival[2:] if exception == "the holder builds on it" else heavier))
+    pair.world.run_for(15)
+
+    late = [(violation.rule, violation.block.split(",")[0]) for violation in pair.inspector.violations]
+    assert late == ([("block-relay", "3")] if exception else [])
