@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from pychain.client.blocking import BlockingClient as BlockingClient
     from pychain.client.blocks import BlockEvent as BlockEvent, BlockInfo as BlockInfo, TransferInfo as TransferInfo
     from pychain.client.client import Call as Call, Client as Client, Event as Event
+    from pychain.client.confirmations import TransferStatus as TransferStatus
     from pychain.client.endpoint import Endpoint as Endpoint, endpoint_of as endpoint_of, stratum_of as stratum_of
     from pychain.client.errors import (
         CallError as CallError,
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
         Peer as Peer,
         PendingPayment as PendingPayment,
         Receipt as Receipt,
+        SignedPayment as SignedPayment,
     )
 else:
     __getattr__, __dir__ = lazy_exports(__name__)

@@ -6,6 +6,8 @@ be signed again. A request that arrives late does no harm either, because it has
 
 A refusal proves nothing if the transfer had no key, or if the node may have forgotten an automatic key. A transfer in
 doubt then counts as delivered if the node has its txid, and is never signed again.
+
+The first txid of a key may belong to a transfer that was lost since. So its status is read before it is reported.
 """
 
 from __future__ import annotations
@@ -21,7 +23,8 @@ from pychain.base.text import counted
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import Transfer
-from pychain.client.confirmations import fetch_status, locate
+from pychain.client.answers import Call
+from pychain.client.confirmations import TransferStatus, fetch_status, locate
 from pychain.client.errors import (
     ALREADY_MINED,
     ClientError,
@@ -39,11 +42,15 @@ from pychain.client.waiting import Caller, Deadline
 
 NO_ROOM = ("too-many-pending", "mempool-full")
 WAS_DROPPED = "txn-dropped"
+KEY_AMBIGUOUS = "idempotency-key-ambiguous"
+"""The node does not know the key, but has an equal payment that came through another node."""
 _ALREADY_KNOWN = "txn-already-known"
 _KEY_FORGOTTEN = "idempotency-key-forgotten"
 _SEQUENCE_TAKEN = ("sequence-pending", "bad-tx-sequence-used", _ALREADY_KNOWN, *SEQUENCE_TAKEN_IN_0_3)
 
 _TXID = "[0-9a-f]{64}"
+_MAX_LISTED = 10
+"""How many lost payments of a list an error names."""
 
 
 class Submission(NamedTuple):
@@ -88,7 +95,11 @@ class Delivery:
         self.txids: list[str] = []
         """The txid of each payment that the node has accepted, in order."""
         self._dropped: list[str] = []
-        """The txids that `require_kept` has removed from the end of `txids`."""
+        """The txids that a DroppedError has removed from the end of `txids`."""
+        self._unchecked: list[int] = []
+        """The positions in `txids` that may be from an earlier attempt, and whose status has not been read."""
+        self._lost: dict[int, TransferStatus] = {}
+        """The status of each lost payment in `txids`, by its position."""
         self._in_doubt: dict[int, dict[str, Transfer]] = {}
         """For each later payment, by its position, the transfers that were sent without an answer, by txid."""
         self.has_used_keys = True
@@ -129,6 +140,8 @@ class Delivery:
         if self._deadline.is_spent_in_queue and _needs_more_time(error):
             cause = f"This call waited {self._deadline.queued_s:.1f} s of its time behind the client's other payments"
             error.args = (f"{error}. {cause}. One call of `pay_many` or `send_many` is faster than many calls",)
+        if self._lost and not isinstance(error, DroppedError):
+            error.add_note(f"{self._describe_lost().capitalize()}.")
         error.txids = self.txids
         error.uncertain_txids = [*self._dropped, *uncertain]
         error.uncertain_transfers = [each.raw for each in uncertain.values()]
@@ -142,18 +155,60 @@ class Delivery:
             kept -= 1
         if kept == len(self.txids):
             return
-        self.txids, self._dropped = self.txids[:kept], self.txids[kept:]
-        txid, count = self._dropped[0], len(self._dropped)
-        status = await fetch_status(self._deadline, txid)
-        text = f"the node has accepted {counted(kept, 'transfer')} of the list, but has not kept the next {count:,}"
-        text += f", so the rest was not sent. The first of these, {txid}, {status.describe(can_choose_sequence=True)}"
-        raise DroppedError(text, txid, status.reason or "", status.conflict_txid, status.sequence)
+        first = min([kept, *self._lost])
+        status = await fetch_status(self._deadline, self.txids[first])
+        text = f"the node has accepted {counted(len(self.txids), 'transfer')} of the list, but has not kept all"
+        raise self._end_at(first, status, f"{text}, so the rest was not sent. The first that it lacks")
 
-    def accept(self, txid: str) -> None:
-        """Record the txid of the next payment."""
+    async def find_lost(self) -> None:
+        """Read the status of the transfers that may be from an earlier attempt, and record those that are lost."""
+        if not self._unchecked:
+            return
+        answers = await self._deadline.call_all([Call("gettransferstatus", [self.txids[at]]) for at in self._unchecked])
+        for index, position in enumerate(self._unchecked):
+            status: TransferStatus = answers.get("gettransferstatus", TransferStatus, index)
+            if status.is_lost:
+                self._lost[position] = status
+        self._unchecked.clear()
+
+    def require_none_lost(self) -> None:
+        """Raises DroppedError if `find_lost` has found a lost payment."""
+        if not self._lost:
+            return
+        first = min(self._lost)
+        if len(self.txids) == 1:
+            subject = "nothing was sent now, because this payment was sent before. Its transfer"
+        else:
+            subject = f"{self._describe_lost()}, and the others were sent. The first lost transfer"
+        raise self._end_at(first, self._lost[first], subject)
+
+    def _describe_lost(self) -> str:
+        positions = sorted(self._lost)
+        listed = ", ".join(map(str, positions[:_MAX_LISTED])) + (", ..." if len(positions) > _MAX_LISTED else "")
+        return f"the node has lost {counted(len(positions), 'payment')} of the list (at index {listed})"
+
+    def _end_at(self, position: int, status: TransferStatus, subject: str) -> DroppedError:
+        """Returns the error for a dropped payment. Neither it nor a later one counts as sent from now on."""
+        self.txids, self._dropped = self.txids[:position], self.txids[position:]
+        txid = self._dropped[0]
+        text = f"{subject}, {txid}, {status.describe(can_choose_sequence=True)}"
+        return DroppedError(text, txid, status.reason or "", status.conflict_txid, status.sequence)
+
+    def accept(self, txid: str, *, may_be_old: bool = False) -> None:
+        """Record the txid of the next payment. `may_be_old` says that the node may have answered from its key."""
+        if may_be_old:
+            self._unchecked.append(len(self.txids))
         self._in_doubt.pop(len(self.txids), None)
         self.txids.append(txid)
         self._deadline.restart()
+
+    def _accept_answer(self, submission: Submission, index: int, txid: str) -> None:
+        """Record the txid that the node has returned for a transfer of a submission."""
+        # A concurrent call may have sent the same bytes under this key. But their sequence was free a moment ago, so
+        # its transfer is as new as ours would be, and is not worth a request for every payment.
+        is_own = txid == hash_hex(submission.transfers[index].txid)
+        was_sent_before = not is_own or len(self.txids) in self._in_doubt
+        self.accept(txid, may_be_old=bool(submission.keys) and was_sent_before)
 
     def _doubt(self, submission: Submission) -> None:
         """Record that the node may have the transfers of a submission."""
@@ -163,7 +218,7 @@ class Delivery:
 
     async def _submit_one(self, submission: Submission) -> None:
         send = self._send_raw if submission.may_replace else self._send_new
-        self.accept(await send(submission))
+        self._accept_answer(submission, 0, await send(submission))
 
     async def _send_new(self, submission: Submission) -> str:
         """Submit the first transfer with `sendnewtransaction`, which refuses a sequence that is pending."""
@@ -189,8 +244,8 @@ class Delivery:
             params += [submission.keys, submission.is_automatic, submission.refuses_dropped]
         timeout_s = self._deadline.attempt_s
         sent = await self._node.call("sendnewtransactions", *params, result=_Submitted, timeout_s=timeout_s)
-        for txid in sent.txids:
-            self.accept(txid)
+        for index, txid in enumerate(sent.txids):
+            self._accept_answer(submission, index, txid)
         if sent.error is not None:
             raise RefusedError(sent.error.code, sent.error.message)
 
@@ -204,12 +259,14 @@ class Delivery:
         if txid not in in_doubt:
             return False
         if submission.keys:
-            if refusal.reason == _ALREADY_KNOWN:
+            # The earlier attempt may have gone to another node, from which this node has received the transfer.
+            is_known = refusal.reason == _ALREADY_KNOWN or (refusal.reason == KEY_AMBIGUOUS and txid in refusal.message)
+            if is_known:
                 # Unless the transfer is mined, this stores it under the key, so that no other call takes it as its own.
                 with suppress(ClientError):
                     await self._send_raw(submission)
             # With a chosen sequence, a mined transfer with these bytes is this payment, whoever has sent it.
-            if refusal.reason == _ALREADY_KNOWN or (submission.may_replace and refusal.code == ALREADY_MINED):
+            if is_known or (submission.may_replace and refusal.code == ALREADY_MINED):
                 self.accept(txid)
                 return True
             if not await self._may_be_forgotten(submission, hrp):
@@ -236,9 +293,9 @@ class Delivery:
         try:
             await self._deadline.call(lookup.method, *lookup.params, result=object)
         except RefusedError as error:
-            if error.reason != _KEY_FORGOTTEN:
+            if error.reason not in (_KEY_FORGOTTEN, KEY_AMBIGUOUS):
                 raise
-            return True
+            return error.reason == _KEY_FORGOTTEN
         return False
 
 

@@ -160,7 +160,8 @@ def test_repeated_part_of_a_list_is_looked_up_in_batches(node: Node) -> None:
     txids = pay_amounts(node, [1] * 30)
     with patch.object(PlainCaller, "batch", autospec=True, side_effect=PlainCaller.batch) as batch:
         assert pay_amounts(node, [1] * 20) == txids[:20]
-    assert (batch.call_count, pending(node)) == (2, txids)
+    # The first key is looked up alone, and the statuses follow each lookup.
+    assert (batch.call_count, pending(node)) == (4, txids)
 
 
 def test_keys_of_lists_collide_neither_with_each_other_nor_with_those_of_pay(node: Node) -> None:

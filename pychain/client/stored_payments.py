@@ -1,0 +1,125 @@
+"""Signs a payment that the caller stores, and sends it later, any number of times and through any node.
+
+Such a payment needs no idempotency key, because a chain holds only one transfer with its sequence. So a refusal only
+raises the question of which transfer has that sequence: this one, the same payment with another fee, or another
+payment.
+"""
+
+from __future__ import annotations
+
+from pychain.base.errors import DecodeError
+from pychain.chain.address import encode_address
+from pychain.chain.hashes import hash_hex
+from pychain.chain.signing import fee_for
+from pychain.chain.transaction import TRANSFER_BYTES, Transfer, decode_transfer
+from pychain.client.answers import Call
+from pychain.client.arguments import check_type
+from pychain.client.confirmations import TransferStatus, fetch_status
+from pychain.client.delivery import NO_ROOM, is_sequence_taken
+from pychain.client.errors import ALREADY_MINED, ClientError, DroppedError, InvalidPaymentError, RefusedError
+from pychain.client.orders import ChainIdentity, Order, Sender, Terms, check_order
+from pychain.client.outages import ChainState
+from pychain.client.payments import FEE_TARGET, describe_sync, fee_rate_of
+from pychain.client.results import PendingPayment, SignedPayment
+from pychain.client.waiting import Deadline
+
+_SEQUENCE_USED = "bad-tx-sequence-used"
+
+
+async def sign_payment(deadline: Deadline, chain: ChainIdentity, sender: Sender, order: Order) -> SignedPayment:
+    """Sign an order that has a sequence. The node only estimates the fee."""
+    recipient = check_order(chain.hrp, order)
+    if order.sequence is None:
+        raise InvalidPaymentError("the sequence must be a whole number, 0 to 2^64 - 1, not None")
+    fee = order.fee
+    if fee is None:
+        answers = await deadline.call_all([Call("getmempoolinfo"), Call("estimatesmartfee", [FEE_TARGET])])
+        fee = fee_for(TRANSFER_BYTES + len(order.memo), fee_rate_of(answers))
+    transfer = sender.sign(Terms(chain.genesis_hash, order.sequence, recipient, order.amount, fee, order.memo))
+    return SignedPayment(hash_hex(transfer.txid), transfer.raw, order.sequence, fee)
+
+
+def decode_payment(raw: bytes) -> Transfer:
+    """Returns the transfer in a caller's bytes. Raises InvalidPaymentError if they are no transfer."""
+    check_type("raw", raw, (bytes, bytearray, memoryview), "the bytes of a signed payment")
+    try:
+        return decode_transfer(bytes(raw))
+    except DecodeError as error:
+        raise InvalidPaymentError(f"`raw` is not a signed payment: {error}") from None
+
+
+async def send_payment(deadline: Deadline, hrp: str, transfer: Transfer) -> str:
+    """Make sure that the node has a signed payment, and return the txid of the transfer that makes it."""
+    # A node that is behind would accept a payment whose sequence another one has used.
+    while (state := await deadline.call("getblockchaininfo", result=ChainState)).initialblockdownload:
+        if not await deadline.pause():
+            raise ClientError(describe_sync(state))
+    while True:
+        try:
+            return await _submit(deadline, hrp, transfer)
+        except RefusedError as refusal:
+            if refusal.reason in NO_ROOM:
+                await deadline.allow_for_block()
+            # If the sequence is taken, the node is still checking the other transfer, or has just dropped it.
+            may_pass = refusal.reason in NO_ROOM or is_sequence_taken(refusal)
+            if not may_pass or not await deadline.pause():
+                raise
+
+
+async def _submit(deadline: Deadline, hrp: str, transfer: Transfer) -> str:
+    """Submit a transfer without replacing another payment. Raises DroppedError if one has its sequence."""
+    txid = hash_hex(transfer.txid)
+    try:
+        return await deadline.call("sendnewtransaction", transfer.raw.hex(), result=str)
+    except RefusedError as error:
+        if error.code == ALREADY_MINED:
+            return txid
+        refusal = error
+    # The pending transfers are read first, so that one which is mined meanwhile shows in the status.
+    pending = await deadline.call(
+        "getaccountpending", encode_address(hrp, transfer.sender), result=list[PendingPayment]
+    )
+    for holder in pending:
+        if holder.sequence == transfer.sequence:
+            return await _resolve_pending(deadline, hrp, transfer, holder)
+    status = await fetch_status(deadline, txid)
+    if status.status in ("pending", "mined"):
+        return txid
+    if status.conflict_txid is not None and not status.is_lost:
+        return status.conflict_txid
+    if status.has_conflict:
+        raise _not_sent(transfer, status.reason or "conflict", status.conflict_txid, status.describe_sequence())
+    if refusal.reason == _SEQUENCE_USED:
+        advice = "That may be the same payment with another fee, so check the account's history before you pay again"
+        raise _not_sent(transfer, "conflict", None, f"another transfer with its sequence is mined. {advice}")
+    raise refusal
+
+
+async def _resolve_pending(deadline: Deadline, hrp: str, transfer: Transfer, holder: PendingPayment) -> str:
+    """Returns the txid that makes a payment whose sequence `holder` has. Raises DroppedError if that is another one."""
+    txid = hash_hex(transfer.txid)
+    if not _is_same_payment(hrp, transfer, holder):
+        status = TransferStatus("dropped", conflict_txid=holder.txid, conflict_kind="other-payment")
+        raise _not_sent(transfer, "replaced", holder.txid, status.describe_sequence())
+    if holder.txid != txid and holder.fee >= transfer.fee:
+        return holder.txid
+    # This raises the fee. Or the node has these bytes, perhaps only from a peer, and now keeps them as its own.
+    try:
+        return await deadline.call("sendrawtransaction", transfer.raw.hex(), result=str)
+    except RefusedError as error:
+        if error.code != ALREADY_MINED:
+            raise
+        return txid
+
+
+def _is_same_payment(hrp: str, transfer: Transfer, other: PendingPayment) -> bool:
+    """Returns True if two transfers differ only in the fee, which a fee bump may have taken from the amount."""
+    if (other.recipient, other.memo) != (encode_address(hrp, transfer.recipient), transfer.memo.hex()):
+        return False
+    return other.amount == transfer.amount or other.amount + other.fee == transfer.amount + transfer.fee
+
+
+def _not_sent(transfer: Transfer, reason: str, conflict_txid: str | None, cause: str) -> DroppedError:
+    txid = hash_hex(transfer.txid)
+    text = f"the transfer {txid} was not sent, because {cause}"
+    return DroppedError(text, txid, reason, conflict_txid, transfer.sequence)
