@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pychain.chain import ChainSpec, decode_address, encode_address, packaged_spec, parse_spec
-from pychain.wallet import Payment, PrivateKey, sign_transfer
+from pychain.chain import ChainSpec, encode_address, packaged_spec, parse_spec
+from pychain.wallet import PrivateKey
 
 
 class HotWallet:
-    """Signs transfers. Nothing else should pay from its account, because the exchange assigns the sequences."""
+    """A signer for the client. Nothing else may pay from its account, because the exchange assigns the sequences."""
 
     def __init__(self, key: PrivateKey, spec: ChainSpec) -> None:
-        self._key, self._spec = key, spec
+        self._key = key
+        self.public_key = key.public_key
         self.address = encode_address(spec.hrp, key.public_key)
 
     @classmethod
@@ -24,7 +25,6 @@ class HotWallet:
         spec = parse_spec(Path(network).read_text()) if network.endswith(".toml") else packaged_spec(network)
         return cls(PrivateKey(bytes.fromhex(key_file.read_text())), spec)
 
-    def sign(self, sequence: int, address: str, amount: int, fee: int, memo: bytes) -> str:
-        """Returns a signed transfer in hex."""
-        payment = Payment(decode_address(self._spec.hrp, address), amount, fee, memo)
-        return sign_transfer(self._key, self._spec.genesis_hash, sequence, payment).raw.hex()
+    def sign(self, message: bytes) -> bytes:
+        """Returns the signature of a message."""
+        return self._key.sign(message)
