@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -254,6 +255,37 @@ def test_payment_is_signed_again_if_its_lost_response_refused_it_as_a_duplicate(
     script = "return Promise.all([0, 1].map(async () => (await connect({ key: await devKey(5) })).pay(args[0], 1)))"
     assert len(set(run_script(page, script, payee))) == mine_and_get_balance(node, payee) == 2
     assert proxy.submissions[0]["hex"] == proxy.submissions[1]["hex"]
+
+
+def test_payment_fails_if_it_is_dropped_while_its_response_is_lost(
+    page: Browser, proxy: LossyProxy, node: ApiNode, payee: str
+) -> None:
+    def drop(forward: Callable[[], Reply]) -> str:
+        node.call("droptransaction", json.loads(forward().body)["result"])
+        return "drop"
+
+    proxy.interceptors = [drop]
+    error = run_script(page, "return failure((await connect({ key: await devKey(4) })).pay(args[0], 1))", payee)
+    assert node.call("gettransferstatus", error["txid"])["status"] == "dropped"
+    assert mine_and_get_balance(node, payee) == 0
+
+
+def test_stored_payment_is_made_once_and_its_rival_is_refused(page: Browser, node: ApiNode, payee: str) -> None:
+    sign = """const node = await connect({ key: await devKey(4) });
+        const sequence = (await node.get(`account/${node.address}`)).pending_sequence;
+        const signed = await Promise.all([7, 8].map((amount) => node.signPayment(args[0], amount, { sequence })));
+        return signed.map(({ txid, hex }) => ({ txid, hex }));"""
+    send = """const node = await connect({ key: await devKey(4) });
+        return [await failure(node.sendPayment(args[0].hex)), (await node.transferStatus(args[0].txid)).status];"""
+    stored, rival = run_script(page, sign, payee)
+
+    for status, blocks in ("pending", 0), ("pending", 1), ("mined", 1):
+        assert run_script(page, send, stored) == [{"result": stored["txid"]}, status]
+        error, rival_status = run_script(page, send, rival)
+        assert (error["name"], rival_status) == ("NodeError", "unknown")
+        if blocks:
+            node.generate(blocks)
+    assert mine_and_get_balance(node, payee) == 7
 
 
 def test_payment_without_any_response_fails_with_its_txid(

@@ -3,6 +3,7 @@
 export const MISC_ERROR = -1;
 export const NOT_FOUND = -5;
 export const NOT_READY = -10;
+export const VERIFY_REJECTED = -26;
 export const ALREADY_MINED = -27;
 const INTERNAL_ERROR = -32603;
 const STOPPING = /^(stopping|the node (is stopping|has stopped|stopped before it answered))$/;

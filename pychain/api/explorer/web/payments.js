@@ -7,10 +7,12 @@
  * - After a lost answer, only the same bytes and key are sent again.
  * - A payment is signed again only after the node has answered that it does not have this key's transfer.
  * - Neither happens after the deadline, because the node forgets a key after an hour, and a phone may sleep for longer.
+ *
+ * A payment that the page stores needs no key, because it keeps its sequence, which a chain holds only once.
  */
 
 import { concat, fromHex, littleEndian, randomBytes, sha256, toHex, utf8 } from "./bytes.js";
-import { ALREADY_MINED, NOT_READY, NodeError } from "./errors.js";
+import { ALREADY_MINED, NOT_FOUND, NOT_READY, VERIFY_REJECTED, NodeError } from "./errors.js";
 import { Deadline, blockWaitS } from "./session.js";
 
 export const MAX_MEMO_BYTES = 512;
@@ -28,10 +30,26 @@ const SEQUENCE_TAKEN = ["sequence-pending", "bad-tx-sequence-used", ALREADY_KNOW
 const SEQUENCE_GAP = "bad-tx-sequence-gap";
 const DROPPED = "txn-dropped";
 const NO_ROOM = ["too-many-pending", "mempool-full"];
+const FEE_BUMPS = ["same-payment", "fee-from-amount"];
 
 /** Returns the fee in base units, as a BigInt, for a memo of this length at the rate in the node's status. */
 export function feeFor(memoBytes, status) {
   return (BigInt(TRANSFER_BYTES + memoBytes) * BigInt(status.mempool.mempoolminfee) + 999n) / 1_000n;
+}
+
+/** Returns the status of a transfer. Its `confirmations` are null if the node has pruned its block. */
+export async function fetchStatus(session, txid) {
+  const unknown = { status: "unknown", confirmations: 0, reason: null, conflictTxid: null, conflictKind: null };
+  let found;
+  try {
+    found = await session.get(`tx/${encodeURIComponent(txid)}`, { include_dropped: true });
+  } catch (error) {
+    if (error.code === NOT_FOUND) return unknown;
+    if (error.message.includes("pruned data")) return { ...unknown, status: "mined", confirmations: null };
+    throw error;
+  }
+  if (found.type !== "dropped") return { ...unknown, status: found.confirmations > 0 ? "mined" : "pending", confirmations: found.confirmations };
+  return { ...unknown, status: "dropped", reason: found.dropped, conflictTxid: found.replaced_by_txid ?? null, conflictKind: found.conflict_kind ?? null };
 }
 
 export class Payer {
@@ -56,6 +74,41 @@ export class Payer {
     return sent;
   }
 
+  /** Signs a payment with this sequence, and sends nothing. */
+  async signPayment(payment, sequence) {
+    const status = await this.#session.get("status");
+    const fee = feeFor(payment.memo.length, status);
+    return { ...(await this.#sign(payment, sequence, fee, status.genesis)), sequence, fee };
+  }
+
+  /** Sends a signed payment unless the node has it, and returns the txid of the transfer that makes the payment. */
+  async sendPayment(hex) {
+    const txid = await txidOf(fromHex(hex));
+    const deadline = new Deadline();
+    await this.#waitForSync(await this.#session.get("status"), deadline);
+    for (;;) {
+      try {
+        return await deadline.repeat(() => this.#session.call("sendnewtransaction", { hex }, ATTEMPT_MS));
+      } catch (error) {
+        if (error.code === ALREADY_MINED) return txid;
+        if (error.isTransient) throw new NodeError(error.code, error.message, { status: error.status, txid });
+        const { status, conflictTxid, conflictKind } = await deadline.repeat(() => fetchStatus(this.#session, txid));
+        if (status === "pending" || status === "mined") return txid;
+        if (FEE_BUMPS.includes(conflictKind)) return conflictTxid;
+        if (!NO_ROOM.includes(error.reason) || !(await deadline.pause())) throw error;
+      }
+    }
+  }
+
+  /** Throws if the transfer that the node has remembered under a key was lost while the client waited for an answer. */
+  async #requireNotLost(txid) {
+    const { status, reason, conflictKind } = await new Deadline()
+      .repeat(() => fetchStatus(this.#session, txid))
+      .catch((error) => Promise.reject(new NodeError(error.code ?? null, error.message, { status: error.status, txid })));
+    if (status !== "dropped" || FEE_BUMPS.includes(conflictKind)) return;
+    throw new NodeError(VERIFY_REJECTED, `the node has accepted the transfer ${txid}, but has dropped it since (${reason})`, { txid });
+  }
+
   async #send(payment, check) {
     // The first request is not repeated, so that a person sees at once that the node is off.
     let status = await this.#waitForSync(await this.#session.get("status"), new Deadline());
@@ -67,7 +120,9 @@ export class Payer {
       const account = await deadline.repeat(() => this.#session.get(`account/${this.#session.address}`));
       const transfer = await this.#sign(payment, account.pending_sequence, feeFor(payment.memo.length, status) + extraFee, status.genesis);
       try {
-        return await this.#deliver(transfer, key);
+        const { txid, isRepeated } = await this.#deliver(transfer, key);
+        if (isRepeated) await this.#requireNotLost(txid);
+        return txid;
       } catch (error) {
         // An earlier, equal payment was dropped. Another fee gives this one a txid of its own.
         if (error.reason === DROPPED) extraFee += 1n;
@@ -107,7 +162,7 @@ export class Payer {
     // The API shows hashes with their bytes reversed.
     const signature = await key.sign(concat(SIGNING_DOMAIN, fromHex(genesis).reverse(), body));
     const raw = concat(body, new Uint8Array(signature));
-    return { hex: toHex(raw), txid: toHex((await sha256(await sha256(raw))).reverse()) };
+    return { hex: toHex(raw), txid: await txidOf(raw) };
   }
 
   /** Submits a transfer until the node answers. An error has the txid if the node may have the transfer. */
@@ -116,10 +171,11 @@ export class Payer {
     let isInDoubt = false;
     for (;;) {
       try {
-        return await this.#session.call("sendnewtransaction", { hex, idempotency_key: key, refuse_dropped: true }, ATTEMPT_MS);
+        const accepted = await this.#session.call("sendnewtransaction", { hex, idempotency_key: key, refuse_dropped: true }, ATTEMPT_MS);
+        return { txid: accepted, isRepeated: isInDoubt };
       } catch (error) {
         // The node has these bytes but no key for them, for example because it got them back from a peer.
-        if (isInDoubt && error.reason === ALREADY_KNOWN) return txid;
+        if (isInDoubt && error.reason === ALREADY_KNOWN) return { txid, isRepeated: false };
         if (needsNewSignature(error) && !(isInDoubt && deadline.isOver)) throw error;
         isInDoubt ||= error.isTransient && error.status !== 429;
         const isWorthRepeating = error.isTransient || (isInDoubt && [...NO_ROOM, "bad-login"].includes(error.reason));
@@ -130,6 +186,10 @@ export class Payer {
       }
     }
   }
+}
+
+async function txidOf(raw) {
+  return toHex((await sha256(await sha256(raw))).reverse());
 }
 
 /** Returns true if the node has answered that another caller's transfer has the sequence, or had the same bytes. */

@@ -14,7 +14,7 @@ import { utf8 } from "./bytes.js";
 import { Changes } from "./changes.js";
 import { toInteger, wellFormed } from "./json.js";
 import { keyFromPhrase, storedPhrase } from "./keys.js";
-import { MAX_AMOUNT, MAX_MEMO_BYTES, Payer, feeFor } from "./payments.js";
+import { MAX_AMOUNT, MAX_MEMO_BYTES, Payer, feeFor, fetchStatus } from "./payments.js";
 import { Session } from "./session.js";
 
 export { CallError, NodeError } from "./errors.js";
@@ -77,10 +77,32 @@ class Node {
 
   /** Pays `amount` base units to the address `to`, exactly once, and returns the txid. `memo` is a string or bytes. */
   async pay(to, amount, { memo = "" } = {}) {
+    return this.#payer.pay(this.#payment(to, amount, memo));
+  }
+
+  /** Signs a payment with this sequence, and returns its `txid`, `hex`, `sequence` and `fee`. Nothing is sent. */
+  async signPayment(to, amount, { sequence, memo = "" } = {}) {
+    const number = toInteger(sequence, "the sequence");
+    if (number < 0n || number > MAX_AMOUNT) throw new TypeError(`the sequence must be 0 to 2^64 - 1, not ${number}`);
+    return this.#payer.signPayment(this.#payment(to, amount, memo), number);
+  }
+
+  /** Sends the `hex` of a signed payment, unless it is pending or mined already, and returns the txid. */
+  async sendPayment(hex) {
+    if (typeof hex !== "string" || !/^([0-9a-f]{2})+$/i.test(hex)) throw new TypeError("sendPayment takes the `hex` of a signed payment");
+    return this.#payer.sendPayment(hex);
+  }
+
+  /** Returns whether a transfer is pending, mined, dropped or unknown. */
+  transferStatus(txid) {
+    return fetchStatus(this.#session, txid);
+  }
+
+  #payment(to, amount, memo) {
     if (!this.#session.key) throw new TypeError("paying needs a key, and this browser has none");
     const units = toInteger(amount, "the amount in base units");
     if (units < 0n || units > MAX_AMOUNT) throw new TypeError(`the amount must be 0 to 2^64 - 1 base units, not ${units}`);
-    return this.#payer.pay({ recipient: decodeAddress(this.#session.hrp, to), amount: units, memo: memoBytes(memo) });
+    return { recipient: decodeAddress(this.#session.hrp, to), amount: units, memo: memoBytes(memo) };
   }
 
   /** Returns the fee in base units, as a BigInt, that a payment with this memo would have now. */
