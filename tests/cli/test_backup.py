@@ -37,6 +37,7 @@ from tests.daemon.process import TIMEOUT_S, Daemon
 from tests.support.applications import FIRST, write_office_spec
 from tests.support.kills import Tree, read_tree, states_after_each_write, states_after_real_kills
 from tests.support.memory import peak_allocated_bytes
+from tests.support.users import require_other_users
 
 DEV = ("--network", "dev", "--datadir", "node")
 DESCRIPTION = Description(network="dev", genesis="00", created=1_700_000_000, height=0)
@@ -510,8 +511,8 @@ def test_directory_must_be_empty_and_may_be_a_link(shell: Shell) -> None:
     assert sorted(read_tree(Path("disk"))) == ["lost+found", "lost+found/12", "node.key"]
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
 def test_files_that_root_adds_belong_to_the_owner(shell: Shell) -> None:
+    require_other_users()
     shell.ok("network", "create", "office", "--datadir", "node")
     Path("none.dat").touch()
     shell.ok("chain", "import", "none.dat", "--datadir", "node")

@@ -16,6 +16,7 @@ from tests.cli.stopped_node import MINER
 from tests.daemon.process import Daemon
 from tests.support import user_rules
 from tests.support.kills import read_tree
+from tests.support.users import require_other_users
 
 UPGRADE = "max_block_bytes = { height = 2, value = 3000000 }\n"
 NOTIFY_SETTINGS = f'network = "dev"\nwalletnotify = "true"\nwatch = ["{MINER}"]'
@@ -152,10 +153,9 @@ def test_doctor_executes_no_code_that_another_user_can_choose(refusals, tmp_path
     Path("node/pychain.toml").write_text(f'{setting} = ["own.py"]')
     if writer == "group":
         Path("node").chmod(0o770)
-    elif os.geteuid() == 0:
-        os.chown("node", 12345, 12345)
     else:
-        pytest.skip("only root can give a directory away")
+        require_other_users()
+        os.chown("node", 12345, 12345)
 
     notes = refusals(notes=True)
 

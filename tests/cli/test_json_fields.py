@@ -10,6 +10,7 @@ import click
 import pytest
 
 from pychain.cli.main import cli
+from pychain.system.cpus import usable_cpus
 from tests.json_fields import Lines, Recorder, broken, recorded, run_tour
 from tests.json_fields.tours import NOT_RECORDED, TOURS
 
@@ -21,6 +22,8 @@ DEFAULT_TOUR = "payments"
     "name", [pytest.param(name, marks=[] if name == DEFAULT_TOUR else pytest.mark.wide) for name in TOURS]
 )
 def test_recorded_fields_keep_their_names_and_types(name: str, tmp_path: Path) -> None:
+    if name == "simulation" and usable_cpus() == 1:
+        pytest.skip("with only one CPU, `bench` measures no threads")
     before, now = recorded()[name], run_tour(TOURS[name], tmp_path)
     gc.collect()  # while the filter applies
     assert broken(before, now) == []

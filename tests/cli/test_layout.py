@@ -14,6 +14,7 @@ from tests.cli.run import Shell
 from tests.cli.test_app_publish import Office, app_status, mine
 from tests.daemon.process import Daemon
 from tests.support.applications import FIRST
+from tests.support.users import has_other_users
 
 BLOCKS_TO_SPEND = 12
 """Enough blocks for the first reward to mature."""
@@ -46,7 +47,7 @@ def test_layout_has_every_file_of_a_busy_node(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
-    owner = os.geteuid() or 4321  # root works in the directories of a service
+    owner = 4321 if has_other_users() else os.geteuid()  # root works in the directories of a service
     for name in ("admin", "anna", "restored"):
         Path(name).mkdir(mode=0o700)
         os.chown(name, owner, -1)

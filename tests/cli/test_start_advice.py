@@ -15,6 +15,7 @@ from pychain.system.identity import Identity
 from pychain.system.starting import advise_restart, advise_start
 from tests.cli.run import Shell
 from tests.cli.terminal import PYCHAIN
+from tests.support.users import require_other_users
 
 
 @pytest.fixture
@@ -109,10 +110,9 @@ def service(request, tmp_path, monkeypatch):
     datadir.mkdir(mode=0o700)
     if request.param == "our unit":
         monkeypatch.setattr(starting, "SERVICE_DIRECTORY", str(datadir))
-    elif os.geteuid() == 0:
-        os.chown(datadir, 4321, 4321)
     else:
-        pytest.skip("only root can give files away")
+        require_other_users()
+        os.chown(datadir, 4321, 4321)
     return datadir
 
 

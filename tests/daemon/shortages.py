@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from tests.daemon.process import RAISE_MINER_PRIORITY, TIMEOUT_S, DaemonProcess, daemon_command
+from tests.support.users import require_other_users
 
 
 class Shortage(NamedTuple):
@@ -65,6 +66,8 @@ class LimitedDaemon(DaemonProcess):
     @contextmanager
     def lacking(self, shortage: Shortage) -> Iterator[None]:
         """Take a resource away for the duration of the block."""
+        if shortage is THREADS and os.getuid() == 0:
+            require_other_users()
         assert self.ready is not None
         self._connection = http.client.HTTPConnection(self.ready["api"].removeprefix("http://"), timeout=TIMEOUT_S)
         try:

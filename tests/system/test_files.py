@@ -14,8 +14,7 @@ from pathlib import Path
 import pytest
 
 from pychain.system.files import atomic_replace, make_directory, open_input, open_internal, open_output, write_whole
-
-IS_ROOT = os.geteuid() == 0
+from tests.support.users import require_other_users
 
 
 @pytest.fixture
@@ -132,8 +131,8 @@ def test_permissions_are_private_by_default_and_otherwise_kept(tmp_path: Path) -
     assert mode(tmp_path / "one") == mode(tmp_path / "one" / "two") == 0o700
 
 
-@pytest.mark.skipif(not IS_ROOT, reason="only root can write the files of others")
 def test_file_replaced_by_root_keeps_its_owner(tmp_path: Path) -> None:
+    require_other_users()
     path = tmp_path / "theirs"
     path.touch()
     os.chown(path, 1234, 1234)

@@ -9,10 +9,14 @@ from pychain.cli.doctor.files import check_files
 from pychain.system.files import atomic_replace, make_directory, open_internal, write_whole
 from pychain.system.networks import data_directory
 from pychain.system.owners import create_for_owner
-
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+from tests.support.users import require_other_users
 
 ROOT, SERVICE, STRANGER = 0, 4321, 5432
+
+
+@pytest.fixture(autouse=True)
+def other_users() -> None:
+    require_other_users()
 
 
 def replace_file(path):

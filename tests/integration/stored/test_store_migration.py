@@ -18,6 +18,7 @@ from pychain.ledger.store import DamagedStoreError, StoreError, TransactionPlace
 from pychain.system.layout import CONVERSION_DIRECTORY
 from tests.integration.stored.test_stored_data import RELEASES, ReleaseData
 from tests.support.header_index import indexed_headers
+from tests.support.users import require_other_users
 
 
 class KilledError(Exception):
@@ -186,8 +187,8 @@ def test_store_of_a_closed_network_stays_closed_after_a_kill_right_after_its_mig
         LmdbStore(tmp_path / "closed" / "anna", genesis)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
 def test_store_that_root_migrates_keeps_its_owner(tmp_path):
+    require_other_users()
     ReleaseData(RELEASES[0], tmp_path)
     state = tmp_path / "node" / "state"
     for path in (state, *state.iterdir()):
