@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from nacl.signing import SigningKey
 
 from pychain.chain.spec import ChainSpec
-from pychain.daemon.closed.files import Member, administrator_files, member_files, write_files
+from pychain.daemon.closed.files import Member, administrator_files, invited_file, member_files, write_files
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.keys import ED25519_BYTES
 from pychain.libp2p.noise import KEY_BYTES
@@ -60,7 +60,11 @@ class Administrator:
     def write_directory(self, datadir: Path, index: int) -> None:
         """Set up the data directory of a real node as a member's."""
         member = Member(self.key.certify(self._spec.genesis_hash, member_name(index)))
-        files = member_files(member, self.manifest) if index else administrator_files(self.key, self.manifest)
+        if index:
+            files = member_files(member, self.manifest)
+        else:
+            # With an empty list of invitations, the administrator knows that its network is new, and mines at once.
+            files = invited_file(()) | administrator_files(self.key, self.manifest)
         make_directory(datadir)
         write_files(datadir, files)
 

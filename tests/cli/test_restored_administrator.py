@@ -15,7 +15,7 @@ from pychain.daemon.closed.files import read_manifest
 from pychain.daemon.closed.restored import mark_restored, must_catch_up, read_backup, record_behind
 from pychain.daemon.closed_start import load_membership
 from pychain.daemon.settings import load_settings
-from pychain.ledger.mining import WAITS_FOR_MEMBER
+from pychain.ledger.effort import FOR_CATCH_UP
 from pychain.p2p.membership.roster import Backup
 from pychain.system.layout import CATCH_UP_MARKER, STORE_DIRECTORIES
 from pychain.wallet.keys import dev_key
@@ -71,8 +71,8 @@ def test_restore_names_the_saved_setting_that_overrides_the_wait(shell: Shell) -
 
 @pytest.mark.parametrize(("is_marked", "mine_alone"), [(True, True), (True, False), (False, True)])
 def test_start_warns_if_it_skips_the_wait(shell, tmp_path, caplog, is_marked, mine_alone) -> None:
-    shell.ok(*INVITE)
     if is_marked:
+        shell.ok(*INVITE)
         mark_restored(Path("admin"))
     with threaded_node(tmp_path / "admin", mine_alone=mine_alone):
         assert ("remove that setting" in caplog.text) == (is_marked and mine_alone)
@@ -88,10 +88,10 @@ def lose_store(datadir: Path) -> None:
 @pytest.mark.parametrize("has_member", [False, True])
 def test_doctor_reports_a_lost_store_and_writes_no_marker(shell: Shell, tmp_path: Path, has_member: bool) -> None:
     Path("admin/pychain.toml").write_text('listen = ["127.0.0.1"]\np2p_port = 0\napi_port = 0\n')
-    if has_member:
-        shell.ok(*INVITE)
     assert "state" not in [each["check"] for each in shell("doctor", "--json", *ADMIN).json]
     lose_store(tmp_path / "admin")
+    if has_member:
+        shell.ok(*INVITE)
 
     findings = shell("doctor", "--json", *ADMIN).json
     assert [each["ok"] for each in findings if "blocks and state are gone" in each["message"]] == [False]
@@ -105,14 +105,36 @@ def test_status_explains_the_wait_after_a_lost_store(shell: Shell, tmp_path: Pat
     with threaded_node(tmp_path / "admin", mine=payee, connect_only=True):
         shown = shell("status", *ADMIN).out
     assert "--connect-only" not in shown
-    assert "paused after a restore or a loss of blocks" in shown
+    assert "paused until this node has caught up" in shown
+
+
+@pytest.mark.parametrize("lost", [(), STORE_DIRECTORIES, (*STORE_DIRECTORIES, "node.key")], ids=len)
+def test_administrator_with_members_and_no_blocks_waits(shell: Shell, tmp_path: Path, lost: tuple[str, ...]) -> None:
+    with threaded_node(tmp_path / "admin") as node:
+        assert "caught up" not in node.rpc("getblockchaininfo")["warnings"]
+    shell.ok(*INVITE)
+    for name in lost:
+        Path("admin", name).rename(name)
+
+    with threaded_node(tmp_path / "admin") as node:
+        assert FOR_CATCH_UP.explanation in node.rpc("getblockchaininfo")["warnings"]
+
+
+def test_administrator_with_members_and_a_block_does_not_wait(shell: Shell, tmp_path: Path) -> None:
+    payee = encode_address(load_settings({"datadir": "admin"}).spec.hrp, dev_key(0).public_key)
+    with threaded_node(tmp_path / "admin") as node:
+        node.rpc("generatetoaddress", 1, payee)
+    shell.ok(*INVITE)
+
+    with threaded_node(tmp_path / "admin") as node:
+        assert "caught up" not in node.rpc("getblockchaininfo")["warnings"]
 
 
 def export_and_lose_store(shell: Shell, datadir: Path) -> None:
     """Export 2 blocks to `2.chain` and 4 blocks to `4.chain`, and lose them."""
     payee = encode_address(load_settings({"datadir": "admin"}).spec.hrp, dev_key(0).public_key)
-    shell.ok(*INVITE)
     with Daemon(datadir).wait_ready() as node:
+        shell.ok(*INVITE)
         for height in (2, 4):
             node.rpc("generatetoaddress", 2, payee)
             shell.ok("chain", "export", f"{height}.chain", *ADMIN)
@@ -246,9 +268,9 @@ def test_killed_restore_from_the_key_leaves_no_administrator_that_mines_alone(sh
 
 @pytest.mark.wide
 def test_repair_that_keeps_the_chain_neither_begins_nor_ends_a_wait(shell: Shell, tmp_path: Path) -> None:
-    shell.ok(*INVITE)
     with Daemon(tmp_path / "admin").wait_ready() as node:
         node.stop()
+    shell.ok(*INVITE)
     shutil.copytree("admin", "other")
 
     with Daemon(tmp_path / "other").wait_ready() as member:
@@ -282,7 +304,7 @@ def test_commands_show_the_wait_while_only_a_lagging_member_is_connected(shell: 
         Daemon(tmp_path / "anna", connect=[node.p2p]).wait_ready() as anna,
     ):
         anna.wait_until(lambda: anna.height == 1)
-        assert "paused after a restore" in shell.ok("status", "--datadir", "new").out
+        assert "paused until this node has caught up" in shell.ok("status", "--datadir", "new").out
         assert "has not caught up" in shell("network", "name", "boss", payee, "--datadir", "new").err
 
 
@@ -300,7 +322,7 @@ def test_restored_node_mines_on_the_members_chain_also_after_a_restart(shell: Sh
         # Somebody who joins has no chain, and so is nobody to catch up with.
         shell.ok(*join, node.p2p, "--datadir", "joined")
         assert "was restored from a backup" in shell.ok("status", "--datadir", "new").out
-        assert WAITS_FOR_MEMBER in node.log
+        assert FOR_CATCH_UP.explanation in node.log
         assert node.height == 0
         node.stop()
     with (
@@ -308,7 +330,7 @@ def test_restored_node_mines_on_the_members_chain_also_after_a_restart(shell: Sh
         Daemon(tmp_path / "new", mine=payee, stratum_port=0).wait_ready() as node,
     ):
         last = anna.rpc("generatetoaddress", 3, payee)[-1]
-        assert WAITS_FOR_MEMBER in node.rpc("getblockchaininfo")["warnings"]
+        assert FOR_CATCH_UP.explanation in node.rpc("getblockchaininfo")["warnings"]
         assert node.height == 0
         # External miners get no work, and clients know that a payment may use an outdated sequence.
         assert "was restored" in shell.fails(EXIT_FAILURE, "rpc", "getblocktemplate", "--datadir", "new")
@@ -322,7 +344,7 @@ def test_restored_node_mines_on_the_members_chain_also_after_a_restart(shell: Sh
         node.wait_until(lambda: node.height > 3)
         assert node.rpc("getblockhash", 3) == last
         assert node.rpc("getblocktemplate")["height"] > 3
-        assert WAITS_FOR_MEMBER not in node.rpc("getblockchaininfo")["warnings"]
+        assert FOR_CATCH_UP.explanation not in node.rpc("getblockchaininfo")["warnings"]
         node.stop()
     assert not Path("new", CATCH_UP_MARKER).exists()
     with Daemon(tmp_path / "new", mine=payee).wait_ready() as node:

@@ -38,6 +38,8 @@ class WaitingTransfers:
             return []
         if self._queries.mining_to is None:
             advice = "Perhaps nobody mines: start this node or one of its peers with --mine"
+        elif (pause := self._queries.mining_pause) is not None:
+            advice = f"This node's mining is paused {pause}"
         else:
             advice = "This node is set to mine. If that is not enough, start further nodes with --mine"
         text = f"transfers are waiting, and no block has come for over {limit_s} s. {advice}"

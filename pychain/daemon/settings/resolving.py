@@ -89,7 +89,7 @@ def resolve(options: Options, location: Location | None = None) -> Settings:
         proxy=proxy,
         mine_to=None if options.mine is None else parse_account("mine", spec, options.mine),
         mine_load=spec.mine_load if options.mine_load is None else options.mine_load,
-        mine_alone=_mines_alone(options, location.datadir),
+        mine_alone=_mines_alone(options, spec, location.datadir),
         watched=tuple(parse_account("watch", spec, address) for address in options.watch),
         mempool=_mempool_limits(options, spec, location.datadir),
         api_users=users,
@@ -157,15 +157,18 @@ def _listen_hosts(options: Options, spec: ChainSpec) -> tuple[str, ...]:
     return hosts
 
 
-def _mines_alone(options: Options, datadir: Path) -> bool:
+def _mines_alone(options: Options, spec: ChainSpec, datadir: Path) -> bool:
     """Returns whether the node mines without peers.
 
-    By default a member of a closed network does not, because a laptop that mined at home all night would undo the
-    network's latest blocks in the morning. The administrator's node does, so that a new network can start.
+    By default a node does not if it depends on others, as a closed network's member or through `connect`, because a
+    laptop that mined at home all night would undo the network's latest blocks in the morning. Other nodes do, so that
+    a new network can start. On a development network `connect` does not count, because forks are wanted there.
     """
     if options.mine_alone is not None:
         return options.mine_alone
-    return not is_closed(datadir) or holds_network_key(datadir)
+    if is_closed(datadir) and not holds_network_key(datadir):
+        return False
+    return spec.dev or not options.connect
 
 
 def _check_allowed_hosts(hosts: Iterable[str]) -> None:

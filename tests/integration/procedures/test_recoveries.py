@@ -11,7 +11,6 @@ from __future__ import annotations
 import io
 import shlex
 import shutil
-import socket
 import subprocess
 import sys
 from collections.abc import Callable
@@ -57,9 +56,9 @@ def start(name: str, *peers: Daemon, **options: Any) -> Daemon:
     ).wait_ready()
 
 
-def fail_to_start(name: str, p2p_port: int = 0) -> str:
+def fail_to_start(name: str) -> str:
     """Start a node that must refuse, and return its error."""
-    line = f"-m pychain node --datadir {name} --listen 127.0.0.1 --p2p-port {p2p_port} --api-port 0"
+    line = f"-m pychain node --datadir {name} --listen 127.0.0.1 --p2p-port 0 --api-port 0"
     done = subprocess.run(
         [sys.executable, *line.split()], capture_output=True, text=True, timeout=TIMEOUT_S, check=False
     )
@@ -157,7 +156,8 @@ def restore_backup() -> Options:
 def restore_members_backup() -> Options:
     Path("own.tar").unlink()
     pychain("backup own.tar --datadir ben")
-    return restore_backup()
+    restore_backup()
+    return MINE_WITH_PEERS  # the network goes on without its administrator
 
 
 def restore_key_with_manifest() -> Options:
@@ -343,18 +343,18 @@ def test_reindex_with_loss_names_the_option_that_lets_the_only_miner_go_on(histo
         own.wait_until(lambda: own.height > 3)
 
 
-def test_new_administrator_mines_after_a_failed_first_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_administrator_mines_once_a_member_has_joined(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("own").mkdir(mode=0o700)
     shutil.copy(write_office_spec(tmp_path), "own/spec.toml")
     pychain("network close --datadir own")
     pychain("network invite anna --host 127.0.0.1:1 --datadir own")
 
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        assert "--p2p-port" in fail_to_start("own", taken.getsockname()[1])
-
     with start("own", **MINE) as own:
-        own.wait_until(lambda: own.height > 0)
+        assert "paused" in own.rpc("getmininginfo")
+        pychain(f"network join {invite('ben', own)} --datadir ben")
+        with start("ben", own):
+            own.wait_until(lambda: own.height > 0)
 
 
 # --- "Choose which nodes mine" in docs/topics/mining.md

@@ -26,7 +26,8 @@ from pychain.daemon.stratum import connection as connection_module
 from pychain.daemon.stratum import server as server_module
 from pychain.daemon.stratum.server import StratumServer
 from pychain.node.events import NewTip
-from pychain.node.requests import Answer, GetTemplate, Refused, Request, SubmitBlock
+from pychain.node.requests import Answer, GetTemplate, Refused, Request
+from pychain.node.work_requests import MINING_PAUSED, CheckWork, SubmitWork
 from pychain.wallet.keys import dev_key
 from tests.conftest import Run
 from tests.mining.stratum.test_stratum_session import SPEC, template
@@ -45,6 +46,7 @@ class FakeNode:
         self.refusal: Refused | None = None
         """The answer to requests for templates, if they are refused."""
         self.behind = False
+        self.is_paused = False
         self.has_stopped = False
         self.submit_result: str | None = None
         self.submitted: list[bytes] = []
@@ -52,7 +54,7 @@ class FakeNode:
         self.clock = Clock()
         self.clock.mock(self.block_template.time)
         self.events = EventHub(LoopSignal)
-        queries: Any = SimpleNamespace(spec=SPEC, sync=lambda: SimpleNamespace(behind=self.behind), must_catch_up=False)
+        queries: Any = SimpleNamespace(spec=SPEC, sync=lambda: SimpleNamespace(behind=self.behind))
         self.server = StratumServer(queries, self.handle_request, self.events, self.clock, max_connections)
 
     def info(self) -> StratumInfo:
@@ -61,10 +63,12 @@ class FakeNode:
     async def handle_request(self, request: Request) -> Answer:
         if self.has_stopped:
             raise NodeEndedError("the node has stopped")
+        if isinstance(request, CheckWork):
+            return Refused(MINING_PAUSED, "mining is paused") if self.is_paused else None
         if isinstance(request, GetTemplate):
             self.template_requests += 1
             return self.refusal or self.block_template
-        assert isinstance(request, SubmitBlock)
+        assert isinstance(request, SubmitWork)
         self.submitted.append(request.raw)
         return self.submit_result
 
@@ -357,5 +361,24 @@ def test_connection_without_login_is_closed_after_the_timeout(run: Run[None], mo
             monkeypatch.setattr("pychain.mining.stratum.server.session.LOGIN_TIMEOUT_NS", NS // 20)
             assert await (await connect()).wait_closed()
             assert await miner.call("mining.extranonce.subscribe") is True
+
+    run(check())
+
+
+def test_pause_disconnects_the_miners_that_have_work_and_gives_none_until_it_ends(run: Run[None]) -> None:
+    async def check() -> None:
+        node = FakeNode()
+        async with running_server(node) as connect:
+            miner = await (await connect()).log_in()
+            await miner.wait_for_job()
+
+            node.is_paused = True
+            node.move_tip(bytes([1]) * 32)
+            assert await miner.wait_closed()
+            returned = await (await connect()).log_in()
+
+            node.is_paused = False
+            node.move_tip(bytes([2]) * 32)
+            assert (await returned.wait_for_job()).prev_hash == bytes([2]) * 32
 
     run(check())
