@@ -34,6 +34,7 @@ from tests.support.vocabulary import Blocks
 FIRST, SECOND = "blocks/blk00000.dat", "blocks/blk00001.dat"
 WALLET = "wallets/default.json"
 ANNA, BEN = {"node.key": b"a" * 32}, {"node.key": b"b" * 32}
+CONTACTS = "contacts.json"
 Files = dict[str, bytes]
 
 
@@ -48,6 +49,11 @@ def wallet(*numbers: int, sealed: str = "00", **fields: Any) -> bytes:
     kdf = {"name": "argon2id", "operations": 3, "memory": 1 << 28, "salt": "00" * 16}
     box = {"kdf": kdf, "sealed": sealed * 64}
     return json.dumps({"format": "pychain-wallet", "version": 2, "accounts": accounts, "box": box}).encode()
+
+
+def contacts(*names: str) -> Files:
+    book = {"format": "pychain-contacts", "version": 1, "contacts": dict.fromkeys(names, "dpyc1")}
+    return {CONTACTS: json.dumps(book).encode()}
 
 
 def chain(height: int, fork: int | None = None, branch: str = "other") -> bytes:
@@ -102,6 +108,11 @@ def saved(directory: Path, name: str) -> list[bytes]:
         ({"network.key": b'{"seed": "a"}'}, {"network.key.replaced": b'{"seed": "a"}'}, 100, None),
         ({"network.key.replaced": b'{"seed": "a"}'}, {}, 100, "network.key.replaced"),
         ({"network.key.replaced.2": b'{"seed": "a"}'}, {}, 100, "network.key.replaced.2"),
+        (contacts("anna"), {CONTACTS: b""}, 100, f"the address book ({CONTACTS})"),
+        (contacts("anna"), contacts(), 100, f"the address book ({CONTACTS})"),
+        (contacts("anna"), {}, 100, f"the address book ({CONTACTS})"),
+        (contacts("anna", "ben"), contacts("ben"), 100, None),
+        ({CONTACTS: b""}, contacts("anna"), 100, None),
         ({"api.key": b"a"}, {"api.key": b"b"}, 100, "api.key"),
         ({"member.key": b"?"}, {}, 100, "member.key"),
         ({"faucet.key": b"?"}, {}, 100, "faucet.key"),

@@ -3,6 +3,7 @@
 An archive *contains* another one if it has all of the following. `list_losses` names what it lacks.
 
 - The other's keys, accounts, invited names, revocations, cards and published versions.
+- A readable address book with contacts, if the other has one.
 - The other's chain, apart from the last `LAST_BLOCKS` blocks. Chains are compared by their hashes, because a restored
   node grows another history to the same height. A pruned or damaged chain does not contain one that is not.
 

@@ -11,6 +11,7 @@ from typing import Annotated
 
 import msgspec
 
+from pychain.base.formats import decode_document
 from pychain.base.input import normalise_name
 from pychain.chain.address import MAX_ADDRESS_CHARACTERS
 from pychain.system.layout import CONTACTS_FILE
@@ -22,6 +23,8 @@ MAX_CONTACTS = 10_000
 MAX_FILE_BYTES = 8 * 1024 * 1024
 """The size limit of the file. It has room for the most contacts with the longest names."""
 
+_FORMAT = "pychain-contacts"
+_WHAT = "an address book"
 _Address = Annotated[str, msgspec.Meta(max_length=MAX_ADDRESS_CHARACTERS)]
 
 
@@ -33,8 +36,8 @@ class Contacts:
     """The address book of one data directory: addresses of its network, by name."""
 
     def __init__(self, datadir: Path) -> None:
-        empty = _File("pychain-contacts", 1, {})
-        self._file = StoredFile(datadir / CONTACTS_FILE, "an address book", empty, MAX_FILE_BYTES)
+        empty = _File(_FORMAT, 1, {})
+        self._file = StoredFile(datadir / CONTACTS_FILE, _WHAT, empty, MAX_FILE_BYTES)
 
     def load(self) -> dict[str, str]:
         """Returns all addresses by name, in the order in which they were added. Raises KeystoreError for a bad file."""
@@ -58,6 +61,11 @@ class Contacts:
                 raise KeystoreError(f"there is no contact '{name}'")
             # If several names differ only in their normal form, the exact spelling is removed.
             del file.contacts[name if name in alike else alike[0]]
+
+
+def decode_contacts(content: bytes) -> dict[str, str]:
+    """Returns the addresses in the content of an address book, by name. Raises DecodeError if it is invalid."""
+    return decode_document(content, _FORMAT, _WHAT, _File).contacts
 
 
 def _matching_names(name: str, contacts: Iterable[str]) -> list[str]:
