@@ -1,6 +1,6 @@
 """The warning that a restored wallet can give out addresses a second time.
 
-That cannot be prevented, because no file or chain shows which addresses were given out after a backup.
+`wallet address --new` notices the addresses that were paid. No file or chain shows the others.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ def advise_on_later_accounts(name: str, options: str = "") -> list[str]:
     options: the options that select the data directory, with a leading space.
     """
     return [
-        "If a restored wallet lacks later accounts, it will give out their addresses again.",
+        "If a restored wallet lacks later accounts, it can give out their addresses again, unless they were paid.",
         f"If the old wallet still unlocks, move the restored wallets/{name}.json away, and copy the old file there.",
         "Otherwise add all later accounts again in their original order, including the unused accounts:",
-        f"  `pychain wallet address --new LABEL --wallet {name}{options}`",
+        f"  `pychain wallet address --new LABEL --recover --wallet {name}{options}`",
         f"Before you give out a new address, check that the wallet '{name}' has the last address that you gave out:",
         f"  `pychain wallet list{options}`",
     ]

@@ -69,10 +69,11 @@ key_option = click.option(
     "key",
     callback=converter(check_key),
     metavar="KEY",
-    help="A name for this payment. For 72 hours, repeating the command on the same node shows the first txid and sends "
-    "nothing.",
+    help="A name for this payment. Repeating the command sends nothing, and shows the first txid.",
 )
-yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation (implied without a terminal).")
+yes_option = click.option(
+    "--yes", "-y", is_flag=True, help="Do not ask for confirmation. A script needs this only where coins could be lost."
+)
 
 
 def account_and_fee_options(function: Callable[..., None]) -> Callable[..., None]:

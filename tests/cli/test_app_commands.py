@@ -177,27 +177,34 @@ def test_import_skips_one_row_for_each_done_or_pending_call(shell: Shell, client
     # Dev key 0 now has one successful call (`a,`) and two pending ones (`b,` and `,2`), so three rows are skipped.
     text = "name,parts\n,2\na,\na,\n,1\nb,0\nb,\nc,"
     counts = {"rows": 7, "skipped": 3, "sent": 4}
-    assert import_visits(shell, text, "--dev-key=0") == (0, counts | {"unsuccessful": [], "doubtful_lines": [2, 3, 7]})
-    code, result = import_visits(shell, text, "--dev-key=0", "--wait", "--timeout=0.05")
+    skipping = ("--dev-key=0", "--skip-sent")
+    assert import_visits(shell, text, *skipping) == (0, counts | {"unsuccessful": [], "doubtful_lines": [2, 3, 7]})
+    code, result = import_visits(shell, text, *skipping, "--wait", "--timeout=0.05")
     assert (code, result["sent"], {row["status"] for row in result["unsuccessful"]}) == (1, 0, {"pending"})
     with background_miner(client):
-        code, result = import_visits(shell, text, "--dev-key=0", "--wait")
+        code, result = import_visits(shell, text, *skipping, "--wait")
     unsuccessful = [(row["line"], row["status"]) for row in result["unsuccessful"]]
     assert (code, unsuccessful) == (1, [(2, "refused"), (5, "refused"), (6, "failed")])
     assert client.app("land").rows("visits") == [("a", 2), ("b", 1), ("c", 2)]
     assert import_visits(shell, text, "--dev-key=0", "--again")[1]["sent"] == 7
 
 
-def test_import_lists_a_skipped_row_whose_value_was_changed_since(shell: Shell, client: BlockingClient) -> None:
+def test_import_refuses_to_skip_a_row_whose_value_was_changed_since(shell: Shell, client: BlockingClient) -> None:
     def load(text: str, *options: str) -> str:
         Path("notes.csv").write_text(f"key,value\n{text}")
         return shell.ok("app", "import", "land", "note", "notes.csv", "--dev-key=0", "--wait", *options).out
 
+    def refuse(text: str) -> str:
+        Path("notes.csv").write_text(f"key,value\n{text}")
+        return shell.fails(EXIT_FAILURE, "app", "import", "land", "note", "notes.csv", "--dev-key=0")
+
     with background_miner(client):
         assert "--again" not in load("tea,100\ncake,200") + load("tea,120\ncake,220")
         for _ in range(2):  # The second run cannot vouch for the row either.
-            out = load("tea,100\ncake,250")
-            assert (": line 2\n" in out, "--again" in out, "All calls are done" in out) == (True, True, False)
+            error = refuse("tea,100\ncake,250")
+            assert (": line 2." in error, "--again" in error, "--skip-sent" in error) == (True, True, True)
+        assert "Sent: 1." in load("tea,100\ncake,250", "--skip-sent")
+        assert dict(client.app("land").rows("notes")) == {"tea": "120", "cake": "250"}
         load("tea,100\ncake,250", "--again")
         assert dict(client.app("land").rows("notes")) == {"tea": "100", "cake": "250"}
         assert "--again" not in load("tea,100\ncake,250")
@@ -206,7 +213,7 @@ def test_import_lists_a_skipped_row_whose_value_was_changed_since(shell: Shell, 
         land.wait(land.send(dev_key(1), "note", key="tea", value="90"))
         assert "Other accounts have made 1 call" in load("tea,100\ncake,250")
         # These calls could be those of an interrupted import, but this machine knows that they came from another file.
-        assert ": lines 2-3\n" in load("tea,100\ncake,250\nmilk,80")
+        assert ": lines 2-3." in refuse("tea,100\ncake,250\nmilk,80")
 
 
 @pytest.mark.parametrize(
@@ -302,7 +309,7 @@ def test_resumed_import_does_not_take_the_sequences_of_skipped_rows_that_are_dro
     with monkeypatch.context() as patched:
         patched.setattr(Payer, "send", drop_b_and_send)
         Path("visits.csv").write_text(text)
-        result = shell("app", "import", "land", "visit", "visits.csv", "--dev-key=0")
+        result = shell("app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--skip-sent")
     assert (result.code, "up to line 3" in result.err) == (EXIT_FAILURE, True)
     assert len(client.account_pending(dev_key(0))) == 1
 

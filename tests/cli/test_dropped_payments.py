@@ -86,7 +86,7 @@ class Payer:
         """Replace the account's first payment. Returns the new txid."""
         options = ("--offline", "--sequence", "0", "--fee", "0.001", "--output", f"grocer-{account}.json")
         self.run("wallet", "send", MINER, "1", "--account", account, *options)
-        return self.run("wallet", "broadcast", options[-1]).out.strip()
+        return self.run("wallet", "broadcast", options[-1], "--yes").out.strip()
 
     def status(self, txid: str) -> dict[str, Any]:
         return self.node.rpc("gettransferstatus", txid)
@@ -244,7 +244,7 @@ def test_repetition_still_warns_of_an_equal_payment_with_another_sequence(payer:
     txids = [payer.pay_rent("main").out.strip() for _ in range(2)]
     withdraw(payer, txids[:1])
 
-    shown = payer.pay_rent("main", "--offline", "--sequence", "1").err
+    shown = payer.pay_rent("main", "--offline", "--sequence", "1", "--yes").err
     assert re.findall(r"\((--.*)\)", shown) == ["--offline --sequence 0"]
 
 
@@ -255,7 +255,7 @@ def test_key_of_a_dropped_payment_advises_a_new_key(payer: Payer) -> None:
     payer.pay_rent("main", "--offline", "--sequence", "0", "--output", "again.json")
     broadcast = ("wallet", "broadcast", "again.json", "--idempotency-key")
 
-    shown = payer.run(*broadcast, "old").err
+    shown = payer.shell.fails(EXIT_FAILURE, *broadcast, "old")
     assert "a new --idempotency-key" in shown
     assert "only with the same sequence, 0" in shown
     assert "(dropped)" not in shown
@@ -264,6 +264,61 @@ def test_key_of_a_dropped_payment_advises_a_new_key(payer: Payer) -> None:
     assert payer.run(*broadcast, "new").out.split() == payer.node.rpc("getrawmempool") == [txid]
     payer.run("wallet", "bump", txid)
     assert "a new --idempotency-key" not in payer.run(*broadcast, "old").err
+
+
+KEYED_COMMANDS = [
+    ("wallet", "send", PAYEE, "5"),
+    pytest.param(("wallet", "send", PAYEE, "5", "--account", "treasury"), marks=pytest.mark.wide),
+    pytest.param(("stamp", "contract", "--no-wait"), marks=pytest.mark.wide),
+    pytest.param(("app", "call", "land", "visit", "name=ann"), marks=pytest.mark.wide),
+]
+
+
+@pytest.mark.parametrize("words", KEYED_COMMANDS, ids=lambda words: f"{words[0]}-{len(words)}")
+def test_repeated_key_succeeds_after_a_fee_bump_and_fails_after_a_cancellation(
+    payer: Payer, words: tuple[str, ...]
+) -> None:
+    Path("contract").write_text("signed")
+    payer.restart(apps=[str(FILES / "land.py")])
+    keyed = (*words, "--idempotency-key", "order", "--json")
+    txid = payer.run(*keyed).json["txid"]
+    bump = payer.run("wallet", "bump", txid).out.strip()
+    assert payer.run(*keyed).json["txid"] == (txid if words[0] == "wallet" else bump)
+
+    payer.pay_grocer_instead("treasury" if "treasury" in words else "main")
+    mine(payer.node)
+    repeated = payer.shell(*keyed)
+
+    assert (repeated.code, payer.node.rpc("getrawmempool")) == (EXIT_FAILURE, [])
+    assert f"{txid} was dropped" in json.loads(repeated.err)["error"]["message"]
+
+
+@pytest.mark.wide
+def test_repeated_stamp_and_call_get_the_result_of_their_fee_bump(payer: Payer) -> None:
+    Path("contract").write_text("signed")
+    payer.restart(apps=[str(FILES / "land.py")])
+    stamp = ("stamp", "contract", "--json", "--idempotency-key", "stamp")
+    call = ("app", "call", "land", "visit", "name=ann", "--json", "--idempotency-key", "call")
+    txids = [payer.run(*stamp, "--no-wait").json["txid"], payer.run(*call).json["txid"]]
+    bumps = [payer.run("wallet", "bump", txid).out.strip() for txid in txids]
+    mine(payer.node)
+
+    assert [payer.run(*stamp).json["txid"], payer.run(*call, "--wait").json["txid"]] == bumps
+    assert Path("contract.proof").exists()
+
+
+@pytest.mark.parametrize("account", ["main", pytest.param("treasury", marks=pytest.mark.wide)])
+def test_script_needs_yes_only_for_a_payment_that_equals_a_dropped_one(payer: Payer, account: str) -> None:
+    others = [payer.run("wallet", "send", MINER, "1", "--account", account).out.strip() for _ in range(5)]
+    txid = payer.pay_rent(account).out.strip()
+    withdraw(payer, others[:1])  # the rent is dropped too, and is not among the five that are shown
+
+    refused = payer.shell("wallet", "send", PAYEE, "5", "--memo", "rent", "--account", account)
+
+    assert (refused.code, payer.node.rpc("getrawmempool")) == (EXIT_FAILURE, [])
+    assert re.search(f"{txid}.*--yes", refused.err)
+    payer.run("wallet", "send", PAYEE, "6", "--memo", "rent", "--account", account)
+    payer.pay_rent(account, "--yes")
 
 
 @pytest.mark.wide
@@ -318,9 +373,9 @@ def test_repeated_faucet_reports_that_its_payment_was_dropped(payer: Payer) -> N
     payer.node.wait_until(lambda: payer.status(first["txid"])["status"] == "pending")
     withdraw(payer, [first["txid"]])
 
-    assert payer.run(*words, "--json").json == first | {"mined": False}
-    assert "dropped" in payer.run(*words).out
-    assert "same sequence" not in payer.run(*words).err
+    error = payer.shell.fails(EXIT_FAILURE, *words)
+    assert f"{first['txid']} was dropped" in error
+    assert "same sequence" not in error
 
 
 @pytest.mark.wide
@@ -399,7 +454,8 @@ def test_dropped_call_is_reported_as_dropped_unless_its_fee_was_bumped(payer: Pa
     call = ("app", "call", "land", "visit", "name=ann", "--json", "--idempotency-key")
     withdraw(payer, [payer.run(*call, "old").json["txid"]])
 
-    assert payer.run(*call, "old").json["status"] == "dropped"
+    repeated = payer.shell(*call, "old")
+    assert (repeated.code, repeated.json["status"]) == (EXIT_FAILURE, "dropped")
     waited = payer.shell(*call, "old", "--wait", "--timeout", "0.1")
     assert (waited.json["status"], list(json.loads(waited.err))) == ("dropped", ["error"])
     assert "same sequence" not in waited.err

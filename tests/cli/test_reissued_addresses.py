@@ -1,4 +1,4 @@
-"""Each way to restore a wallet warns that new accounts can get addresses that were given out before."""
+"""A restored wallet gives out no address that was paid, and each way to restore it warns of the unpaid ones."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, Shell
 from tests.daemon.process import Daemon
 
 OLD = ("--network", "dev", "--datadir", "old")
@@ -60,6 +60,26 @@ def test_wallet_without_a_recovery_phrase_gets_no_warning(shell: Shell, restore:
     shell.ok("backup", "node.tar", *OLD)
 
     assert WARNING not in shell.ok(*restore.split(), *NEW).out
+
+
+@pytest.mark.parametrize("labels", [["anna"], ["unused", "anna"]], ids=["next", "later"])
+def test_restored_wallet_gives_out_no_address_until_it_has_the_paid_ones(shell: Shell, labels: list[str]) -> None:
+    def add(label: str, wallet: str, *options: str) -> str:
+        return shell.ok("wallet", "address", "--new", label, "--wallet", wallet, *options, *NEW).out.strip()
+
+    with Daemon(Path("new").absolute(), network="dev").wait_ready() as node:
+        shell.ok("wallet", "create", "lost", "--kdf", "interactive", *NEW)
+        shell.ok("wallet", "backup", "copy.json", "--wallet", "lost", *NEW)
+        given_out = [add(label, "lost") for label in labels]
+        node.rpc("dev_fund", given_out[-1], 25)
+        shell.ok("wallet", "restore", "copy.json", "shop", *NEW)
+
+        error = shell.fails(EXIT_FAILURE, "wallet", "address", "--new", "ben", "--wallet", "shop", *NEW)
+
+        assert given_out[-1] in error
+        assert "--recover" in error
+        assert [add(label, "shop", "--recover") for label in labels] == given_out
+        assert add("ben", "shop") not in given_out
 
 
 def test_restore_without_a_wallet_does_not_warn_of_accounts(shell: Shell) -> None:

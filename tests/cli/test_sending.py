@@ -142,7 +142,7 @@ def test_send_with_a_key_never_gets_the_txid_of_a_dropped_payment(alice: Member,
     """The second payment would equal the first, so its fee is one unit higher to change the txid."""
     first = alice.json("send", PAYEE, 1, "--idempotency-key", "order-17")
     node.rpc("droptransaction", first["txid"])
-    second = alice.json("send", PAYEE, 1, "--idempotency-key", "order-18")
+    second = alice.json("send", PAYEE, 1, "--idempotency-key", "order-18", "--yes")
     assert (node.rpc("getrawmempool").count(first["txid"]), second["fee"]) == (0, first["fee"] + 1)
 
 

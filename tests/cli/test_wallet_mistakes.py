@@ -187,7 +187,7 @@ def test_transfer_file_warns_when_it_would_replace_a_payment(new_member: MemberF
     warning = f"the pending payment {first['txid']}"
     assert warning in alice("sign", "high", "--yes").err
     assert warning in alice.refused("broadcast", "low")
-    sent = alice("broadcast", "high")
+    sent = alice("broadcast", "high", "--yes")
     assert (sent.code, sent.err.count(warning)) == (0, 1)
     assert alice("broadcast", "high") == (0, sent.out, "")
 

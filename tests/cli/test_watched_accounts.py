@@ -1,4 +1,4 @@
-"""A command warns if it takes a watch-only account for the user's own."""
+"""No command silently takes a watch-only account for the user's own."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from pychain.chain.address import encode_address
 from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.keystore import Keystore, OpenWallet
-from tests.cli.run import Shell
+from tests.cli.run import EXIT_FAILURE, Shell
 from tests.daemon.process import Daemon
 
 SUPPLIER_KEY = PrivateKey(b"s" * 32).public_key
@@ -41,8 +41,6 @@ def shell(capsys: pytest.CaptureFixture[str], datadir: Path) -> Shell:
     "line",
     [
         "mine",
-        "wallet address",
-        "wallet address --wallet mixed",
         "wallet history",
         "wallet history --wallet mixed",
         "wallet balance",
@@ -90,20 +88,28 @@ def test_balance_has_one_warning_for_all_watched_accounts_with_coins(shell: Shel
 
 def test_warning_changes_no_recipient(shell: Shell) -> None:
     assert shell("mine", "--json").json["address"] == SUPPLIER
-    assert shell("wallet", "address").out == f"{SUPPLIER}\n"
+
+
+@pytest.mark.parametrize("name", ["default", "mixed"])
+def test_address_refuses_a_watched_account_that_was_not_named(shell: Shell, name: str) -> None:
+    result = shell("wallet", "address", "--wallet", name)
+
+    assert (result.code, result.out) == (EXIT_FAILURE, "")
+    assert WARNING in result.err
+    assert "--account" in result.err
 
 
 @pytest.mark.parametrize("options", [[], ["--json"]])
-def test_node_warns_before_it_mines_to_a_watched_account(capsys, monkeypatch, tmp_path, options) -> None:
+def test_node_mines_to_a_watched_account_only_if_it_is_named(capsys, monkeypatch, tmp_path, options) -> None:
     wallet = OpenWallet().with_watched("supplier", SUPPLIER_KEY).with_imported("main", PrivateKey(b"m" * 32))
     Keystore(tmp_path / "wallets").create("default", "password", wallet)
     starts = []
-    monkeypatch.setattr(
-        "pychain.daemon.process.run", lambda settings: starts.append((settings.options.mine, capsys.readouterr().err))
-    )
+    monkeypatch.setattr("pychain.daemon.process.run", lambda settings: starts.append(settings.options.mine))
+    shell = Shell(capsys, "--network", "dev", "--datadir", str(tmp_path), *options)
 
-    Shell(capsys)("node", "--mine", "--network", "dev", "--datadir", str(tmp_path), *options)
+    refused = shell("node", "--mine")
+    assert (refused.code, starts) == (EXIT_FAILURE, [])
+    assert WARNING in refused.err
 
-    [(recipient, printed)] = starts
-    assert recipient == SUPPLIER
-    assert WARNING in printed
+    shell("node", "--mine", SUPPLIER)
+    assert starts == [SUPPLIER]
