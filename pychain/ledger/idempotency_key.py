@@ -11,7 +11,7 @@ class KeyPool(IntEnum):
     """The party that has chosen a key, which decides how long it is kept. The numbers are stored."""
 
     CALLER = 0
-    """A user of the API. The key is never forgotten early, so the API refuses new keys when the pool is full."""
+    """A user of the API. The key is kept for ever."""
     AUTOMATIC = 1
     """A client library, for one call. The key is kept if there is room."""
     WEB = 2

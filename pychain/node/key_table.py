@@ -1,8 +1,10 @@
-"""Idempotency keys on disk: pages of records among the node's tables, and an index that names each pool's range.
+"""Automatic idempotency keys on disk: pages of records among the node's tables, and an index of each pool's range.
 
 A new key is first stored in the log of local transfers, in the same entry as its transfer (`local_table`). It moves
 into a page in the commit of that log's next checkpoint. A full page is never written again, so the cost of a checkpoint
 depends only on the keys that are new.
+
+Up to 0.18, the keys of callers were in such pages too. Loading moves them to the archive.
 
 The rows have the format version in their names, so this version leaves those of a later one alone.
 """
@@ -46,8 +48,8 @@ class KeyTable:
         self._stored = [range(0) for _ in KeyPool]
         """The numbers of each pool's records that are in pages."""
 
-    def load(self) -> list[str]:
-        """Load the keys, and return a warning if some are unreadable."""
+    def load(self, owners: set[bytes]) -> list[str]:
+        """Load the keys, and add the owner of each to `owners`. Returns a warning if some are unreadable."""
         errors: list[DecodeError] = []
         if index := self._ledger.store.table(_INDEX_ROW):
             try:
@@ -58,26 +60,29 @@ class KeyTable:
             queue.first = stored.start
             for page in _pages_of(stored):
                 try:
-                    self._load_page(pool, page, stored)
+                    owners.update(self._load_page(pool, page, stored))
                 except DecodeError as error:
                     errors.append(error)
             if queue.end != stored.stop:  # the readable records get new numbers, so that they are all written again
                 queue.first = stored.stop
+        if self._stored[KeyPool.CALLER]:
+            self._keys.needs_checkpoint = True
         advice = "so check a payment's status before you repeat its call"
         return [f"some idempotency keys are unreadable, {advice}: {error}" for error in errors[:1]]
 
-    def _load_page(self, pool: KeyPool, page: int, stored: range) -> None:
-        """Load the records of a page that are in the range `stored`. Raises DecodeError if it is damaged or missing."""
+    def _load_page(self, pool: KeyPool, page: int, stored: range) -> list[bytes]:
+        """Load the records of a page that are in the range `stored`, and return their owners.
+
+        Raises DecodeError if the page is damaged or missing.
+        """
         first, records = saved.load(_PAGE_MAGIC, self._ledger.store.table(_page_row(pool, page)) or b"", _PAGE)
         if not all(is_record(record) and record[0] == pool for record in records):
             raise DecodeError("a page of keys has a malformed record")
-        for number, record in enumerate(records, first):
-            if number in stored:
-                self._keys.restore(record)
+        return [self._keys.restore(record).owner for number, record in enumerate(records, first) if number in stored]
 
     def save(self) -> None:
         """Put the pages that have changed, and the index, into the next commit."""
-        self._keys.is_renumbered = False
+        self._keys.needs_checkpoint = False
         current = [range(queue.first, queue.end) for queue in self._keys.queues]
         if current == self._stored:
             return

@@ -31,7 +31,8 @@ from pychain.chain.block import decode_block
 from pychain.chain.transaction import Transfer, decode_transfer
 from pychain.ledger.idempotency_key import KeyPool
 from pychain.ledger.ledger import Ledger
-from pychain.ledger.mempool.local import DroppedTransfer, MinedIn
+from pychain.ledger.mempool.local import MinedIn
+from pychain.ledger.mempool.origins import DroppedTransfer
 from pychain.ledger.mempool.pending import Pending
 from pychain.ledger.outcomes import Candidate
 from pychain.ledger.store import DamagedBlockError
@@ -132,6 +133,11 @@ class LocalTable:
         """Have the next checkpoint store the running time, unless nothing has an age that depends on it."""
         if self._local.unmined or any(queue.records for queue in self._keys.queues):
             self._running_s = self._running.read(now)
+
+    @property
+    def has_ever_logged(self) -> bool:
+        """Whether a transfer was submitted to the node in an earlier run. Read it after `recover`."""
+        return self._segment > 0 or bool(self._ledger.transfers.adopted)
 
     @property
     def needs_checkpoint(self) -> bool:
@@ -254,7 +260,7 @@ class LocalTable:
             except DecodeError as error:
                 faults.append(error)
         if faults:
-            lost = "so some that were submitted before the crash may be lost, and a repeated order could be paid twice"
+            lost = "so some that were submitted before the crash may be lost"
             yield f"the log of local transfers is damaged, {lost}: {faults[0]}"
 
     def _apply(self, transfer: Transfer, change: _Change) -> None:

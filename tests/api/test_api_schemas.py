@@ -99,6 +99,7 @@ MUTATING = {
     "dev_fund",
     "dev_droptransaction",
     "droptransaction",
+    "adopttransfers",
 }
 """Methods that change the node. Other tests cover them."""
 NEED_AN_APPLICATION = {

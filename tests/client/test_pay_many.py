@@ -177,16 +177,6 @@ def test_stored_key_keeps_its_form_so_that_a_newer_client_can_complete_a_list(no
     assert node.call("getkeyedtransfer", key, node.wallet(0).address, node.wallet(1).address)["txid"] == txids[1]
 
 
-def test_list_ends_at_the_limit_of_keys_and_goes_on_once_that_is_raised(node: Node) -> None:
-    node.restart(max_idempotency_keys=2)
-    with pytest.raises(RefusedError, match="too-many-idempotency-keys") as caught:
-        pay_amounts(node, [1, 2, 3])
-    assert (caught.value.txids, pending(node, "amount")) == (pending(node), [1, 2])
-
-    node.restart(max_idempotency_keys=3)
-    assert pay_amounts(node, [1, 2, 3]) == pending(node)
-
-
 def test_list_ends_at_its_dropped_payments_until_they_are_paid_again(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -25,6 +25,9 @@ from pychain.base.running_time import RunningTime
 from pychain.chain.block import decode_block
 from pychain.chain.transaction import decode_transaction
 from pychain.daemon.chain_files.format import ChainFileError, read_chain, write_chain
+from pychain.ledger.archive import Archive
+from pychain.ledger.memory_store import MemoryStore
+from pychain.ledger.overlay import Overlay
 from pychain.mining.stratum.client import PoolSession
 from pychain.mining.stratum.client import Send as ClientSend
 from pychain.mining.stratum.lines import LineFramer
@@ -304,9 +307,11 @@ def tables(data: bytes) -> None:
         assert reloaded.dump() == table.dump()
     with suppress(DecodeError):
         PendingTable(cast(Any, _FakeIntake())).load(content)
-    keys, rows = IdempotencyKeys(RunningTime()), {"keys v1": _KEY_INDEX, "keys v1 caller 0": content}
-    KeyTable(cast(Any, SimpleNamespace(store=SimpleNamespace(table=rows.get))), keys).load()
-    assert len(keys.queues[0].records) <= 2
+    keys = IdempotencyKeys(RunningTime(), Archive(Overlay(MemoryStore())))
+    rows = {"keys v1": _KEY_INDEX, "keys v1 caller 0": content}
+    owners: set[bytes] = set()
+    KeyTable(cast(Any, SimpleNamespace(store=SimpleNamespace(table=rows.get))), keys).load(owners)
+    assert len(owners) <= 2
 
 
 def table_examples() -> Iterator[bytes]:

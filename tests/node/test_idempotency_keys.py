@@ -1,11 +1,11 @@
 """The node keeps an idempotency key as long as promised, whatever its clock shows, and as long as its transfer.
 
-A key belongs to one of three pools. A CALLER key is chosen by a user and kept for 72 hours. AUTOMATIC and WEB keys are
+A key belongs to one of three pools. A CALLER key is chosen by a user and kept for ever. AUTOMATIC and WEB keys are
 chosen by a client library or a browser, and are kept for an hour if there is room.
 
 A new key is appended to the store's transfer log, in one entry with its transfer. An entry survives a crash of the
 process, but it survives a power cut only after the log was synced to the disk. Once a minute and at a stop, a
-checkpoint moves the keys from the log into pages, which are numbered rows of the store.
+checkpoint moves the keys from the log into the archive, or automatic ones into pages, which are numbered rows.
 """
 
 from __future__ import annotations
@@ -13,14 +13,16 @@ from __future__ import annotations
 import pytest
 
 from pychain.base.running_time import RunningTime
-from pychain.base.time import NS, Now
 from pychain.chain.transaction import decode_transfer
+from pychain.ledger.archive import Archive
 from pychain.ledger.idempotency_key import IdempotencyKey, KeyPool
+from pychain.ledger.memory_store import MemoryStore
+from pychain.ledger.overlay import Overlay
 from pychain.ledger.store import StoreError
 from pychain.node import idempotency, key_table
 from pychain.node.effects import Commit, VerifyTransfers
 from pychain.node.idempotency import IdempotencyKeys, KeyedTransfer, new_record
-from pychain.node.requests import ForgetUnusedKeys, SubmitTransfer, SubmitTransfers
+from pychain.node.requests import RevertKeys, SubmitTransfer, SubmitTransfers
 from pychain.p2p import saved
 from tests.support.vocabulary import ALICE, BOB, HOUR_S, SHOP, Account, NodeWithChain, txid
 
@@ -48,12 +50,6 @@ class NodeWithKeys(NodeWithChain):
         found = [self.find(key(name)) for name in range(20)]
         return [record.sequence for record in found if record is not None]
 
-    def key_count(self, pool: KeyPool) -> int:
-        return len(self.queries.idempotency_keys.queues[pool].records)
-
-    def has_room_for_a_callers_key(self, *, limit: int) -> bool:
-        return self.queries.idempotency_keys.has_room(count=1, limit=limit, now=self.now)
-
     def restart_after_power_cut(self) -> None:
         """Like a restart after a crash, but the transfer log also loses what was not synced."""
         self.store.transfer_log.cut_power()
@@ -67,22 +63,23 @@ class NodeWithKeys(NodeWithChain):
     ("shutdown", "unfinished_jobs"),
     [("crash", ()), ("stop", ()), pytest.param("crash", (Commit,), id="crash during the checkpoint")],
 )
-def test_keys_in_pages_and_in_the_log_survive_a_restart(shutdown, unfinished_jobs, monkeypatch) -> None:
+@pytest.mark.parametrize("pool", [KeyPool.CALLER, KeyPool.AUTOMATIC])
+def test_stored_and_logged_keys_survive_a_restart(pool, shutdown, unfinished_jobs, monkeypatch) -> None:
     monkeypatch.setattr(key_table, "PAGE_RECORDS", 3)
     node = NodeWithKeys()
 
     # Each of three runs adds four keys and begins a checkpoint, which has to continue a partly filled page.
     for first in (0, 4, 8):
-        node.submit_with_keys(sequences=range(first, first + 4))
+        node.submit_with_keys(sequences=range(first, first + 4), pool=pool)
         node.hold(*unfinished_jobs)
         node.wait_until_saved()
         node.restart(after=shutdown)
 
     # The last run ends before its first periodic checkpoint.
-    node.submit_with_keys(sequences=[12, 13])
+    node.submit_with_keys(sequences=[12, 13], pool=pool)
     node.restart(after=shutdown)
     assert node.sequences_with_keys() == list(range(14))
-    assert node.key_count(KeyPool.CALLER) == 14
+    assert len(node.queries.idempotency_keys.queues[pool].records) == (0 if pool is KeyPool.CALLER else 14)
 
 
 def test_torn_log_entry_loses_the_key_together_with_its_transfer() -> None:
@@ -136,14 +133,19 @@ def test_pages_of_forgotten_keys_are_deleted_from_the_store(monkeypatch: pytest.
     assert [page for page in range(4) if node.store.table(f"keys v1 automatic {page}")] == [2, 3]
 
 
-def test_keys_of_reverted_transfers_do_not_return_after_a_crash() -> None:
+@pytest.mark.parametrize("pool", [KeyPool.CALLER, KeyPool.AUTOMATIC])
+@pytest.mark.parametrize("is_saved", [False, True])
+def test_keys_of_reverted_transfers_do_not_return_after_a_crash(pool: KeyPool, is_saved: bool) -> None:
     node = NodeWithKeys()
-    node.submit_with_keys(sequences=[0, 1, 2])
+    mark = node.queries.idempotency_keys.mark()
+    node.submit_with_keys(sequences=[0, 1, 2], pool=pool)
+    if is_saved:
+        node.wait_until_saved()
 
     # Payment 0 is mined and payment 2 stays pending. Payment 1 loses to another transfer, so its key is unused.
     conflicting = ALICE.pay(BOB, sequence=1)
     node.mine(ALICE.pay(SHOP, sequence=0), conflicting)
-    node.request(ForgetUnusedKeys())
+    node.request(RevertKeys(mark))
 
     node.restart(after="crash")
     assert node.sequences_with_keys() == [0, 2]
@@ -158,11 +160,11 @@ def test_keys_of_reverted_transfers_do_not_return_after_a_crash() -> None:
 def test_damaged_page_loses_only_its_own_keys(damaged_page: object, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(key_table, "PAGE_RECORDS", 3)
     node = NodeWithKeys()
-    node.submit_with_keys(sequences=range(7))
+    node.submit_with_keys(sequences=range(7), pool=KeyPool.AUTOMATIC)
     node.restart(after="stop")
 
     # Overwrite page 1, which has the keys 3 to 5.
-    node.node._ledger.overlay.put_table("keys v1 caller 1", saved.dump(b"pychain key page 1\n", damaged_page))
+    node.node._ledger.overlay.put_table("keys v1 automatic 1", saved.dump(b"pychain key page 1\n", damaged_page))
     node.restart(after="stop")
     assert node.sequences_with_keys() == [0, 1, 2, 6]
 
@@ -174,30 +176,27 @@ def test_damaged_page_loses_only_its_own_keys(damaged_page: object, monkeypatch:
 # --- the pools
 
 
-def test_callers_key_is_kept_for_72_hours_and_then_makes_room() -> None:
-    running, payment = RunningTime(), decode_transfer(ALICE.pay(SHOP))
-    keys = IdempotencyKeys(running)
-    start, after_72_hours = Now(mono_ns=0, wall_s=0), Now(mono_ns=72 * HOUR_S * NS, wall_s=0)
-    a_second_later = Now(mono_ns=after_72_hours.mono_ns + NS, wall_s=0)
+def new_keys() -> IdempotencyKeys:
+    return IdempotencyKeys(RunningTime(), Archive(Overlay(MemoryStore())))
 
-    keys.add(new_record(key("old"), payment, running_s=running.read(start), wall_s=0))
-    keys.add(new_record(key("new"), payment, running_s=running.read(after_72_hours), wall_s=0))
-    assert keys.find(key("old")) is not None
-    assert not keys.has_room(count=1, limit=2, now=after_72_hours)
 
-    # Now the old key has expired, which makes room for exactly one key.
-    assert keys.has_room(count=1, limit=2, now=a_second_later)
-    assert not keys.has_room(count=2, limit=2, now=a_second_later)
+def test_automatic_key_is_kept_for_an_hour() -> None:
+    keys, payment = new_keys(), decode_transfer(ALICE.pay(SHOP))
+    old, new, newest = [key(name, pool=KeyPool.AUTOMATIC) for name in ("old", "new", "newest")]
 
-    keys.add(new_record(key("newest"), payment, running_s=running.read(a_second_later), wall_s=0))
-    assert keys.find(key("old")) is None
-    assert keys.find(key("new")) is not None
+    keys.add(new_record(old, payment, running_s=1, wall_s=0))
+    keys.add(new_record(new, payment, running_s=1 + HOUR_S, wall_s=0))
+    assert keys.find(old) is not None
+
+    keys.add(new_record(newest, payment, running_s=2 + HOUR_S, wall_s=0))
+    assert keys.find(old) is None
+    assert keys.find(new) is not None
 
 
 def test_web_keys_are_counted_by_sender_and_apart_from_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(idempotency, "MAX_WEB_KEYS_PER_SENDER", 2)
     monkeypatch.setattr(idempotency, "MAX_AUTOMATIC_KEYS", 3)
-    keys = IdempotencyKeys(RunningTime())
+    keys = new_keys()
     from_alice, from_bob = decode_transfer(ALICE.pay(SHOP)), decode_transfer(BOB.pay(SHOP))
     bobs_key = key(0, pool=KeyPool.WEB, sender=BOB)
     alices_keys = [key(name, pool=KeyPool.WEB, sender=ALICE) for name in range(5)]
@@ -212,7 +211,6 @@ def test_web_keys_are_counted_by_sender_and_apart_from_the_others(monkeypatch: p
 
     # The callers' pool is still empty.
     assert keys.find(key(0, pool=KeyPool.CALLER)) is None
-    assert keys.has_room(count=1, limit=1, now=Now(mono_ns=0, wall_s=0))
 
 
 # --- a transfer never outlives its key
@@ -239,7 +237,7 @@ def test_key_is_synced_in_the_accepting_turn_unless_it_is_a_browsers(pool: KeyPo
 
     # The key and its payment either both survive, or are both lost.
     node.restart_after_power_cut()
-    assert node.key_count(pool) == survivors
+    assert (node.find(key(0, pool=pool)) is not None) == bool(survivors)
     assert len(node.mempool()) == survivors
 
 
@@ -313,8 +311,6 @@ def test_wrong_clock_forgets_no_key(pool: KeyPool, shutdown: str | None, clock_e
             node.restart(after=shutdown)
         node.submit_with_keys(sequences=[sequence], pool=pool)
         node.wait_until_saved()
-        if pool is KeyPool.CALLER:
-            assert not node.has_room_for_a_callers_key(limit=1)
     assert node.sequences_with_keys() == [0, 1, 2]
 
     # A key still reports the date that the node saw when it accepted the payment.
@@ -322,44 +318,22 @@ def test_wrong_clock_forgets_no_key(pool: KeyPool, shutdown: str | None, clock_e
 
 
 @pytest.mark.parametrize("shutdown", [None, "crash", "stop"])
-def test_key_from_the_future_expires_after_72_hours_of_running(shutdown: str | None) -> None:
+def test_callers_key_never_expires(shutdown: str | None) -> None:
     node = NodeWithKeys()
-    node.wall_s += 365 * DAY_S
     node.submit_with_keys(sequences=[0])
-    node.wall_s -= 365 * DAY_S
     node.mine(ALICE.pay(SHOP, sequence=0))
 
-    # The node runs for 36, 71 and then 73 hours in all. `move_clock` lets that time pass in one step.
-    for further_hours, is_expired in ((36, False), (35, False), (2, True)):
-        node.move_clock(node.wall_s + further_hours * HOUR_S)
-        if shutdown:
-            node.restart(after=shutdown)
-        assert node.has_room_for_a_callers_key(limit=1) == is_expired
-
-    # An expired key is forgotten when the next key is added.
+    # `move_clock` lets a year of running time pass in one step. Keys expire when another is added.
+    node.move_clock(node.wall_s + 365 * DAY_S)
+    if shutdown:
+        node.restart(after=shutdown)
     node.submit_with_keys(sequences=[1])
-    assert node.sequences_with_keys() == [1]
+    assert node.sequences_with_keys() == [0, 1]
 
 
-def test_keys_of_version_05_are_kept_for_72_hours_after_the_upgrade_and_take_no_room() -> None:
-    running, payment = RunningTime(), decode_transfer(ALICE.pay(SHOP))
-    keys = IdempotencyKeys(running)
-    upgrade, after_72_hours = Now(mono_ns=0, wall_s=0), Now(mono_ns=72 * HOUR_S * NS, wall_s=0)
-    a_second_earlier = Now(mono_ns=after_72_hours.mono_ns - NS, wall_s=0)
-    running.read(upgrade)
+def test_key_of_version_05_is_read() -> None:
+    keys, payment = new_keys(), decode_transfer(ALICE.pay(SHOP))
 
     # A record of version 0.5 ends with a date in eight bytes, where today's has the running time and the date.
-    for name, date_s in (("future", 2**32 - 1), ("past", 1)):
-        keys.add(new_record(key(name), payment, running_s=1, wall_s=0)[:-8] + date_s.to_bytes(8, "big"))
-    assert keys.has_room(count=1, limit=1, now=upgrade)
-
-    # Whatever their dates are, both keys stay until 72 hours are over. Only the new key counts towards the limit.
-    keys.add(new_record(key("new"), payment, running_s=running.read(a_second_earlier), wall_s=0))
-    assert keys.find(key("future")).time == 2**32 - 1
-    assert keys.find(key("past")).time == 1
-    assert not keys.has_room(count=1, limit=1, now=a_second_earlier)
-
-    keys.add(new_record(key("newer"), payment, running_s=running.read(after_72_hours), wall_s=0))
-    assert keys.find(key("future")) is None
-    assert keys.find(key("past")) is None
-    assert not keys.has_room(count=1, limit=2, now=after_72_hours)
+    keys.add(new_record(key("old"), payment, running_s=1, wall_s=0)[:-8] + (2**32 - 1).to_bytes(8, "big"))
+    assert keys.find(key("old")).time == 2**32 - 1

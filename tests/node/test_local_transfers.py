@@ -78,18 +78,21 @@ def test_transfers_beyond_the_account_limit_return_block_by_block(shutdown):
     assert node.published_drops() == []
 
 
-@pytest.mark.parametrize(("confirmations", "is_kept"), [(100, True), (101, False)])
-def test_mined_transfer_is_kept_for_100_blocks(confirmations, is_kept):
+@pytest.mark.parametrize("confirmations", [100, 101, 130])
+@pytest.mark.parametrize("shutdown", [None, "stop", "crash"])
+def test_mined_transfer_is_kept_at_any_depth(confirmations, shutdown):
     node, spending = NodeWithChain(), NEWCOMER.pay(SHOP, amount=100_000)
     node.mine(ALICE.pay(NEWCOMER, amount=500_000))
     node.submit_and_mine(spending)
     for _ in range(confirmations - 1):
         node.mine()
-    node.restart(after="stop")
+    if shutdown:
+        node.restart(after=shutdown)
 
     # The funding is disconnected too, so the spending stays pending only if the node still knows that it is local.
     node.reorganise(depth=confirmations + 1)
-    assert node.pending(NEWCOMER) == ([spending] if is_kept else [])
+    assert node.pending(NEWCOMER) == [spending]
+    assert node.local_transfers() == [spending]
 
 
 @pytest.mark.parametrize(

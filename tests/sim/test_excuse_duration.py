@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from pychain.base.time import NS
-from pychain.ledger.mempool.local import DroppedTransfer
+from pychain.ledger.mempool.origins import DroppedTransfer
 from pychain.ledger.store import DamagedBlockError
 from pychain.node.events import TransferAccepted
 from pychain.node.requests import LoadBlocks, SubmitTransfer

@@ -10,7 +10,7 @@ from pychain.chain.header import decode_header
 from pychain.consensus.rulebook import Rulebook
 from pychain.ledger.bodies import Bodies
 from pychain.ledger.memory_store import MemoryStore
-from pychain.ledger.mempool.local import DroppedTransfer
+from pychain.ledger.mempool.origins import DroppedTransfer
 from pychain.node.inputs import CommitFailed
 from pychain.node.requests import InvalidateBlock, LoadBlocks, ReconsiderBlock, SetMining, SubmitHeader
 from pychain.p2p.messages import MessageType

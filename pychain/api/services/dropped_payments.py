@@ -13,7 +13,7 @@ from typing import Literal
 from pychain.api.services.records import Records
 from pychain.chain.transaction import Transfer
 from pychain.ledger.mempool import Policy
-from pychain.ledger.mempool.local import DroppedTransfer
+from pychain.ledger.mempool.origins import DroppedTransfer
 from pychain.node.queries import Queries
 
 MAX_LISTED = 1_000

@@ -14,6 +14,7 @@ from pychain.daemon.store.inspection import Salvage
 from pychain.daemon.store.schema import SCHEMA
 from pychain.daemon.store.transfer_log import FileLog
 from pychain.ledger import upgrade_record
+from pychain.ledger.archive import HEAD_ROW
 from pychain.ledger.ledger import Ledger
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch, Status
@@ -33,7 +34,10 @@ _OTHERS_LOST: Final = "bans, the addresses of peers and the marks of `invalidate
 def tables_to_carry(old: Salvage) -> dict[str, bytes]:
     """Returns the tables for the new store. The record of upgrades is left out, because a rebuild writes its own."""
     tables = {name: content for name, content in old.tables.items() if name != upgrade_record.TABLE}
-    return tables if old.tables_complete else tables | rebuild_key_index(tables)
+    if not old.tables_complete:
+        return tables | rebuild_key_index(tables)
+    # The rebuild has begun an archive. If the old store had none, the next start must still migrate its payments.
+    return {HEAD_ROW: b""} | tables
 
 
 def describe_lost_tables(old: Salvage, state: Path, rulebook: Rulebook) -> list[str]:

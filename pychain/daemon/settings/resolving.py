@@ -186,7 +186,6 @@ def _mempool_limits(options: Options, spec: ChainSpec, datadir: Path) -> Mempool
         limits,
         max_bytes=options.max_mempool_bytes,
         relay_fee=relay_fee,
-        max_idempotency_keys=options.max_idempotency_keys,
     )
 
 

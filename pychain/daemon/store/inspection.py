@@ -24,14 +24,14 @@ from pychain.daemon.store.child import ReaderCrashedError, run_in_child
 from pychain.daemon.store.deferred import decode_deferred
 from pychain.daemon.store.environment import MAP_BYTES, Environment
 from pychain.daemon.store.legacy_block_rows import block_reader, header_decoder
-from pychain.daemon.store.legacy_tables import OLD_CLOSED_SCHEMA, OLD_SCHEMAS, RUNS_SCHEMA
+from pychain.daemon.store.legacy_tables import OLD_CLOSED_SCHEMA, RUNS_SCHEMA
 from pychain.daemon.store.records import decode_end, decode_number_key
 from pychain.daemon.store.schema import (
     CLOSED,
     END,
     GENESIS,
     PRUNED,
-    SCHEMA,
+    READABLE_SCHEMAS,
     TIP,
     Tables,
     guess_format,
@@ -272,7 +272,7 @@ class _Rescue:
         self._environment, self._found = environment, found
         with _noting_damage(found.damage):
             found.format = stored_format(environment)
-        self._version = found.format if found.format in (*OLD_SCHEMAS, SCHEMA) else guess_format(environment)
+        self._version = found.format if found.format in READABLE_SCHEMAS else guess_format(environment)
         self._tables: dict[str, CheckedTable] = {}
         for name in Tables.__struct_fields__:
             with _noting_damage(found.damage):

@@ -13,7 +13,8 @@ from pychain.daemon.store.block_files import BodyLocation
 from pychain.daemon.store.block_rows import INDEX_SLICE, BlockReader, BlockRows, decode_header_row
 from pychain.daemon.store.checked_table import CheckedTable
 from pychain.daemon.store.environment import Environment
-from pychain.daemon.store.schema import SCHEMA, Tables
+from pychain.daemon.store.legacy_tables import OLD_SCHEMAS
+from pychain.daemon.store.schema import Tables
 from pychain.ledger.store import IndexRecord, IndexSlice, Status
 
 _HEADER_ROW = struct.Struct(f">I32s{HEADER_BYTES}sB")
@@ -55,12 +56,12 @@ class OldBlockRows:
 
 def block_reader(environment: Environment, tables: Tables, version: int) -> BlockReader:
     """Returns the reader for a store of any format."""
-    return BlockRows(environment, tables) if version == SCHEMA else OldBlockRows(environment, tables)
+    return OldBlockRows(environment, tables) if version in OLD_SCHEMAS else BlockRows(environment, tables)
 
 
 def header_decoder(version: int) -> Callable[[CheckedTable, bytes, bytes], IndexRecord]:
     """Returns the function that decodes a row of the table `headers` in a store of any format."""
-    return decode_header_row if version == SCHEMA else decode_old_header_row
+    return decode_old_header_row if version in OLD_SCHEMAS else decode_header_row
 
 
 def decode_old_header_row(table: CheckedTable, key: bytes, value: bytes) -> IndexRecord:

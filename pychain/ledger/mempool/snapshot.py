@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from pychain.chain.transaction import Transfer
-from pychain.ledger.mempool.local import DroppedTransfer, MinedIn
+from pychain.ledger.mempool.local import MinedIn
+from pychain.ledger.mempool.origins import DroppedTransfer
 from pychain.ledger.mempool.orphans import Orphan
 
 

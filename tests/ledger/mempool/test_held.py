@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import pytest
 
-from pychain.chain.block import decode_block
+from pychain.chain.spec import packaged_spec
 from pychain.chain.transaction import Transfer
+from pychain.consensus.rulebook import Rulebook
+from pychain.ledger.archive import Archive
+from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.mempool.held import HeldTransfers
+from pychain.ledger.mempool.origins import Origins
 from pychain.ledger.mempool.orphans import Orphan
 from pychain.ledger.mempool.pool import Mempool, MempoolLimits
 from pychain.ledger.outbox import Outbox
-from pychain.ledger.outcomes import Outcomes, TipChange
+from pychain.ledger.outcomes import Outcomes
+from pychain.ledger.overlay import Overlay
 from pychain.ledger.policy import Policy, PolicyError
+from pychain.ledger.tree import BlockTree
 from tests.ledger.mempool.pool_model import ALICE, BOB, CAROL, NEWCOMER, FakeChain, key, transfer
 from tests.ledger.mempool.pool_steps import admit
-from tests.ledger.stepped_ledger import A
 from tests.support.vocabulary import TRANSFER_BYTES
 
 EXPIRY_S = 100
@@ -28,7 +33,8 @@ def holding(*deferred: Transfer, max_bytes: int = 10**6) -> tuple[HeldTransfers,
     """Returns held transfers with these deferred ones, and their empty mempool. Alice has a balance of 20."""
     chain = FakeChain({ALICE: 20})
     pool = Mempool(MempoolLimits(max_bytes, relay_fee=0, expiry_s=EXPIRY_S), chain, expires_by_wall_clock=True)
-    held = HeldTransfers(pool, chain, Outbox(), Outcomes())
+    origins = Origins(Archive(Overlay(MemoryStore())), BlockTree(Rulebook(packaged_spec("dev"))))
+    held = HeldTransfers(pool, chain, origins, Outbox(), Outcomes())
     for each in deferred:
         held.local.restore(each, wall_s=0)
     return held, pool
@@ -157,22 +163,17 @@ def test_forgotten_transfers_leave_no_trace() -> None:
     assert local.deferred_to(CAROL) == [payment(BOB)]
 
 
-def test_only_the_latest_drops_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("reason", [Policy.DROPPED, Policy.REPLACED])
+def test_older_drops_move_to_the_archive_unless_they_were_replaced(reason, monkeypatch) -> None:
     monkeypatch.setattr("pychain.ledger.mempool.local.MAX_DROPPED", 2)
     queue = [payment(ALICE, sequence) for sequence in range(3)]
     held, _ = holding(*queue)
-    held.drop(queue[0], Policy.DROPPED, wall_s=0)
+    for each in queue:
+        held.local.drop(each, reason.value, wall_s=7)
     assert [held.is_dropped(each.txid) for each in queue] == [False, True, True]
 
-
-def test_mined_transfer_is_tracked_until_it_is_deep_in_the_chain(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pychain.ledger.mempool.local.KEPT_BLOCKS", 2)
-    held, _ = holding()
-    held.local.mark_mined({payment(ALICE).txid: 1}, A[0].hash, height=1)
-    for block in A[1:3]:
-        assert A[0].hash in held.local.mined
-        held.on_tip_change(TipChange((), (decode_block(block.raw),), ()), wall_s=0)
-    assert held.local.mined == {}
+    archived = held.local.origins.find_dropped(queue[0].txid)
+    assert (archived and (archived.reason, archived.time)) == (None if reason is Policy.REPLACED else ("dropped", 7))
 
 
 def test_orphan_of_a_peer_is_held_but_neither_saved_nor_counted_as_a_cost() -> None:
