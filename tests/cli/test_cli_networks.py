@@ -78,8 +78,10 @@ def test_faucet_pays_many_recipients_without_waiting_for_a_block(shell: Shell, o
 
     keyed = ("faucet", recipients[0], "1", "--idempotency-key", "gift", "--network", "office")
     office.rpc("droptransaction", shell.ok(*keyed, "--json").json["txid"])
-    repeated = shell(*keyed)
-    assert (repeated.code, "next block" in repeated.out) == (0, False)
+    assert "was dropped" in shell.fails(EXIT_FAILURE, *keyed)
+    unkeyed = ("faucet", recipients[0], "1", "--network", "office")
+    assert "can pay twice" in shell.fails(EXIT_FAILURE, *unkeyed)
+    assert shell(*unkeyed, "--yes").code == 0
 
     (office.datadir / "faucet.key").unlink()
     assert "wallet send" in shell.fails(EXIT_USAGE, "faucet", recipients[0], "--network", "office")

@@ -317,6 +317,6 @@ def test_restore_explains_how_to_derive_further_accounts(
     monkeypatch.setenv("PYCHAIN_PASSWORD", "secret")
     shell = Shell(capsys, "--network", "dev", "--datadir", str(tmp_path / "node"))
     args = ("wallet", "restore", *FAST_KDF, "--mnemonic-file", write_secret_file(tmp_path, " ".join(WORDS).encode()))
-    assert "`pychain wallet address --new LABEL --wallet default --network dev" in shell.ok(*args).out
+    assert "`pychain wallet address --new LABEL --recover --wallet default --network dev" in shell.ok(*args).out
     assert shell.ok(*args, "json", "--json").json["address"] == ADDRESS
     assert "more accounts" not in shell.ok(*args, "two", "--accounts", "2").out
