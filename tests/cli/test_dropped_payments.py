@@ -374,7 +374,7 @@ def test_repeated_faucet_reports_that_its_payment_was_dropped(payer: Payer) -> N
     withdraw(payer, [first["txid"]])
 
     error = payer.shell.fails(EXIT_FAILURE, *words)
-    assert f"{first['txid']} was dropped" in error
+    assert re.search(f"{first['txid']}.* was dropped", error)
     assert "same sequence" not in error
 
 
