@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from pychain.api.services.foreign_transfers import ForeignPayments
 from pychain.base.rate import Rate
-from pychain.base.running_time import RunningTime
 from pychain.base.time import Now
 from pychain.ledger.mempool import Policy
 from pychain.ledger.mempool.held import HeldTransfers
@@ -27,7 +27,6 @@ from pychain.p2p.transfers.local_announcer import LocalAnnouncer
 from pychain.sim.play import play
 from pychain.sim.scenarios.swarm import SWARM
 from pychain.sim.swarm.latecomer import Latecomer
-from pychain.sim.swarm.orders import Program
 from pychain.sim.swarm.plan import Discovery, Plan
 from tests.sim.genes import LARGE_BLOCKS, PLAIN, episodes, gene
 from tests.sim.planted import do_nothing
@@ -88,11 +87,6 @@ def log_without_sync(self: LocalTable, *arguments: Any) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(self._log, "sync", do_nothing)
         ORIGINAL_WRITE_KEYS(self, *arguments)
-
-
-def read_wall_clock(self: RunningTime, now: Now) -> int:
-    self.seconds = now.wall_s
-    return self.seconds
 
 
 def drop_without_log(self: LocalTransfers, *arguments: Any) -> None:
@@ -236,21 +230,14 @@ FAULTS: dict[str, tuple[type, str, Callable[..., object], str, str]] = {
         "write_log_with_keys",
         log_without_sync,
         orders("power cut", first_seed=1655),
-        "order-paid-twice",
+        "order-refused",
     ),
-    "keys age by the wall clock": (
-        RunningTime,
-        "read",
-        read_wall_clock,
-        orders("clock", first_seed=1001),
-        "order-paid-twice",
-    ),
-    "a move omits its last step": (
-        Program,
-        "pay_missing",
-        lambda self, host: (),
+    "the payments of other nodes are overlooked": (
+        ForeignPayments,
+        "refuse_equal",
+        do_nothing,
         orders(moves=True, first_seed=2593),
-        "order-lost",
+        "order-paid-twice",
     ),
     "a block that is still arriving counts as a stall": (
         Source,

@@ -7,6 +7,7 @@ paid under an idempotency key must be in the chain exactly once. In some runs a 
 slow links, and no peer may be dropped or asked twice for a block.
 
 Most runs are tiny. They begin with a storm, which aims faults at rare states, and their three phases are short.
+Half of them end with a program that repeats its orders through two nodes and after restores.
 """
 
 from __future__ import annotations
@@ -27,15 +28,23 @@ from pychain.sim.swarm.faults import FAULTS, Faults, import_lost_blocks
 from pychain.sim.swarm.hostile import Forger
 from pychain.sim.swarm.latecomer import sync_latecomer
 from pychain.sim.swarm.layout import LIAR, SPOILER, Layout
+from pychain.sim.swarm.moves import Mover
 from pychain.sim.swarm.neighbours import check_neighbours_meet
 from pychain.sim.swarm.payers import EPISODES, Payers
 from pychain.sim.swarm.plan import Plan, parse_genes, plan_of
 from pychain.sim.swarm.storm import Storm
+from pychain.wallet.keys import DEV_KEY_COUNT, dev_key
 
 CALM_BLOCKS = 12
 TINY_CALM_BLOCKS = 2
 CALL_BLOCKS = 6
 """The most block intervals between two calls of a program with idempotency keys."""
+MOVER_STEP_BLOCKS = 2
+"""The most block intervals between two steps of the program that moves."""
+MAX_MOVER_BLOCKS = 60
+"""The most blocks and reorganisations while that program runs at the end of a tiny run."""
+MAX_MOVER_DEPTH = 4
+"""The greatest depth of these reorganisations."""
 REST_S = 600
 PATIENCE = 10
 """Blocks may take this many times longer than planned, because forged timestamps can raise the difficulty."""
@@ -92,6 +101,8 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     traffic = stage.pay(layout.hosts, 1 / plan.payments_s if plan.payments_s else 0)
     if shop is not None:
         shop.start(CALL_BLOCKS * plan.interval_s * NS)
+    if layout.mover is not None:
+        layout.mover.start(MOVER_STEP_BLOCKS * plan.interval_s * NS)
     world.run_for((TINY_CALM_BLOCKS if plan.storm else CALM_BLOCKS) * plan.interval_s)
     # Phase 2: faults, forged blocks and payment episodes.
     payers.crashes = True
@@ -114,6 +125,9 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     if shop is not None:
         shop.close(CALL_BLOCKS * PATIENCE * plan.interval_s)
         hosts = [*hosts, *shop.hosts]
+    if layout.mover is not None:
+        layout.mover.close()
+        hosts = [*hosts, *layout.mover.hosts]
     world.run_for(3 * plan.interval_s)
     payers.is_over = True
     if traffic is not None:
@@ -121,6 +135,10 @@ def play(stage: Stage, swarm: Swarm) -> SwarmFigures:
     import_lost_blocks(world, hosts)
     stage.settle(miners, PATIENCE * plan.interval_s, [host for host in hosts if host not in miners])
     mine_waiting_payments(stage, hosts, miners[-1], max(plan.interval_s, MIN_STEP_S))
+    if plan.storm is not None and plan.storm.moves and not stage.inspector.violations:
+        mover = Mover(stage, plan.storm.seed, dev_key(DEV_KEY_COUNT - 1), layout.add_follower, layout.hosts)
+        hosts = [*hosts, *mover.hosts]
+        run_mover(stage, plan, mover, hosts, miners[-1], forger)
     stage.inspector.orders.check_final(stage.inspector.chains.tip(miners[-1]))
     if plan.rests:
         check_idle_memory(stage, hosts)
@@ -159,6 +177,24 @@ def mine_waiting_payments(stage: Stage, hosts: list[Host], miner: Host, step_s: 
         idle = 0 if is_progress else idle + 1
     miner.ask(SetMining(None))
     payments.check_final(hosts, idle)
+
+
+def run_mover(stage: Stage, plan: Plan, mover: Mover, hosts: list[Host], miner: Host, forger: Forger) -> None:
+    """Run the program that moves on a calm network, with new blocks and reorganisations, and mine its payments."""
+    random, step_s = stage.random, max(plan.interval_s, MIN_STEP_S)
+    miner.ask(SetMining(reward_key(0)))
+    mover.start(MOVER_STEP_BLOCKS * step_s * NS, MAX_MOVER_DEPTH)
+    for _ in range(MAX_MOVER_BLOCKS):
+        if not mover.is_busy:
+            break
+        stage.world.run_for(step_s * (1 + random.below(8)) / 4)
+        if random.below(4):
+            miner.find_block()
+        else:
+            forger.reorganise(miner, 1 + random.below(MAX_MOVER_DEPTH))
+    mover.close()
+    stage.until(lambda: one_tip(hosts), TRAVEL_S)
+    mine_waiting_payments(stage, hosts, miner, step_s)
 
 
 def check_idle_memory(stage: Stage, hosts: list[Host]) -> None:

@@ -1,26 +1,29 @@
 """Programs that pay orders under idempotency keys, as docs/topics/payments.md advises, and the faults of their node.
 
 The programs use a node of their own, the *till*, which does not mine. Its faults are timed by the programs' calls,
-because the moments at which a transfer could lose its key last only microseconds. One program pays through a node that
-is then *retired*, and moves to a *spare* node by the steps of "Move to another node" on that page.
+because the moments at which a transfer could lose its key last only microseconds.
+`moves` has a further program, which changes its node.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator, Mapping
+import re
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
+from pychain.api.errors import Code, RpcError
 from pychain.base.entropy import Random
 from pychain.base.errors import PychainError
 from pychain.base.time import NS
-from pychain.chain.address import encode_address
 from pychain.chain.hashes import parse_hash_hex
+from pychain.sim.checkers.orders import Attempt
+from pychain.sim.events import EventHeap
 from pychain.sim.host import Host
-from pychain.sim.stage import TRAVEL_S, Stage, one_tip
+from pychain.sim.stage import TRAVEL_S, Stage
 from pychain.sim.swarm.payers import FEE_RATE, SHOP, account_key
 from pychain.wallet.keys import PrivateKey
 from pychain.wallet.payment import Payment, fee_for, sign_transfer
@@ -28,7 +31,7 @@ from pychain.wallet.payment import Payment, fee_for, sign_transfer
 if TYPE_CHECKING:
     from pychain.sim.api import Pending
 
-TILL, RETIRED, SPARE = "till", "retired", "spare"
+TILL = "till"
 MAX_ORDERS = 48
 """The orders of one program. All of them fit into the queue of its account."""
 MAX_CALLS = 6
@@ -39,8 +42,6 @@ ORDER_FEE_RATE = 3 * FEE_RATE
 STEP_NS = NS // 20
 """The time between two checks of what a program waits for."""
 OUTAGE_WAIT_NS = 10 * NS
-SEARCH_NS = 10 * NS
-"""The time between two searches for the payments of a program that has moved."""
 FAULT_DELAYS_NS = (20_000, 20_000, NS // 100, NS // 2, 2 * NS)
 """The times from a call to a fault: during the signature check, before the transfer has reached a peer, or after."""
 DAY_S = 86_400
@@ -48,6 +49,11 @@ JUMPS_DAYS = (-400, -4, 4, 400)
 DEV_JUMPS_DAYS = (-1, 1)
 """On a development network, a jump of three days rightly expires the pending transfers."""
 MAX_WRONG_CLOCK_S = 30
+AMBIGUOUS = re.compile(
+    r"idempotency-key-ambiguous:(.*?(?P<txid>\b[0-9a-f]{64}\b))?"
+    r".*pychain rpc adopttransfers (?P<address>\w+) (?P<sequence>\d+)"
+)
+"""The refusal of an order that an equal or a pruned transfer may have paid, with the command that ends it."""
 
 Script = Iterator[int]
 """A program, as a generator that yields the nanoseconds for which it sleeps."""
@@ -58,7 +64,7 @@ class Orders(Struct, frozen=True):
 
     batches: for each program, the number of orders in one call.
     faults: the names from `TILL_FAULTS` that a call may cause, with None for no fault.
-    moves: whether a further program moves to the spare node.
+    moves: whether there is also the program of `moves`.
     seed: for the times and the other choices.
     """
 
@@ -73,85 +79,112 @@ def program_keys(orders: Orders) -> list[PrivateKey]:
     return [account_key("program", index) for index in range(len(orders.batches) + orders.moves)]
 
 
+class Scripts:
+    """Runs scripts in virtual time."""
+
+    def __init__(self, heap: EventHeap) -> None:
+        self._heap = heap
+        self.running = 0
+        """The number of scripts that have not ended."""
+
+    def run(self, script: Script) -> None:
+        def resume() -> None:
+            sleep_ns = next(script, None)
+            if sleep_ns is None:
+                self.running -= 1
+            else:
+                self._heap.after(sleep_ns, resume)
+
+        self.running += 1
+        self._heap.after(0, resume)
+
+
 class Program:
     """Pays numbered orders from one account. It keeps no signed transfer, and signs an order anew for each call."""
 
-    def __init__(self, stage: Stage, key: PrivateKey, on_call: Callable[[], None]) -> None:
+    def __init__(self, stage: Stage, key: PrivateKey, on_call: Callable[[], None], *, pays_rent: bool = False) -> None:
+        """pays_rent: whether each third order is a rent, which has the same memo each time."""
         self.paid = 0
         """The number of orders that a node has acknowledged."""
         self._stage = stage
+        self._inspector = stage.inspector
         self._key = key
         self._on_call = on_call
-        self._signed: dict[bytes, bytes] = {}
-        """For the checkers, each raw transfer that no node has acknowledged yet, by txid."""
+        self._pays_rent = pays_rent
+        self._unanswered: dict[bytes, bytes] = {}
+        """For the checkers, each raw transfer of the current calls that no node has acknowledged yet, by txid."""
         self._outage: tuple[str, int] | None = None
         """The last outage of the node, and when the program stops waiting for its end."""
 
     def pay(self, host: Host, count: int) -> Script:
-        """Pay the next `count` orders in one call, and repeat the call after any error."""
+        """Pay the next `count` orders in one call, and repeat the call after any error.
+
+        The orders are new, so if the node refuses one as ambiguous, its operator adopts the earlier transfers.
+        """
         end = self.paid + count
+        self._unanswered.clear()
         while self.paid < end:
-            self.paid += yield from self._call(host, range(self.paid, end))
+            acknowledged, ambiguity = yield from self._call(host, range(self.paid, end))
+            self.paid += acknowledged
+            if ambiguity is not None:
+                if self._inspector.violations:  # the refusals may never end
+                    return
+                yield from self._adopt(host, ambiguity["address"], int(ambiguity["sequence"]))
 
-    def repeat(self, host: Host, number: int) -> Script:
-        """Pay an acknowledged order again, as after a lost answer."""
-        while not (yield from self._call(host, range(number, number + 1))):
-            pass
+    def repeat(self, host: Host, first: int, count: int = 1) -> Script:
+        """Pay acknowledged orders again, as after a lost answer, until each has got a txid or is called ambiguous."""
+        orders = self._inspector.orders
+        numbers = [n for n in range(first, first + count) if not orders.is_adopted_without_key(host, self._name(n))]
+        self._unanswered.clear()
+        while numbers:
+            acknowledged, ambiguity = yield from self._call(host, numbers)
+            del numbers[: acknowledged + (ambiguity is not None)]
 
-    def adopt_payments(self, host: Host) -> Script:
-        """Submit the payments that a new node has as pending, so that its guarantee covers them."""
-        for txid in (yield from self._search(host)).values():
-            queries = host.node.queries
-            if (pending := queries.pending.get(txid)) is not None and not queries.is_local(txid):
-                self._stage.inspector.payments.submit(host, pending.transfer.raw)
+    def _adopt(self, host: Host, address: str, sequence: int) -> Script:
+        """Run `adopttransfers` until the node has answered it."""
+        while True:
+            while not host.is_running:
+                yield STEP_NS
+            call = host.api.begin("adopttransfers", address, sequence)
+            while not call.done:
+                yield STEP_NS
+            try:
+                _ = call.result
+            except PychainError:
+                yield NS // 2
+                continue
+            self._inspector.orders.on_adopted(host, self._key.public_key, sequence)
+            return
 
-    def use_up_sequences(self, host: Host) -> Script:
-        """Pay one base unit to the account itself with each sequence that a missing payment may have."""
-        account = self._key.public_key
-        payment = Payment(account, 1, fee_for(Payment(account, 1, 0).size, ORDER_FEE_RATE))
-        for sequence in range(host.node.queries.pending.next_sequence(account), self.paid):
-            transfer = sign_transfer(self._key, host.rulebook.spec.genesis_hash, sequence, payment)
-            self._stage.inspector.payments.submit(host, transfer.raw)
-            yield STEP_NS
+    def _call(self, host: Host, numbers: Sequence[int]) -> Generator[int, None, tuple[int, re.Match[str] | None]]:
+        """Make one call for these orders when the node is ready.
 
-    def pay_missing(self, host: Host) -> Script:
-        """Pay the orders again that a new node does not find."""
-        found = yield from self._search(host)
-        for number in range(self.paid):
-            if (memo := self._name(number).encode()) not in found:
-                self._stage.inspector.orders.on_given_up((self._key.public_key, memo))
-                yield from self.repeat(host, number)
-
-    def _search(self, host: Host) -> Generator[int, None, dict[bytes, bytes]]:
-        """Returns the txids of the account's mined and pending payments, by memo. They fit into one page."""
-        address = encode_address(host.rulebook.spec.hrp, self._key.public_key)
-        call = host.api.begin("getaccounthistory", address=address, include_pending=True)
-        while not call.done:
-            yield STEP_NS
-        outgoing = [entry for entry in call.result if entry["direction"] == "out"]
-        return {bytes.fromhex(entry["memo"]): parse_hash_hex(entry["txid"]) for entry in outgoing}
-
-    def _call(self, host: Host, numbers: range) -> Generator[int, None, int]:
-        """Make one call for these orders when the node is ready. Returns how many of them it has acknowledged."""
+        Returns how many of them it has acknowledged, and its error if it has refused the next one as ambiguous.
+        """
         while not self._is_ready(host):
             yield STEP_NS
-        call = self._begin(host, numbers)
+        attempts = self._sign(host, numbers)
+        self._unanswered |= {each.transfer.txid: each.transfer.raw for each in attempts}
+        call = _begin(host, attempts)
         self._on_call()
         yield STEP_NS
         while not call.done:
             yield STEP_NS
-        try:
-            txids = [call.result] if len(numbers) == 1 else call.result["txids"]
-        except PychainError:
-            txids = []
-        inspector = self._stage.inspector
-        for number, txid in zip(numbers, map(parse_hash_hex, txids), strict=False):
-            inspector.orders.on_acknowledged(host, (self._key.public_key, self._name(number).encode()), txid)
-            if raw := self._signed.pop(txid, None):
-                inspector.payments.on_accepted(host, raw)
-        if not txids:
+        txids, refusal = _read_answer(call)
+        for attempt, txid in zip(attempts, txids, strict=False):
+            self._inspector.orders.on_acknowledged(attempt, txid)
+            if raw := self._unanswered.pop(txid, None):
+                self._inspector.payments.on_accepted(host, raw)
+        ambiguity = None if refusal is None else AMBIGUOUS.match(refusal)
+        if refusal is not None:
+            for attempt in attempts[len(txids) :]:
+                attempt.may_be_accepted = False
+        if ambiguity is not None:
+            named = parse_hash_hex(ambiguity["txid"]) if ambiguity["txid"] else None
+            self._inspector.orders.on_ambiguous(attempts[len(txids)], named)
+        elif not txids:
             yield NS // 2
-        return len(txids)
+        return len(txids), ambiguity
 
     def _is_ready(self, host: Host) -> bool:
         """Returns True if a node would answer `getaccount`, and the wait for its outage is over."""
@@ -164,20 +197,49 @@ class Program:
             self._outage = outage, now_ns + OUTAGE_WAIT_NS
         return now_ns >= self._outage[1]
 
-    def _begin(self, host: Host, numbers: range) -> Pending[Any]:
-        genesis_hash, names, raws = host.rulebook.spec.genesis_hash, [self._name(each) for each in numbers], []
-        for sequence, name in enumerate(names, host.node.queries.pending.next_sequence(self._key.public_key)):
-            fee = fee_for(Payment(SHOP, AMOUNT, 0, name.encode()).size, ORDER_FEE_RATE)
-            transfer = sign_transfer(self._key, genesis_hash, sequence, Payment(SHOP, AMOUNT, fee, name.encode()))
-            self._signed[transfer.txid] = transfer.raw
-            raws.append(transfer.raw.hex())
-        if len(raws) == 1:
-            return host.api.begin("sendnewtransaction", hex=raws[0], idempotency_key=names[0])
-        return host.api.begin("sendnewtransactions", rawtxs=raws, idempotency_keys=names)
+    def _sign(self, host: Host, numbers: Sequence[int]) -> list[Attempt]:
+        """Sign these orders with the next sequences that a node offers."""
+        genesis_hash, attempts = host.rulebook.spec.genesis_hash, []
+        for sequence, number in enumerate(numbers, host.node.queries.pending.next_sequence(self._key.public_key)):
+            transfer = sign_transfer(self._key, genesis_hash, sequence, self._payment(number))
+            attempts.append(self._inspector.orders.on_call(host, self._name(number), transfer))
+        return attempts
+
+    def _payment(self, number: int) -> Payment:
+        is_rent = self._pays_rent and number % 3 == 0
+        memo = b"rent" if is_rent else self._name(number).encode()
+        fee = fee_for(Payment(SHOP, AMOUNT, 0, memo).size, ORDER_FEE_RATE)
+        # Nodes ignore the fee when they compare payments. It lets the checkers see which rent a transfer pays.
+        return Payment(SHOP, AMOUNT, fee + number * is_rent, memo)
 
     def _name(self, number: int) -> str:
-        """Returns an order's idempotency key, which is its memo too."""
+        """Returns an order's idempotency key."""
         return f"{self._key.public_key[:2].hex()}-{number}"
+
+
+def _begin(host: Host, attempts: list[Attempt]) -> Pending[Any]:
+    raws, keys = [each.transfer.raw.hex() for each in attempts], [each.order for each in attempts]
+    if len(raws) == 1:
+        return host.api.begin("sendnewtransaction", hex=raws[0], idempotency_key=keys[0])
+    return host.api.begin("sendnewtransactions", rawtxs=raws, idempotency_keys=keys)
+
+
+def _read_answer(call: Pending[Any]) -> tuple[list[bytes], str | None]:
+    """Returns the txids of a finished call, and the message with which the node has refused the next transfer.
+
+    The message is None if the node has refused nothing, or if the call has failed without a verdict.
+    """
+    try:
+        result = call.result
+    except RpcError as error:
+        return [], error.message if error.code == Code.VERIFY_REJECTED else None
+    except PychainError:
+        return [], None
+    if isinstance(result, str):
+        return [parse_hash_hex(result)], None
+    refusal = result["error"]
+    is_verdict = refusal is not None and refusal["code"] == Code.VERIFY_REJECTED
+    return [parse_hash_hex(txid) for txid in result["txids"]], refusal["message"] if is_verdict else None
 
 
 class Shop:
@@ -187,27 +249,21 @@ class Shop:
         """Add the till to the world, without starting it.
 
         add: adds a node with a name, which dials the given hosts. No other node depends on it for a connection.
-        peers: the nodes that the till and the spare may dial.
+        peers: the nodes that the till may dial.
         """
         self._stage, self._heap, self._plan = stage, stage.world.heap, plan
         self._random = Random(plan.seed)
-        self._add = add
-        self._peers = self._random.shuffled(peers)
-        self._till = add(TILL, self._peers[:1])
+        self._till = add(TILL, self._random.shuffled(peers)[:1])
         self.hosts = [self._till]
-        """The till, and the spare once a program has moved."""
         self._is_closing = False
-        self._scripts = 0
+        self._scripts = Scripts(self._heap)
         self._jumps = 0
         """Identifies the latest jump of the clock."""
 
     def start(self, pause_ns: int) -> None:
         """Start the programs. `pause_ns` is the longest time between two calls of a program."""
-        keys = program_keys(self._plan)
-        for key, batch in zip(keys, self._plan.batches, strict=False):
-            self._run(self._pay_orders(Program(self._stage, key, self._schedule_fault), batch, pause_ns))
-        if self._plan.moves:
-            self._run(self._move(keys[-1], pause_ns))
+        for key, batch in zip(program_keys(self._plan), self._plan.batches, strict=False):
+            self._scripts.run(self._pay_orders(Program(self._stage, key, self._schedule_fault), batch, pause_ns))
 
     def close(self, mining_s: float) -> None:
         """End the faults, and run until each program has repeated its orders for the last time.
@@ -215,19 +271,8 @@ class Shop:
         mining_s: the time allowed for the blocks that a program waits for.
         """
         self._is_closing = True
-        self._stage.until(lambda: not self._scripts and self._till.is_running, TRAVEL_S + mining_s)
+        self._stage.until(lambda: not self._scripts.running and self._till.is_running, TRAVEL_S + mining_s)
         self._till.clock_offset_s = 0
-
-    def _run(self, script: Script) -> None:
-        def resume() -> None:
-            sleep_ns = next(script, None)
-            if sleep_ns is None:
-                self._scripts -= 1
-            else:
-                self._heap.after(sleep_ns, resume)
-
-        self._scripts += 1
-        self._heap.after(0, resume)
 
     # --- the programs
 
@@ -236,56 +281,20 @@ class Shop:
         while not self._is_closing:
             if program.paid + batch <= min(MAX_ORDERS, MAX_CALLS * batch):
                 yield from program.pay(self._till, batch)
-                yield from program.repeat(self._till, self._random.below(program.paid))
+                if program.paid:
+                    yield from program.repeat(self._till, self._random.below(program.paid))
             wake_ns = self._heap.now_ns + self._random.below(pause_ns)
             while not self._is_closing and self._heap.now_ns <= wake_ns:
                 yield NS
         for number in range(0, program.paid, batch):
             yield from program.repeat(self._till, number)
 
-    def _move(self, key: PrivateKey, pause_ns: int) -> Script:
-        """Pay through one node, and go on with a new node. The numbers are those of the manual's steps."""
-        program = Program(self._stage, key, lambda: None)
-        retired = self._add(RETIRED, self._peers[:1])
-        retired.start()
-        yield self._random.below(3 * pause_ns)
-        yield from program.pay(retired, 1 + self._random.below(3))
-        if self._random.below(2):
-            self._stage.world.silence(retired)
-            yield from program.pay(retired, 1 + self._random.below(2))
-        # 1 and 2: The old node fails during the wait, perhaps before any peer has its transfers. It stays off.
-        yield self._random.choice((0, 0, NS, pause_ns))
-        retired.crash()
-        # 3: The outage may end with a peer that lacks the payments.
-        spare = self._add(SPARE, self._peers[-1:])
-        self.hosts.append(spare)
-        spare.start()
-        while spare.node.queries.peer_outage() is not None or spare.node.queries.sync().behind:
-            yield STEP_NS
-        # 4 to 7: They are repeated, because a reorganisation can undo a payment that was found.
-        yield from program.adopt_payments(spare)
-        while not self._are_confirmed(key, program.paid, spare):
-            yield from program.use_up_sequences(spare)
-            yield SEARCH_NS
-            yield from program.adopt_payments(spare)
-        # 8
-        yield from program.pay_missing(spare)
-        yield from program.pay(spare, 1 + self._random.below(3))
-
-    def _are_confirmed(self, key: PrivateKey, count: int, spare: Host) -> bool:
-        """Returns True if an account's first `count` transfers are confirmed.
-
-        No number of confirmations is safe from the forger and from partitions, so this waits for their end.
-        """
-        is_mined = spare.node.queries.account(key.public_key).sequence >= count
-        return is_mined and self._is_closing and one_tip([spare, *self._peers])
-
     # --- the faults of the till
 
     def _schedule_fault(self) -> None:
         name = self._random.choice(self._plan.faults)
         if name is not None and not self._is_closing:
-            self._run(self._inject(name, self._random.choice(FAULT_DELAYS_NS)))
+            self._scripts.run(self._inject(name, self._random.choice(FAULT_DELAYS_NS)))
 
     def _inject(self, name: str, delay_ns: int) -> Script:
         yield delay_ns
