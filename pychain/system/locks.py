@@ -1,13 +1,31 @@
-"""Waits for a file lock with a time limit, which `flock` itself lacks."""
+"""Tests a file lock, and waits for it with a time limit, which `flock` itself lacks."""
 
 from __future__ import annotations
 
 import fcntl
 import math
+import os
+from pathlib import Path
 
 from pychain.system.sleeping import sleep_blocking
 
 _POLL_S = 0.02
+
+
+def is_locked(path: Path) -> bool:
+    """Returns True if a process holds an exclusive `flock` on a file. This also works on a read-only mount.
+
+    Raises OSError if that cannot be tested, for example because the file is missing or another user's.
+    """
+    descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        fcntl.flock(descriptor, fcntl.LOCK_UN)  # a child that was forked just now would keep the lock
+    except BlockingIOError:
+        return True
+    finally:
+        os.close(descriptor)
+    return False
 
 
 def try_lock(descriptor: int) -> bool:

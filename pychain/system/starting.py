@@ -45,6 +45,12 @@ def advise_mining(datadir: Path, options: str = "") -> str:
     return f"`pychain node{options} --mine`"
 
 
+def identify_directory(directory: Path) -> str:
+    """Returns a text that differs for each copy of a directory, but not for another path or mount that leads to it."""
+    status = directory.stat()
+    return f"{status.st_dev}:{status.st_ino}"
+
+
 def is_devnet_node(datadir: Path) -> bool:
     """Returns True if a devnet's record lists the directory."""
     return _find_devnet_node(datadir) is not None
@@ -80,6 +86,8 @@ def _find_devnet_node(datadir: Path) -> tuple[Path, list[int]] | None:
         with suppress(OSError, ValueError, KeyError, TypeError, OverflowError, RecursionError):
             record = json.loads((node.parent / DEVNET_RECORD_FILE).read_bytes())
             if node.name in [each["directory"] for each in record["nodes"]]:
+                if record.get("written_in") not in (None, identify_directory(node.parent)):
+                    return node, []
                 processes = filter(None, [record.get("relay"), *(each.get("process") for each in record["nodes"])])
                 return node, [int(process["pid"]) for process in processes]
     return None
