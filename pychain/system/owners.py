@@ -8,6 +8,7 @@ in the data directories that this process has registered.
 from __future__ import annotations
 
 import errno
+import grp
 import os
 import pwd
 import stat
@@ -40,6 +41,28 @@ def find_other_owner(datadir: Path) -> os.stat_result | None:
     except OSError:
         return None
     return None if status.st_uid in (0, os.geteuid()) else status
+
+
+def is_own_volume(status: os.stat_result) -> bool:
+    """Returns True if a directory is shared only with this process's own group, as by Kubernetes' `fsGroup`.
+
+    Kubernetes sets the setgid bit and the group's permissions again at each mount, so `chmod` cannot remove them.
+    """
+    if not status.st_mode & stat.S_ISGID or status.st_uid not in (0, os.geteuid()):
+        return False
+    if status.st_gid == os.getegid():
+        return True
+    # `fsGroup` may also be an additional group. Unlike a group that people share, such as `staff`, it has no name.
+    try:
+        grp.getgrgid(status.st_gid)
+    except KeyError:
+        return status.st_gid in os.getgroups()
+    return False
+
+
+def is_writable_by_others(status: os.stat_result) -> bool:
+    """Returns True if a directory's mode lets users other than its owner and this one write to it."""
+    return bool(status.st_mode & stat.S_IWOTH or (status.st_mode & stat.S_IWGRP and not is_own_volume(status)))
 
 
 def _find_foreign_directory(path: Path) -> tuple[Path, os.stat_result] | None:

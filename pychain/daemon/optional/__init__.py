@@ -59,7 +59,14 @@ def _may_reveal_address(settings: Settings, setting: str) -> bool:
 
 
 def check_services(settings: Settings) -> None:
-    """Raises PychainError if the node would run a closed network as an open one, or lacks its files."""
+    """Raises PychainError if the node would run a closed network as an open one, or lacks its files.
+
+    It also refuses a notify command that would not do what its author meant.
+    """
+    if settings.options.blocknotify is not None or settings.options.walletnotify is not None:
+        from pychain.daemon.optional.notify import check_commands
+
+        check_commands(settings)
     file, name = settings.spec_file, settings.options.network
     if is_closed(settings.datadir):
         from pychain.daemon.closed_start import check_start  # imported late, as open networks do not need it
