@@ -3,7 +3,9 @@
 import pytest
 
 from pychain.chain.transaction import decode_transfer
+from pychain.node.requests import SubmitTransfer
 from pychain.sim.checkers.orders import Knowledge
+from pychain.sim.scenarios.swarm import mine_waiting_payments
 from pychain.testing.conformance.keys import dev_signer
 from tests.sim.checked_pair import CheckedPair
 
@@ -78,6 +80,15 @@ def test_transfer_may_be_lost_only_in_a_restore_of_its_own_node(pair, restored, 
     acknowledge(pair, pair.follower, "order-1", sequence=0)
     pair.inspector.orders.on_restored(pair.world.hosts[restored], Knowledge())
     assert broken_rules(pair) == rules
+
+
+def test_swarm_mines_an_order_that_the_checker_of_payments_has_forgotten(pair):
+    transfer = acknowledge(pair, pair.follower, "order-1", sequence=0)
+    pair.follower.ask(SubmitTransfer(transfer.raw))
+    pair.world.run_for(3)
+
+    mine_waiting_payments(pair.stage, [pair.miner, pair.follower], pair.miner, step_s=10)
+    assert pair.queries.transaction(transfer.txid) is not None
 
 
 @pytest.mark.parametrize(

@@ -166,14 +166,19 @@ def mine_waiting_payments(stage: Stage, hosts: list[Host], miner: Host, step_s: 
     # With a hash rate of 0 the miner has a template, but finds blocks only through `find_block`.
     miner.set_hash_rate(0)
     miner.ask(SetMining(reward_key(0)))
+
+    def count_waiting() -> int:
+        # After a restore, only the checker of orders knows a node's earlier payments.
+        return len(payments.waiting_transfers(hosts)) + stage.inspector.orders.count_pending(hosts)
+
     idle = 0
-    while (waiting := len(payments.waiting_transfers(hosts))) and idle < patience:
+    while (waiting := count_waiting()) and idle < patience:
         world.run_for(step_s)
         block = miner.find_block()
         world.run_for(writing_s(world))
         stage.until(lambda: one_tip(hosts), TRAVEL_S)
         # A block with other transfers may have had no room, or may have brought the funding of those that wait.
-        is_progress = (block is not None and block.count > 1) or len(payments.waiting_transfers(hosts)) < waiting
+        is_progress = (block is not None and block.count > 1) or count_waiting() < waiting
         idle = 0 if is_progress else idle + 1
     miner.ask(SetMining(None))
     payments.check_final(hosts, idle)
