@@ -27,6 +27,11 @@ from typing import Any
 import mnemonic
 from packaging.version import Version
 
+from pychain.base.units import COIN
+from pychain.chain.address import encode_address
+from pychain.chain.spec import packaged_spec
+from pychain.wallet.keys import dev_key
+from pychain.wallet.payment import Payment, sign_transfer
 from tests.daemon.process import TIMEOUT_S, DaemonApi, DaemonProcess
 from tests.support.environment import isolated_environment
 from tests.support.ports import reserve_port
@@ -239,6 +244,7 @@ def calls_to_record(node: Node, every: int = 1) -> Iterator[tuple[Any, ...]]:
 
 DEV_ADDRESS = "dpyc14lnfnq3sfzn9h8kxulzsy37mcfjnmu2y0s5z7g4nhqz2j499mcjs84tjsq"
 """The address of the first funded key."""
+LANDLORD = encode_address(packaged_spec("dev").hrp, dev_key(5).public_key)
 ACCOUNTS = (("--account", "rent"), ("--wallet", "savings", "--account", "nest egg"))
 COMMANDS = (
     "wallet list",
@@ -675,6 +681,28 @@ def write_replaced_files(release: Release) -> dict[str, Any]:
     return answers
 
 
+def pay_rent(release: Release, key: str, amount: str = "5") -> str:
+    """Returns the txid of a payment from development key 0, which has the same memo each time."""
+    options = ("--memo", "rent", "--idempotency-key", key, "--datadir", "node", "--network", "dev", "--yes")
+    txid: str = release.run_json("wallet", "send", LANDLORD, amount, *options)["txid"]
+    return txid
+
+
+def write_keyed_payments(release: Release) -> dict[str, Any]:
+    """Write a node with a keyed rent in a deep block, another node's payment before it, and a pending keyed order."""
+    options = ("--datadir", "node", "--network", "dev")
+    (release.home / "node").mkdir(mode=0o700, parents=True)
+    release.run_json("wallet", "import", "main", "--dev-key", "0", *options)
+    (release.home / "node" / "pychain.toml").write_text('network = "dev"\np2p_port = 0\napi_port = 0\n')
+    with release.node("node") as node:
+        foreign = sign_transfer(dev_key(0), packaged_spec("dev").genesis_hash, 0, Payment(dev_key(5).public_key, COIN))
+        stranger = sign_transfer(dev_key(1), packaged_spec("dev").genesis_hash, 0, Payment(dev_key(5).public_key, COIN))
+        node.rpc("generateblock", DEV_ADDRESS, [foreign.raw.hex(), stranger.raw.hex()])
+        rent = pay_rent(release, "rent-january")
+        node.rpc("generatetoaddress", 120, DEV_ADDRESS)
+        return {"rent": rent, "pending": pay_rent(release, "deposit", "15")}
+
+
 def make(program: Path, target: Path) -> None:
     """Run the release `program`, and store its files and answers in the directory `target`."""
     with tempfile.TemporaryDirectory() as name:
@@ -716,6 +744,8 @@ def make(program: Path, target: Path) -> None:
         if version >= Version("0.16"):
             answers["crashed"] = write_notify_crash(Release(program, release.home / "crashed", has_password=False))
             answers["replaced"] = write_replaced_files(Release(program, release.home / "replaced"))
+        if version >= Version("0.18"):
+            answers["keyed"] = write_keyed_payments(Release(program, release.home / "keyed", has_password=False))
         pack(release.home, target, answers)
 
 

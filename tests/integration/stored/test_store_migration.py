@@ -253,7 +253,7 @@ def test_new_store_keeps_the_empty_tables_that_old_releases_open(tmp_path):
         LmdbStore(directory, genesis).close()
         tables = read_old_tables(directory)
         assert [tables[name] for name in ("transactions", "history", "rewards", "bodies")] == [{}] * 4
-        assert tables["meta"][b"schema"] == struct.pack("<I", 8)
+        assert tables["meta"][b"schema"] == struct.pack("<I", 9)
 
 
 def swap_first_records(row):
