@@ -24,7 +24,7 @@ from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import Transfer
 from pychain.client.answers import Call
-from pychain.client.confirmations import TransferStatus, fetch_status, locate
+from pychain.client.confirmations import TransferStatus, fetch_status, locate, may_be_unpaid
 from pychain.client.errors import (
     ALREADY_MINED,
     ClientError,
@@ -161,13 +161,13 @@ class Delivery:
         raise self._end_at(first, status, f"{text}, so the rest was not sent. The first that it lacks")
 
     async def find_lost(self) -> None:
-        """Read the status of the transfers that may be from an earlier attempt, and record those that are lost."""
+        """Read the status of the transfers that may be from an earlier attempt, and record those that may be lost."""
         if not self._unchecked:
             return
         answers = await self._deadline.call_all([Call("gettransferstatus", [self.txids[at]]) for at in self._unchecked])
         for index, position in enumerate(self._unchecked):
             status: TransferStatus = answers.get("gettransferstatus", TransferStatus, index)
-            if status.is_lost:
+            if may_be_unpaid(status):
                 self._lost[position] = status
         self._unchecked.clear()
 
@@ -179,13 +179,13 @@ class Delivery:
         if len(self.txids) == 1:
             subject = "nothing was sent now, because this payment was sent before. Its transfer"
         else:
-            subject = f"{self._describe_lost()}, and the others were sent. The first lost transfer"
+            subject = f"{self._describe_lost()}, and the others were sent. The first dropped transfer"
         raise self._end_at(first, self._lost[first], subject)
 
     def _describe_lost(self) -> str:
         positions = sorted(self._lost)
         listed = ", ".join(map(str, positions[:_MAX_LISTED])) + (", ..." if len(positions) > _MAX_LISTED else "")
-        return f"the node has lost {counted(len(positions), 'payment')} of the list (at index {listed})"
+        return f"the node has dropped {counted(len(positions), 'payment')} of the list (at index {listed})"
 
     def _end_at(self, position: int, status: TransferStatus, subject: str) -> DroppedError:
         """Returns the error for a dropped payment. Neither it nor a later one counts as sent from now on."""

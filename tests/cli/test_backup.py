@@ -397,7 +397,7 @@ def test_closed_network_of_one_node_comes_back_with_its_cards_and_applications(s
         assert last_backup().endswith(" s ago")
     shutil.rmtree(datadir)
     shown = shell.ok("restore", "b.tar").out
-    for part in ("s ago", "must stay off", "paid twice", "admitted again", "--no-mine-alone"):
+    for part in ("s ago", "must stay off", "Move to another node", "admitted again", "--no-mine-alone"):
         assert part in shown
     assert f"--app {datadir / 'apps' / 'registry'}" in shown
     with Daemon(datadir, apps=[str(datadir / "apps" / "registry")]).wait_ready() as node:

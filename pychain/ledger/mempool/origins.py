@@ -144,6 +144,7 @@ class Origins:
         account.examined_below, account.block = end, block_hash
         account.pruned_below = max(account.pruned_below, pruned_below)
         self._put_account(sender, account)
+        self._archive.flush()
 
     def adopt(self, sender: bytes, end: int) -> None:
         """Count an account's transfers below the sequence `end` as the node's own."""
@@ -191,11 +192,11 @@ class Origins:
                 account.examined_below, account.block = end, block_hash
                 self._put_account(sender, account)
 
-    def on_disconnected(self, block: Block, senders: Iterable[bytes]) -> None:
+    def on_disconnected(self, block: Block, local_senders: Iterable[bytes]) -> None:
         """Move what is examined of these accounts back to the parent of a block that has left the active chain."""
         entry = self._tree.get(block.hash)
         lowest = {block.accounts[sender]: sequence for sender, _, sequence, _, _ in reversed(block.moves)}
-        for sender in senders:
+        for sender in local_senders:
             account = self.account(sender)
             examined = self._tree.get(account.block) if account.block else None
             if entry is not None and examined is not None and examined.descends_from(entry):
@@ -224,9 +225,8 @@ class Origins:
             return []
         if not earlier_tip.descends_from(entry):
             return []
-        senders = {sender for sender, _, _, _, _ in block.moves}
-        payers = {sender for sender in senders if self.account(block.accounts[sender]).has_paid_earlier}
-        return [position for position, move in enumerate(block.moves, 1) if move[0] in payers]
+        is_payer = [self.account(key).has_paid_earlier for key in block.accounts]
+        return [position for position, (sender, _, _, _, _) in enumerate(block.moves, 1) if is_payer[sender]]
 
     def find_dropped(self, txid: bytes) -> DroppedTransfer | None:
         """Returns the archived record of a dropped transfer, which may have returned since, or None."""

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from pychain.client import BlockingClient
+from pychain.client import BlockingClient, DroppedError, RefusedError
 from pychain.wallet import dev_key
 
 PAYER = dev_key(0)
@@ -60,7 +61,10 @@ class Program:
     def settle(self, order: Order) -> None:
         """Follows "Check the status of a transfer" and "If a transfer is dropped" until the order is confirmed."""
         if order.txid is None:
-            self.pay(order)
+            try:
+                self.pay(order)
+            except DroppedError as error:
+                order.txid = error.txid
         for _ in range(10 * CONFIRMATIONS):
             status = self.node.call("gettransferstatus", order.txid)
             if status["status"] == "dropped":
@@ -118,29 +122,37 @@ class Program:
         return self._is_confirmed(self.node.call("gettransferstatus", txid))
 
     def take_over(self, unconfirmed: Sequence[Order]) -> None:
-        """Follows "Move to another node" from step 5 on."""
-        missing = [order for order in unconfirmed if not self._adopt(order)]
-        for _ in missing:
+        """Follows "Move to another node" from the end of step 2 on."""
+        for order in unconfirmed:
+            if order.is_cancelled and (found := self._find_payment(order)) and not found["confirmations"]:
+                order.txid = found["txid"]
+                self.cancel(order)
+        for _ in unconfirmed:
             self.node.pay(PAYER, PAYER, 1, fee=FEE)
         self.wait_for_blocks(CONFIRMATIONS)
-        for order in missing:
-            if not self._adopt(order) and not order.is_cancelled:
+        refusals = [(order, self._repeat(order)) for order in unconfirmed if not order.is_cancelled]
+        for order, refusal in refusals:
+            if refusal is not None:
+                [(address, sequence)] = re.findall(r"`pychain rpc adopttransfers (\w+) (\d+)`", refusal)
+                self.node.call("adopttransfers", address, int(sequence))
                 self.pay(order)
 
-    def _adopt(self, order: Order) -> bool:
-        """Stores the txid of the order's payment, and submits it if it is pending. Returns False if there is none."""
-        found = self._find_payment(order)
-        if found is None:
-            return False
-        order.txid = found["txid"]
-        if not found["confirmations"]:
-            self.node.call("sendrawtransaction", self.archive.call("getrawtransaction", order.txid))
-            if order.is_cancelled:
-                self.cancel(order)
-        return True
+    def _repeat(self, order: Order) -> str | None:
+        """Repeats an order, and stores its txid. Returns the refusal if the order is still unpaid."""
+        try:
+            self.pay(order)
+        except RefusedError as error:
+            if error.reason != "idempotency-key-ambiguous":
+                raise
+            named = re.search("[0-9a-f]{64}", error.message)
+            txid = named[0] if named else (self._find_payment(order) or {}).get("txid")
+            if txid is None or self.orders_by_txid.setdefault(txid, order) is not order:
+                return error.message
+            order.txid = txid
+        return None
 
 
 def is_caught_up(node: BlockingClient) -> bool:
-    """Returns True once the wait in step 3 of "Move to another node" is over."""
+    """Returns True once the wait in step 2 of "Move to another node" is over."""
     info = node.call("getblockchaininfo")
     return bool(node.call("getpeerinfo")) and not info["initialblockdownload"] and info["peer_outage"] is None

@@ -46,7 +46,7 @@ def pay_and_lose_the_peer(node: Daemon, peer: Daemon) -> list[Order]:
 
 
 def take_over(node: Daemon, peer: Daemon, orders: Sequence[Order]) -> list[str]:
-    """Follows "Move to another node" from step 3 on, and returns the memos of all payments."""
+    """Follows "Move to another node" from step 2 on, and returns the memos of all payments."""
     with connect(node) as client, connect(peer) as archive:
         node.wait_until(lambda: is_caught_up(client))
         program = Program(client, archive, lambda count: mine(node, count, peer))
@@ -130,11 +130,11 @@ def test_commands_cancel_a_payment_and_refuse_too_small_an_increase(
         write = ("wallet", "send", "own", "0.00000001", "--offline", "--sequence", str(sequence), "--output", file)
 
         assert shell(*write, "--fee", "0.00001001").code == 0
-        refused = shell("wallet", "broadcast", file)
+        refused = shell("wallet", "broadcast", "--yes", file)
         assert refused.code == EXIT_FAILURE
         assert "insufficient-fee" in refused.err
 
         assert shell(*write, "--fee", "0.00002").code == 0
-        assert shell("wallet", "broadcast", file).code == 0
+        assert shell("wallet", "broadcast", "--yes", file).code == 0
         mine(node, 1)
         assert read_paid_memos(client) == []
