@@ -40,7 +40,7 @@ class SharedConfig(msgspec.Struct, frozen=True):
     """The configuration file of a devnet.
 
     file: its absolute path.
-    working_directory: where the user named the file. Relative paths in it start there.
+    working_directory: where the user named the file. A command in it must not depend on files that are only there.
     settings: what the nodes get of it, as last read, with absolute paths.
     """
 

@@ -7,11 +7,14 @@ else's, and a cancellation during their start would lose the command.
 from __future__ import annotations
 
 import os
+import shlex
 import signal
 import time
 from contextlib import suppress
+from pathlib import Path
 from subprocess import DEVNULL, Popen
 
+from pychain.system.networks import absolute_selection
 from pychain.system.sleeping import sleep
 
 Process = Popen[bytes]
@@ -22,9 +25,18 @@ FIRST_POLL_S, LONGEST_POLL_S = 0.001, 0.05
 """The pause between two checks of a command doubles from the first value to the second, as in `Popen.wait`."""
 
 
+def command_in(directory: Path, line: str) -> str:
+    """Returns a shell command that runs `line` in a directory. If the directory is gone, `line` runs nevertheless."""
+    quoted = shlex.quote(str(directory)).replace("%", "%''")  # the directory's name must not form a placeholder
+    return f"cd {quoted}; {line}"
+
+
 def start_command(line: str) -> Process:
     """Start a shell command with its standard streams on /dev/null. Raises OSError if no process can be created."""
-    return Popen(line, shell=True, stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL, start_new_session=True)
+    environment = {**os.environ, **absolute_selection()}
+    return Popen(
+        line, shell=True, env=environment, stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL, start_new_session=True
+    )
 
 
 async def wait_for_exit(process: Process, within_s: float) -> int | None:

@@ -125,7 +125,7 @@ def test_only_top_level_links_are_followed_and_outside_paths_are_listed(shell: S
     Path("node/wallets").symlink_to(tmp_path / "elsewhere/wallets")
     for link, target in {"mine/deep": "elsewhere/secret", "dangling": "gone", "loop": "."}.items():
         Path("node", link).symlink_to(tmp_path / target)
-    settings = 'plugins = ["elsewhere/rule.py:easy"]\nweb_dir = "elsewhere/site"\napps = ["mine/shop.py"]\n'
+    settings = 'plugins = ["../elsewhere/rule.py:easy"]\nweb_dir = "../elsewhere/site"\napps = ["mine/shop.py"]\n'
     Path("node/pychain.toml").write_text(settings)
     outside = ["elsewhere/rule.py", "elsewhere/site", "node/dangling", "node/loop", "node/mine/deep"]
     assert shell.ok("backup", "b.tar", *DEV, "--json").json["outside"] == [str(tmp_path / each) for each in outside]

@@ -136,7 +136,8 @@ def test_config_paths_are_relative_to_the_config_file(tmp_path: Path) -> None:
     (tmp_path / "rules.py").write_text("")
     config = write_config(tmp_path, 'network = "office.toml"\nplugins = ["rules.py:RULE", "more.py"]\n')
     settings = load_settings({}, {}, config)
-    assert (settings.spec.name, settings.options.plugins) == ("office", [str(tmp_path / "rules.py:RULE"), "more.py"])
+    assert settings.spec.name == "office"
+    assert settings.options.plugins == [str(tmp_path / "rules.py:RULE"), str(tmp_path / "more.py")]
 
 
 def test_empty_listen_list_disables_listening(tmp_path: Path) -> None:

@@ -57,6 +57,8 @@ class Settings:
     api_users: Mapping[str, Credential]
     given: frozenset[str] = frozenset()
     """The names of the options that the operator has set explicitly."""
+    command_directories: Mapping[str, Path] = field(default_factory=dict)
+    """Where the notify commands from a configuration file run, by setting. Others run in the working directory."""
     api_readers: Mapping[str, Credential] = field(default_factory=dict)
     web: WebSettings = field(default_factory=WebSettings)
     plugin_classes: tuple[type, ...] = ()

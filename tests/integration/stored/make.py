@@ -68,7 +68,7 @@ api_port = 0
 dev = true
 """
 SETTINGS = """\
-network = "office.toml"
+network = "../office.toml"
 listen = ["127.0.0.1"]
 min_relay_fee = 1000
 log_level = "debug"
@@ -374,7 +374,7 @@ def write_closed_network(release: Release) -> dict[str, Any]:
     (release.home / "office.toml").write_text(SPEC)
     (release.home / "ballot.py").write_bytes(BALLOT.read_bytes())
     (release.home / "passphrase.txt").write_text("twenty-fifth word\n")
-    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "office.toml"\n', ""))
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "../office.toml"\n', ""))
     release.run_json("network", "close", "--network", "office.toml", *datadir)
     release.run_json("network", "create", "lab", "--datadir", "lab")  # only `create` makes a faucet
     release.run_json("wallet", "create", "--kdf", "interactive", "--passphrase-file", "passphrase.txt", *datadir)
@@ -452,7 +452,7 @@ def write_published_network(release: Release) -> dict[str, Any]:
     (release.home / "node").mkdir(mode=0o700, parents=True)
     (release.home / "office.toml").write_text(SPEC)
     (release.home / "prices.csv").write_text(PRICES, "utf-8")
-    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "office.toml"\n', ""))
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "../office.toml"\n', ""))
     release.run_json("network", "close", "--network", "office.toml", *datadir)
     release.run_json("wallet", "create", "--kdf", "interactive", *datadir)
     own = release.run_json("wallet", "address", *datadir)["address"]
@@ -525,7 +525,7 @@ def write_backup(release: Release) -> dict[str, Any]:
     (release.home / "office.toml").write_text(SPEC)
     (release.home / "class.csv").write_text(CLASS_LIST, "utf-8")
     (release.home / "shop.py").write_text(SHOP.format(markup=0))
-    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "office.toml"\n', ""))
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "../office.toml"\n', ""))
     release.run_json("network", "close", "--network", "office.toml", *datadir)
     release.run_json("wallet", "create", "--kdf", "interactive", *datadir)
     own = release.run_json("wallet", "address", *datadir)["address"]
@@ -559,7 +559,7 @@ def write_network_with_url(release: Release) -> dict[str, Any]:
     datadir = ("--datadir", "node")
     (release.home / "node").mkdir(mode=0o700, parents=True)
     (release.home / "office.toml").write_text(SPEC)
-    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "office.toml"\n', ""))
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "../office.toml"\n', ""))
     release.run_json("network", "close", "--network", "office.toml", *datadir)
     release.run_json("wallet", "create", "--kdf", "interactive", *datadir)
     own = release.run_json("wallet", "address", *datadir)["address"]

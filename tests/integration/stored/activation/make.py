@@ -43,7 +43,7 @@ CHAIN_OF_0_3 = _chain(SPEC_OF_0_3, "marked", [shared_payment()])
 
 def _store(release: Release, name: str, network: Network, blocks: Sequence[Forged], height: int) -> None:
     """Run a release on a data directory, give it blocks, and stop it once it is at a height."""
-    settings = 'network = "small.toml"\nlisten = ["127.0.0.1"]\np2p_port = 0\napi_port = 0\n'
+    settings = 'network = "../small.toml"\nlisten = ["127.0.0.1"]\np2p_port = 0\napi_port = 0\n'
     (release.home / "node" / "pychain.toml").write_text(settings)
     (release.home / "small.toml").write_text(network.toml())
     with release.node(name) as node:
