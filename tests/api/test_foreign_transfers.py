@@ -183,6 +183,23 @@ def test_order_of_another_node_stays_refused_after_this_node_has_taken_its_trans
             start_program(new).pay(dev_key(0), LANDLORD, 500, idempotency_key="order")
 
 
+def test_order_is_refused_while_its_transfer_competes_with_a_local_one() -> None:
+    with network(2, world="virtual", settings={"min_relay_fee": 1_000}) as net:
+        # Neither node has seen the other's transfer yet, so both get the first sequence.
+        net.lag(ms=2_000)
+        txid = start_program(net[0]).pay(dev_key(0), LANDLORD, 500, idempotency_key="first")
+        start_program(net[1]).pay(dev_key(0), LANDLORD, 600, idempotency_key="second")
+        net.advance(30)
+        assert txid not in net[1].call("getrawmempool")
+
+        with pytest.raises(Exception, match=f"idempotency-key-ambiguous.*{txid}"):
+            start_program(net[1]).pay(dev_key(0), LANDLORD, 500, idempotency_key="first")
+
+        # Once the local transfer has won, the order can be paid.
+        net[1].mine()
+        start_program(net[1]).pay(dev_key(0), LANDLORD, 500, idempotency_key="first")
+
+
 def test_dev_fund_is_refused_whichever_key_has_paid_through_the_other_node() -> None:
     with network(2, world="virtual") as net:
         shop = net[0].wallet("shop")
