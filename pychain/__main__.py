@@ -5,8 +5,8 @@ import sys
 import pychain
 
 if __name__ == "__main__":
-    # After `pip install -e`, Python mistakes a folder `pychain` in the working directory, such as the clone, for an
-    # empty package. Import the package again without that directory, as the `pychain` command does.
+    # Where an editable installation is an import hook, as on a disk without symlinks, Python mistakes a clone in the
+    # working directory for an empty package. Import the package again without that directory.
     if pychain.__file__ is None:
         del sys.path[0]
         del sys.modules["pychain"]

@@ -118,7 +118,7 @@ def test_reference_is_used_if_the_core_is_missing() -> None:
     assert state == f"False sha256:reference ['sha256:reference'] {reference.sha256d(b'abc').hex()} none", done.stderr
     assert reason.startswith("the C core is not available (")
     assert "), so hashing runs in pure Python, far slower" in reason
-    assert ("unbuilt source tree" in reason) is (Path(native.__path__[0]).parents[1] / "csrc").is_dir()
+    assert ("unbuilt source tree" in reason) is (Path(native.__path__[0]).resolve().parents[1] / "csrc").is_dir()
 
 
 @pytest.mark.wide

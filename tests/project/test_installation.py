@@ -117,6 +117,29 @@ def test_wheel_holds_no_file_of_an_earlier_build(tmp_path: Path) -> None:
         assert [name for name in wheel.namelist() if name.startswith("pychain/")] == sources
 
 
+@pytest.mark.wide
+@pytest.mark.parametrize("is_copy", [False, True], ids=["clone", "copy of an installed clone"])
+def test_editable_installation_works_in_the_folder_above_the_clone(tmp_path: Path, is_copy: bool) -> None:
+    clone, site = tmp_path / "pychain", tmp_path / "site"
+    copy_smallest_clone(clone)
+    for file in (clone / "tests" / "__init__.py", tmp_path / "tests" / "own.py"):
+        file.parent.mkdir()
+        file.touch()
+    if is_copy:
+        shutil.copytree(clone / "pychain", clone / ".editable" / "pychain")
+    build = "from setuptools.build_meta import build_editable; build_editable('..')"
+    subprocess.check_call([sys.executable, "-c", build], cwd=clone, env=os.environ | {"CC": "false"})
+    with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
+        wheel.extractall(site)
+
+    # `-S` hides this environment's pychain.
+    program = "import site; site.addsitedir('site'); import pychain, tests.own; print(pychain.__file__)"
+    found = subprocess.check_output([sys.executable, "-S", "-c", program], cwd=tmp_path, text=True)
+
+    assert Path(found.strip()).samefile(clone / "pychain" / "__init__.py")
+    assert not [*site.glob("*.py")], "mypy cannot follow an import hook"
+
+
 def run_ci(
     clone: Path, lowest: str, wide: str, last: str = "wide", **environment: str
 ) -> subprocess.CompletedProcess[str]:
