@@ -6,11 +6,16 @@
 
 In the first two, a hidden file holds what the names of the versions cannot. A directory appears, moves and disappears
 by renaming, so a crash never leaves a part of a list.
+
+The data directory may be a user's project, and a user may add to a copy or edit it. So a directory is replaced or
+removed only if the hidden file accounts for all that it holds. Otherwise it stays, and the copy goes to `NAME.1`,
+`NAME.2` and so on. The copy with the highest number counts.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import shutil
 from collections.abc import Mapping
 from contextlib import suppress
@@ -21,11 +26,12 @@ import msgspec
 
 from pychain.apps.jobs import Discarded
 from pychain.apps.storage import Head
-from pychain.apps.version_lists import VersionList, read_versions, write_versions
+from pychain.apps.version_lists import VersionList, read_versions, version_file_name, write_versions
 from pychain.base.errors import ConfigError, DecodeError, format_os_error
 from pychain.base.formats import decode_document, encode_document
 from pychain.base.log import get_logger
-from pychain.system.files import atomic_replace, make_directory, sync_directory
+from pychain.system.absence import list_directory
+from pychain.system.files import PART_SUFFIX, atomic_replace, make_directory, sync_directory
 from pychain.system.guards import require_own
 from pychain.system.layout import APPS_DIRECTORY, PREVIOUS_APPS_DIRECTORY, SET_ASIDE_DIRECTORY
 from pychain.system.reading import expand_home, read_bytes
@@ -40,6 +46,7 @@ class _About(msgspec.Struct, frozen=True, kw_only=True):
     """The hidden file of a copy.
 
     paths: the absolute path that each version had, because its code may read a data file beside it.
+    digests: the SHA-256 of each version as the node has written it. Copies of older releases have none.
     heads, has_other_results: see `PreviousList`. The running list has neither.
     """
 
@@ -47,6 +54,7 @@ class _About(msgspec.Struct, frozen=True, kw_only=True):
     version: int = 1
     is_published: bool
     paths: dict[int, str]
+    digests: dict[int, str] = {}
     heads: list[Head] = []
     has_other_results: bool = False
 
@@ -59,22 +67,15 @@ def store_running(datadir: Path, name: str, source: VersionList) -> None:
     }
     # JSON cannot hold the name of a directory that is not UTF-8.
     paths = {height: path.encode(errors="replace").decode() for height, path in paths.items()}
-    directory, about = datadir / APPS_DIRECTORY / name, _About(is_published=source.is_published, paths=paths)
-    if _read_about(directory) == about and _read_contents(directory) == source.contents:
-        return
-    new = directory.with_name(f".{name}.new")
-    _remove(new)
-    make_directory(new)
-    write_versions(new, name, source.contents)
-    _write_about(new, about)
-    _remove(directory)
-    new.rename(directory)
-    sync_directory(directory.parent)
+    about = _About(is_published=source.is_published, paths=paths, digests=_hash_versions(source.contents))
+    directory = _find_copy(datadir / APPS_DIRECTORY, name)
+    if _read_about(directory) != about or _read_contents(directory) != source.contents:
+        _write_copy(directory, name, source.contents, about)
 
 
 def read_running(datadir: Path, name: str) -> VersionList | None:
     """Returns the copy of the list that a node runs, with the paths that its files had. Returns None if it has none."""
-    directory = datadir / APPS_DIRECTORY / name
+    directory = _find_copy(datadir / APPS_DIRECTORY, name)
     about = _read_about(directory)
     if about is None:
         return None
@@ -111,10 +112,10 @@ def set_aside(datadir: Path, name: str, contents: Mapping[int, bytes]) -> Path:
 
 def set_aside_running(datadir: Path, name: str, new: VersionList) -> None:
     """Save the copy of the running list if `new` lacks one of its versions. Raises OSError if the disk fails."""
-    running = datadir / APPS_DIRECTORY / name
+    running = _find_copy(datadir / APPS_DIRECTORY, name)
     about, contents = _read_about(running), _read_contents(running)
-    # A published list is saved when the manifest changes.
-    if about is not None and about.is_published and new.is_published:
+    # A published list is saved when the manifest changes. A directory without the hidden file is never replaced.
+    if about is None or (about.is_published and new.is_published):
         return
     if contents is not None and not contents.items() <= new.contents.items():
         set_aside(datadir, name, contents)
@@ -122,27 +123,25 @@ def set_aside_running(datadir: Path, name: str, new: VersionList) -> None:
 
 def list_unpublished(datadir: Path) -> list[Path]:
     """Returns the copies of the running lists that came from the operator's files, and not from a manifest."""
-    copies = sorted((datadir / APPS_DIRECTORY).glob("[!.]*"))
+    names = {path.name.partition(".")[0] for path in (datadir / APPS_DIRECTORY).glob("[!.]*")}
+    copies = [_find_copy(datadir / APPS_DIRECTORY, name) for name in sorted(names)]
     return [copy for copy in copies if (about := _read_about(copy)) is not None and not about.is_published]
 
 
 def keep_previous(datadir: Path, name: str, new: VersionList, discarded: Discarded) -> None:
-    """Move the copy of the old list to `previous-apps/NAME`, unless that holds another list. Raises OSError."""
-    running, previous = datadir / APPS_DIRECTORY / name, datadir / PREVIOUS_APPS_DIRECTORY / name
+    """Copy the old list to `previous-apps/NAME`, unless that holds another list. Raises OSError."""
+    running = _find_copy(datadir / APPS_DIRECTORY, name)
+    previous = _find_copy(datadir / PREVIOUS_APPS_DIRECTORY, name)
     about, contents = _read_about(running), _read_contents(running)
     # The administrator answers for a change of a published list, and a member has nothing to decide about it.
-    if about is None or contents in (None, new.contents) or (about.is_published and new.is_published):
+    if about is None or contents is None or contents == new.contents or (about.is_published and new.is_published):
         return
     about = msgspec.structs.replace(about, heads=discarded.heads)
-    kept = _read_contents(previous)
-    if kept == contents:  # the node has run from this directory, so its results now reach further
-        _write_about(previous, about)
-    elif kept is None and not any(previous.glob("*.py")):
-        _write_about(running, about)
-        _remove(previous)
-        make_directory(previous.parent)
-        running.rename(previous)
-        sync_directory(previous.parent)
+    kept = _read_about(previous)
+    if kept is None or not any(previous.glob("*.py")):
+        _write_copy(previous, name, contents, msgspec.structs.replace(about, digests=_hash_versions(contents)))
+    elif _read_contents(previous) == contents:  # the node has run from this directory, so its results reach further
+        _write_about(previous, msgspec.structs.replace(about, digests=kept.digests or about.digests))
 
 
 class PreviousDirectory:
@@ -163,7 +162,10 @@ class PreviousDirectory:
     def settle(self, *, is_back: bool) -> None:
         self.has_other_results = not is_back
         try:
-            if is_back and not self._is_running:
+            if is_back and not self._is_running and not is_untouched_copy(self._directory):
+                require_own(self._directory)
+                (self._directory / _ABOUT_FILE).unlink(missing_ok=True)  # the directory is now only the user's
+            elif is_back and not self._is_running:
                 _remove(self._directory)
                 with suppress(OSError):  # it holds the list of another application
                     self._directory.parent.rmdir()
@@ -175,13 +177,60 @@ class PreviousDirectory:
 
 def find_previous(datadir: Path, name: str, running: VersionList) -> PreviousDirectory | None:
     """Returns the previous list of an application, or None if the node keeps none."""
-    directory = datadir / PREVIOUS_APPS_DIRECTORY / name
+    directory = _find_copy(datadir / PREVIOUS_APPS_DIRECTORY, name)
     about = _read_about(directory)
     if about is None or not about.heads:
         return None
     paths = [] if running.is_published else [expand_home(Path(file.path)) for file in running.files.values()]
     is_running = any(path.resolve().is_relative_to(directory.resolve()) for path in paths)
     return PreviousDirectory(directory, about, is_running=is_running)
+
+
+def is_untouched_copy(directory: Path) -> bool:
+    """Returns True if a directory is a copy that holds nothing but files as the node has written them."""
+    about = _read_about(directory)
+    if about is None or directory.is_symlink():
+        return False
+    name = directory.name.partition(".")[0]
+    digests = {version_file_name(name, height): about.digests.get(height) for height in about.digests or about.paths}
+    for entry in set(os.listdir(directory)) - {_ABOUT_FILE, _ABOUT_FILE + PART_SUFFIX}:
+        path = directory / entry
+        if entry not in digests or path.is_symlink() or not path.is_file():
+            return False
+        if digests[entry] not in (None, sha256(path.read_bytes()).hexdigest()):
+            return False
+    return True
+
+
+def _find_copy(parent: Path, name: str) -> Path:
+    """Returns the directory of an application's current copy, or `parent/NAME` if there is none."""
+    pattern = re.compile(rf"{re.escape(name)}\.([1-9][0-9]*)")
+    with suppress(OSError):  # a copy that cannot be reached counts as missing
+        numbers = [int(found[1]) for found in map(pattern.fullmatch, list_directory(parent)) if found]
+        for number in sorted(numbers, reverse=True):
+            if _read_about(parent / f"{name}.{number}") is not None:
+                return parent / f"{name}.{number}"
+    return parent / name
+
+
+def _write_copy(current: Path, name: str, contents: Mapping[int, bytes], about: _About) -> None:
+    """Replace the copy that `_find_copy` has returned. If it has a user's files, write one with a higher number."""
+    directory, number = current, int(current.name.partition(".")[2] or 0)
+    while os.path.lexists(directory) and not is_untouched_copy(directory):
+        number += 1
+        directory = current.with_name(f"{name}.{number}")
+    new = directory.with_name(f".{name}.new")
+    _remove(new)
+    make_directory(new)
+    write_versions(new, name, contents)
+    _write_about(new, about)
+    _remove(directory)
+    new.rename(directory)
+    sync_directory(directory.parent)
+
+
+def _hash_versions(contents: Mapping[int, bytes]) -> dict[int, str]:
+    return {height: sha256(content).hexdigest() for height, content in contents.items()}
 
 
 def _read_contents(directory: Path) -> dict[int, bytes] | None:
@@ -204,7 +253,7 @@ def _write_about(directory: Path, about: _About) -> None:
 
 
 def _remove(path: Path) -> None:
-    """Remove a directory in one step, or whatever is in its place."""
+    """Remove an untouched copy in one step, or whatever has one of this module's hidden names."""
     require_own(path)
     if path.is_symlink() or not path.is_dir():
         path.unlink(missing_ok=True)

@@ -12,6 +12,7 @@ from contextlib import closing, suppress
 
 from pychain.base.errors import ConfigError, DecodeError
 from pychain.daemon.closed import is_closed
+from pychain.daemon.datadir import refuse_foreign_files
 from pychain.daemon.identity import read_seed
 from pychain.daemon.optional import check_services, fallback_settings
 from pychain.daemon.settings import Settings
@@ -52,6 +53,7 @@ def check_own_files(settings: Settings) -> None:
     for path in (datadir / LOCK_FILE, datadir / LOG_FILE):
         if os.path.lexists(path):
             os.close(open_internal(path, os.O_WRONLY))
+    refuse_foreign_files(datadir)
     read_seed(datadir)
     if settings.web.tls_port is not None and settings.web.tls_files is None:
         from pychain.daemon.web.tls import read_own_certificate

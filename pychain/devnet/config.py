@@ -9,11 +9,11 @@ import msgspec
 
 from pychain.base.toml_text import toml_pairs
 from pychain.system.files import atomic_replace, make_directory
-from pychain.system.layout import CONFIG_FILE
+from pychain.system.layout import CONFIG_FILE, DEVNET_SETTINGS_FILE
 from pychain.system.networks import MAX_CONFIG_BYTES, read_config
 from pychain.system.reading import read_text
 
-MERGED_FILE = "devnet-settings.toml"
+MERGED_FILE = DEVNET_SETTINGS_FILE
 HOOKS = ("blocknotify", "walletnotify", "watch")
 """The settings that only node 0 gets, because a command would otherwise run once per node for each event."""
 DECIDED = {

@@ -241,12 +241,3 @@ def test_damaged_bytes_never_change_what_is_read(tmp_path: Path) -> None:
         path.write_bytes(damaged)
         with closing(open_storage(path, GENESIS, FIRST)) as storage:
             assert contents(storage) in allowed
-
-
-@pytest.mark.parametrize("obstacle", ["apps", "apps/app/file", "apps/app-wal/file", "apps/app-journal/file"])
-def test_paths_of_the_wrong_file_type_are_replaced(tmp_path: Path, obstacle: str) -> None:
-    (tmp_path / obstacle).parent.mkdir(parents=True, exist_ok=True)
-    (tmp_path / obstacle).write_text("damage")
-    model = fill_randomly(tmp_path / "apps" / "app")
-    with closing(open_storage(tmp_path / "apps" / "app", GENESIS, FIRST)) as storage:
-        assert contents(storage) == contents(model)

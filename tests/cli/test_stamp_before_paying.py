@@ -71,6 +71,15 @@ def refuse(shell: Shell, node: Daemon, *words: str) -> str:
     return result.err
 
 
+def test_users_files_with_the_names_of_a_proof_and_its_headers_are_not_lost(shell: Shell, node: Daemon) -> None:
+    for name in ("lab.headers", "file.proof"):
+        Path(name).write_text("my own notes")
+    assert "lab.headers" in refuse(shell, node, "file", "--force", "--shared-headers", *PLUGIN)
+
+    assert shell("stamp", "file", "--force", "--account", "funded", *PLUGIN).code == 0
+    assert [path.read_text() for path in Path().glob("file.*.proof")] == ["my own notes"]
+
+
 def test_missing_plugin_costs_no_fee(shell: Shell, node: Daemon) -> None:
     assert "steady-v1" in refuse(shell, node, "file")
 

@@ -180,9 +180,9 @@ def test_cookie_is_private_despite_a_leftover_file(tmp_path: Path) -> None:
     assert mode(tmp_path / ".cookie") == 0o600
     directory.write_cookie("another")
     assert (tmp_path / ".cookie").read_text() == "__cookie__:another"
-    assert sorted(path.name for path in tmp_path.iterdir()) == [".cookie", ".lock"]
+    assert sorted(path.name for path in tmp_path.iterdir()) == [".cookie", ".gitignore", ".lock"]
     directory.close()
-    assert [path.name for path in tmp_path.iterdir()] == [".lock"]
+    assert sorted(path.name for path in tmp_path.iterdir()) == [".gitignore", ".lock"]
 
 
 def test_invalid_directory_path_gives_a_clear_error(tmp_path: Path) -> None:

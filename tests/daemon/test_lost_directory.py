@@ -142,7 +142,8 @@ def test_guard_recognises_a_directory_that_is_given_with_two_dots(tmp_path: Path
     datadir = tmp_path / "node"
     (tmp_path / "work").mkdir()
     with closing(DataDirectory(tmp_path / "work/../node")) as held:
-        (datadir / ".lock").unlink()
+        for name in (".lock", ".gitignore"):
+            (datadir / name).unlink()
 
         with pytest.raises(OSError, match=LOSS):
             rotate_log(held.path)

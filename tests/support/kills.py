@@ -13,6 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from pychain.system.gitignore import is_generated_ignore_file
+
 _WRITING_CALL = re.compile(
     "open|p?write|writelines|flush|close|__exit__|commit|f?truncate|f(data)?sync|mkdir|rmdir|unlink|rename|replace"
     "|f?chmod"
@@ -24,11 +26,11 @@ Tree = dict[str, tuple[int, bytes | None]]
 
 
 def read_tree(root: Path) -> Tree:
-    """Returns the mode and the content of everything below a directory, except for lock files."""
+    """Returns the mode and the content of everything below a directory, except for locks and our `.gitignore`."""
     return {
         str(path.relative_to(root)): (path.lstat().st_mode, path.read_bytes() if path.is_file() else None)
         for path in root.rglob("*")
-        if path.name not in (".lock", "lock.mdb")
+        if path.name not in (".lock", "lock.mdb") and not is_generated_ignore_file(path)
     }
 
 

@@ -40,6 +40,7 @@ PROGRAMS = {
     "dpkg-deb": _DEBIAN,
     "faketime": ("Debian's faketime", "test networks at another date"),
     "firefox-esr": ("Debian's firefox-esr", "a participant's pages in Firefox"),
+    "git": ("Debian's git", "which files of a data directory are staged"),
     "go": _GO,
     "ip": ("Debian's iproute2", _NAMESPACES),
     "java": ("Java 11 or newer", "clients in Java"),

@@ -42,7 +42,7 @@ class Load(Message, frozen=True):
 class Open(Message, frozen=True):
     """Open the loaded application's tables in a data directory. Result: `Moved`.
 
-    keeps_previous: whether a changed list moves the copy of the old one to `previous-apps`.
+    keeps_previous: whether a changed list keeps a copy of the old one in `previous-apps`.
     """
 
     datadir: bytes

@@ -10,12 +10,12 @@ hashes of the headers, and the end of the block files. It sets `UNCHECKED`, so t
 from __future__ import annotations
 
 import heapq
-import shutil
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import chain, groupby, islice
 from operator import itemgetter
+from pathlib import Path
 
 from msgspec import structs
 
@@ -73,7 +73,7 @@ def migrate(old: Environment, tables: Tables, version: int, files: BlockFiles) -
     state, work = old.directory, old.directory / CONVERSION_DIRECTORY
     count = f"{old.newest.count(tables.headers):,}"
     _log.info("converting the store to format %d, with %s headers; an interruption loses nothing", SCHEMA, count)
-    shutil.rmtree(work, ignore_errors=True)
+    remove_work_directory(work)
     try:
         make_directory(work)
         with closing(Environment(work, read_only=False, map_bytes=old.map_bytes())) as new:
@@ -88,7 +88,15 @@ def migrate(old: Environment, tables: Tables, version: int, files: BlockFiles) -
             (work / name).replace(state / name)
         sync_directory(state)
     finally:
-        shutil.rmtree(work, ignore_errors=True)
+        remove_work_directory(work)
+
+
+def remove_work_directory(directory: Path) -> None:
+    """Remove the index that a conversion or a reindex has built, and its directory unless that has other files."""
+    with suppress(OSError):
+        for name in (LMDB_DATA_FILE, LMDB_LOCK_FILE):
+            (directory / name).unlink(missing_ok=True)
+        directory.rmdir()
 
 
 class _Copy:
