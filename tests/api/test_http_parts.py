@@ -17,7 +17,7 @@ from pychain.api.http.assets import Asset, load_assets
 from pychain.api.http.guard import BasicAuth, HostGuard, credential
 from pychain.api.http.limiter import BURST_S, RateLimiter
 from pychain.api.http.message import Handler, Request, Response, RouteDef, text_response
-from pychain.api.http.render import CLOSE, http_date, render
+from pychain.api.http.render import CLOSE, _head, render
 from pychain.api.http.router import Router
 from pychain.base.time import NS
 
@@ -241,7 +241,7 @@ def test_head_and_204_responses_have_no_body() -> None:
 
 @given(st.integers(0, 2**32))
 def test_http_date_matches_the_standard_format(second: int) -> None:
-    assert http_date(second).decode() == formatdate(second, usegmt=True)
+    assert _head(200, (), second).decode().endswith(f"date: {formatdate(second, usegmt=True)}\r\n")
 
 
 # --- files

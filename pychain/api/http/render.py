@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from functools import lru_cache
 from http import HTTPStatus
+from wsgiref.handlers import format_date_time
 
 from pychain.api.http.message import Header, Response
 
@@ -13,8 +14,6 @@ KEEP_ALIVE = b"connection: keep-alive\r\n"
 """Sent to clients that asked for it. Without it, HTTP/1.0 clients wait for the connection to close."""
 _CHUNKED = b"transfer-encoding: chunked\r\n"
 LAST_CHUNK = b"0\r\n\r\n"
-_DAYS = (b"Mon", b"Tue", b"Wed", b"Thu", b"Fri", b"Sat", b"Sun")
-_MONTHS = (b"Jan", b"Feb", b"Mar", b"Apr", b"May", b"Jun", b"Jul", b"Aug", b"Sep", b"Oct", b"Nov", b"Dec")
 _WITHOUT_LENGTH = (HTTPStatus.NO_CONTENT.value, HTTPStatus.NOT_MODIFIED.value)
 """Statuses that are sent without a Content-Length. In a 304 it would have to equal that of the 200 (RFC 9110, 8.6)."""
 
@@ -46,11 +45,4 @@ def _head(status: int, headers: tuple[Header, ...], second: int) -> bytes:
     """Serialise the status line and headers, with the Date header that RFC 9110, 6.6.1 requires."""
     lines = [b"HTTP/1.1 %d %b" % (status, HTTPStatus(status).phrase.encode())]
     lines += [b"%b: %b" % header for header in headers]
-    return b"\r\n".join([*lines, b"date: " + http_date(second), b""])
-
-
-def http_date(second: int) -> bytes:
-    """Format a Unix time as an HTTP date (RFC 9110, 5.6.7), in English regardless of the locale."""
-    now = time.gmtime(second)
-    day = b"%b, %02d %b %d" % (_DAYS[now.tm_wday], now.tm_mday, _MONTHS[now.tm_mon - 1], now.tm_year)
-    return b"%b %02d:%02d:%02d GMT" % (day, now.tm_hour, now.tm_min, now.tm_sec)
+    return b"\r\n".join([*lines, b"date: " + format_date_time(second).encode(), b""])
