@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from inspect import get_annotations
@@ -32,6 +33,7 @@ Delay = Annotated[float, Meta(ge=0.001, le=10_000, description="mean one-way del
 """Above ten seconds, handshakes would time out."""
 Rate = Annotated[float, Meta(ge=0, le=100, description="transfers per second")]
 
+_THOUSANDS = re.compile(r"-?[1-9]\d{0,2}\.000")
 _REGISTRY = "registry"
 Retarget = Annotated[str, Meta(description="retarget rule", extra={_REGISTRY: RETARGET_RULES})]
 ForkChoice = Annotated[str, Meta(description="fork-choice rule", extra={_REGISTRY: FORK_CHOICE_RULES})]
@@ -124,6 +126,10 @@ class Scenario(Generic[P]):
             raise ConfigError(
                 f"{what} '{self.name}': {explain_value_error(ValueError(line), types.get(name))}"
             ) from None
+        for name, text in given.items():
+            # msgspec converts `10.000` to the integer 10.
+            if isinstance(text, str) and type(getattr(parameters, name)) is int and _THOUSANDS.fullmatch(text):
+                raise ConfigError(f"{name}={text} is ambiguous: write {text.replace('.', '')} or {text[:-4]}")
         # The lookup is only a check, so that an unknown name fails before the run starts.
         for name, registry in self.registries().items():
             registry.named(getattr(parameters, name), plugins)
