@@ -6,8 +6,8 @@ Error messages never contain a word of the phrase, because they may be logged.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
-from itertools import islice, zip_longest
+from collections.abc import Callable, Iterable, Sequence
+from itertools import chain, groupby, islice, zip_longest
 
 from mnemonic import Mnemonic
 
@@ -24,8 +24,9 @@ _LANGUAGE = "english"
 _ABBREVIATED = 4
 """In BIP 39, the first four letters identify a word. Steel backups often record only those."""
 _PART = re.compile(r"\d+|[^\W\d_]+")
-_COLUMNS = re.compile(r"\S(?:\t|[^\S\n]{2,})\S")
-"""Matches a gap between columns: a tab or several spaces."""
+_WORD = re.compile(r"[^\W\d_]+")
+_CELL = re.compile(rf"{_WORD.pattern}(?: {_WORD.pattern})*")
+"""Matches words with single spaces between them. Any other gap may separate two columns."""
 
 
 def new_mnemonic(entropy: Entropy, words: int = DEFAULT_WORDS) -> str:
@@ -83,19 +84,46 @@ def parse_mnemonic(text: str) -> str:
 
 
 def _has_other_readings(text: str, words: list[str], is_mnemonic: Callable[[list[str]], bool]) -> bool:
-    """Returns True if the text is also valid when read down its columns, or if each row is a phrase by itself.
+    """Returns True if the text is also valid when read down its columns, or if each row or column is a phrase.
 
     This matters because 1 in 16 wrong orders of twelve words has a valid checksum, and would open another wallet.
     """
-    # Numbered words have only one order.
-    if re.search(r"\d", text):
+    if _is_order_numbered(_PART.findall(text)):
         return False
+    # The text may have abbreviations, so take the full words from `words`, as many for each cell as it has.
     remaining = iter(words)
-    # The text may have abbreviations, so take the full words from `words`, as many for each row as its line has.
-    rows = [[*islice(remaining, len(_PART.findall(line)))] for line in text.splitlines() if line.strip()]
-    down = [word for column in zip_longest(*rows) for word in column if word is not None]
-    by_columns = _COLUMNS.search(text) is not None and down != words and is_mnemonic(down)
-    return by_columns or (len(rows) > 1 and all(map(is_mnemonic, rows)))
+    lines = [[[*islice(remaining, len(cell.split()))] for cell in _CELL.findall(line)] for line in text.splitlines()]
+    rows = [[*chain(*cells)] for cells in lines if cells]
+    if len(rows) == 1:
+        return False
+    if all(map(is_mnemonic, rows)):
+        return True
+    # Lines with single spaces are running text, but nobody breaks running text after every second word.
+    if all(len(cells) <= 1 for cells in lines) and any(len(row) > 2 for row in rows):
+        return False
+    # A column may have one word or several in each row, and empty lines may divide the table into blocks.
+    for table in (lines, [[[word] for word in chain(*cells)] for cells in lines]):
+        columns = _read_columns(table)
+        by_blocks = [column for _, block in groupby(table, bool) for column in _read_columns(block)]
+        readings = [[*chain(*columns)], [*chain(*by_blocks)]]
+        if any(each != words and is_mnemonic(each) for each in readings):
+            return True
+        if len(columns) > 1 and all(map(is_mnemonic, columns)):
+            return True
+    return False
+
+
+def _read_columns(rows: Iterable[list[list[str]]]) -> list[list[str]]:
+    """Returns the words of each column. A row is a list of cells, and a cell is a list of words."""
+    return [[word for cell in column if cell for word in cell] for column in zip_longest(*rows)]
+
+
+def _is_order_numbered(parts: Sequence[str]) -> bool:
+    """Returns True if each word has a number, or if labels such as 1, 5, 9 count the words along the rows."""
+    numbers = [(index, int(part)) for index, part in enumerate(parts) if part.isdecimal()]
+    if [part.isdecimal() for part in parts] in ([True, False] * len(numbers), [False, True] * len(numbers)):
+        return True
+    return len(numbers) > 1 and all(number == index - earlier + 1 for earlier, (index, number) in enumerate(numbers))
 
 
 def _order_words(parts: Sequence[str]) -> list[str]:
