@@ -6,13 +6,12 @@ Documents are JSON that begins with the format's name and version: `{"format": "
 from __future__ import annotations
 
 import re
-from codecs import BOM_UTF8
 from typing import TypeVar
 
 import msgspec
 
 from pychain.base.errors import DecodeError
-from pychain.base.input import decode_utf8, simplify_error
+from pychain.base.input import decode_text, simplify_error
 from pychain.base.text import MAX_NAME
 
 T = TypeVar("T")
@@ -46,7 +45,10 @@ def decode_document(data: bytes, name: str, what: str, *versions: type[T]) -> T:
 
     Raises NewerFormatError if the version is too new, and DecodeError if the file is malformed.
     """
-    data = data.removeprefix(BOM_UTF8)  # some editors write it
+    try:
+        data = decode_text(data).encode()
+    except DecodeError as error:
+        raise DecodeError(f"not {what}: {error}") from None
     try:
         # Read only the name and version first, so that a newer file is reported as newer and not as malformed.
         opening = msgspec.json.decode(data, type=_FormatHeader)
@@ -58,7 +60,7 @@ def decode_document(data: bytes, name: str, what: str, *versions: type[T]) -> T:
         if opening.version < 1:
             raise DecodeError(f"not {what}: there is no version {opening.version}")
         return msgspec.json.decode(data, type=versions[opening.version - 1])
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+    except (msgspec.MsgspecError, RecursionError) as error:
         raise DecodeError(f"not {what}: {_explain_error(data, str(error))}") from None
 
 
@@ -80,11 +82,7 @@ def refuse_repeated_keys(data: bytes, what: str) -> None:
 
 
 def _explain_error(data: bytes, error: str) -> str:
-    """Turn a JSON parser's error into advice for the user: wrong encoding, truncated file, or the faulty line."""
-    try:
-        decode_utf8(data)
-    except DecodeError as other:
-        return str(other)
+    """Turn a JSON parser's error into advice for the user: a truncated file, or the faulty line."""
     if error == _TRUNCATED:
         return "its end is missing: copy the whole file" if data.strip() else "the file is empty"
     found = _BYTE_OFFSET.search(error)

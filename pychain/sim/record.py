@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from pychain.base.errors import DecodeError, PychainError
 from pychain.base.formats import decode_document
+from pychain.base.input import decode_text
 from pychain.base.registry import Origin
 from pychain.base.time import NS
 from pychain.sim.events import MAX_MARKS, Mark
@@ -72,8 +73,11 @@ def encode_record(record: Record) -> bytes:
 
 def decode_record(raw: bytes) -> Record:
     """Parse a trace file. Raises RecordError if it is malformed or too large."""
-    lines = raw.splitlines()
-    if len(raw) > MAX_RECORD_BYTES or not 2 <= len(lines) <= MAX_MARKS + 2:
+    try:
+        lines = decode_text(raw).encode().splitlines() if len(raw) <= MAX_RECORD_BYTES else []
+    except DecodeError as error:
+        raise RecordError(f"not a record of a run: {error}") from None
+    if not 2 <= len(lines) <= MAX_MARKS + 2:
         raise RecordError("not a record of a run")
     try:
         head = decode_document(lines[0], FORMAT, "a record of a run", Head)

@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from pychain.base.errors import ConfigError, DecodeError, PychainError
-from pychain.base.input import decode_utf8
+from pychain.base.input import decode_text
 
 
 class NoFileError(ConfigError):
@@ -60,7 +60,7 @@ def read_text(path: str | Path, max_bytes: int) -> str:
     """Read a whole text file. Raises ConfigError if it is missing, unreadable, over `max_bytes`, or not valid text."""
     content = read_bytes(path, max_bytes)
     try:
-        return decode_utf8(content)
+        return decode_text(content)
     except DecodeError as error:
         raise ConfigError(f"{path}: {error}") from None
 

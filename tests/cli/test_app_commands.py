@@ -137,17 +137,15 @@ def test_text_survives_an_export_and_an_import(shell: Shell, client: BlockingCli
     assert dict(land.rows("notes")) == notes
 
 
-def test_import_reports_a_title_and_a_possible_total(shell: Shell, client: BlockingClient) -> None:
-    Path("visits.csv").write_text("Visits\nname,parts\nTotal,1.0\n")
-    result = shell("app", "import", "land", "visit", "visits.csv", "--dev-key=8", "--json")
+def test_import_sends_a_possible_total_only_as_written(shell: Shell, client: BlockingClient) -> None:
+    code, failure = import_visits(shell, "Visits\nname,parts\nTotal,1.0\n", "--dev-key=8")
+    assert code == 2
+    assert ":3: this row looks like a total" in failure["error"]["message"]
+
+    result = shell("app", "import", "land", "visit", "visits.csv", "--dev-key=8", "--as-written", "--json")
     mine(client)
     assert result.json["sent"] == 1
     assert "header in line 2" in result.err
-    assert "line 3 may be a total" in result.err
-
-    code, failure = import_visits(shell, "Visits\nname,parts\nTotal,x\n", "--dev-key=8")
-    assert code == 2
-    assert "line 3 may be a total" in failure["error"]["message"]
 
 
 @pytest.mark.usefixtures("client")

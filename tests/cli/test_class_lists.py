@@ -21,7 +21,9 @@ FILES = {
     "one line": b"anna, ben\n",
     "heading": b"Name\nanna\nben\n",
     "csv": b'E-Mail,Name\na@example.org,"anna"\nb@example.org,ben\n,\n',
-    "german excel": "Students;;\r\nNr.;Name;Login\r\n1;Müller, Anna;anna\r\n2;Groß, Ben;ben\r\n".encode("cp1252"),
+    "german excel": "Students;;\r\nNr.;Name;Login\r\n1;Müller, Anna;anna\r\n2;Groß, Ben;ben\r\n".encode("utf-8-sig"),
+    "title with a comma": b"Students, class 7b\nname;note\nanna;a, b\nben;c, d\n",
+    "commas in cells": b"name;note, if any\nanna;a, b\nben;c, d\n",
     "declared separator": b"sep=|\nname|note\nanna|a,b\nben|c,d\n",
     "tabs without a header": b"1\tanna\ta@example.org\n2\tben\tb@example.org\n",
 }
@@ -67,12 +69,13 @@ def test_column_is_found_by_its_heading() -> None:
     ("content", "message"),
     [
         (b"name\n", "no names"),
-        (b"PK\x03\x04\x14\x00\x06\x00", "save it as CSV"),
+        (b"PK\x03\x04\x14\x00\x06\x00", '"CSV UTF-8"'),
         (b'{"seed": "secret"}', "JSON"),
         (b"a\n" * (MAX_NAMES + 1), "more than"),
         (b'name,comment\nanna,\nben,"Benny\nclara,new\n', "line 3: .*a quote is not closed"),
+        (b"note,name\nnew,again,anna\n", "line 2: it has more cells"),
     ],
-    ids=["empty", "xlsx", "key file", "too many", "open quote"],
+    ids=["empty", "xlsx", "key file", "too many", "open quote", "shifted cells"],
 )
 def test_file_that_is_no_name_list_is_refused_with_the_cause(content: bytes, message: str) -> None:
     with pytest.raises(ConfigError, match=message):
@@ -113,10 +116,24 @@ def test_each_person_gets_a_private_file_and_no_other_file_is_replaced(shell: Sh
     assert Path("out/carl.txt").read_text() == "marks"
 
 
-def test_last_row_that_may_be_a_total_gets_a_note() -> None:
-    notes: list[str] = []
-    assert len(read_class_list(b"name,paid\nanna,2\ntotal,2\n", None, notes.append)) == 2
-    assert ["line 3 may be a total" in line for line in notes] == [True]
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        (b"name,paid\nanna,2\ntotal,2\n", "line 3 looks like a total"),
+        (b"name,paid\nanna,2\nsubtotal,2\nben,1\n", "line 3 looks like a total"),
+        (b"id,name\n1,anna\nTotal,1\n", "line 3 looks like a total"),
+        (b"anna\nben\nsum\n", "line 3 looks like a total.*move the row up"),
+        (b"name\nanna\nname\nben\n", "line 3 repeats the header"),
+        (b"name,class\nanna,7a\nname,group\nben,7b\n", "line 3 repeats the header"),
+    ],
+)
+def test_total_or_second_header_is_refused(content: bytes, message: str) -> None:
+    with pytest.raises(ConfigError, match=message):
+        names_in(content)
+
+
+def test_people_that_resemble_a_total_are_read() -> None:
+    assert names_in(b"name,points,paid\nsuma,1,\nanna,3,total\nben,4,total\n") == ["suma", "anna", "ben"]
 
 
 @pytest.mark.parametrize(

@@ -256,7 +256,7 @@ def test_trailing_space_in_a_passphrase_is_kept_with_a_warning(
     assert "has a blank" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("coding", ["latin-1", "utf-16"])
+@pytest.mark.parametrize("coding", ["latin-1", "utf-16-le", "utf-32"])
 def test_encoding_error_does_not_show_the_secret(tmp_path: Path, coding: str) -> None:
     file = write_secret_file(tmp_path, "geheim f\u00fcr Z\u00fcrich".encode(coding))
     for read in (

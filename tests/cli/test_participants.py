@@ -10,11 +10,11 @@ from pychain.cli.network.participants import ClassList, read_participants
 TWO = 'Name,Class\n"Müller, Jörg",7b\nZoë O\'Neil,7b\n'
 FILES: dict[str, tuple[bytes, tuple[str, ...]]] = {
     "csv": (TWO.encode(), ()),
-    "excel on windows": (TWO.encode("cp1252"), ()),
+    "excel on windows": (TWO.encode("utf-8-sig"), ()),
     "utf-16": (TWO.encode("utf-16"), ()),
     "decomposed accents": ("name\nMu\u0308ller Jo\u0308rg\nZoe\u0308 O\u2019Neil\n".encode(), ()),
     "plain list": ("Müller Jörg\nZoë O'Neil\n".encode(), ()),
-    "one line": ("Müller Jörg, Zoë O'Neil\n".encode(), ()),
+    "full name beside its parts": ("Name,Surname\nMüller Jörg,Müller\nZoë O'Neil,O'Neil\n".encode(), ()),
     "login beside the name": ("Login;Name\njm1;Müller, Jörg\nzo2;Zoë O'Neil\n".encode(), ()),
     "two columns": ("7b\nFirst name;Last name\nJörg;Müller\nO'Neil;Zoë\n".encode(), ("last name", "First Name")),
     "two columns by number": ("Müller, Jörg\nZoë, O'Neil\n".encode(), ("1", "2")),
@@ -68,13 +68,43 @@ def test_all_unusable_lines_are_listed() -> None:
     assert [int(each.split()[1].rstrip(":")) for each in problems] == [2, 3, 5, 6, 7, 8, 9, 10, 11]
 
 
-@pytest.mark.parametrize(("name", "encoding"), [("Иванов", "cp1251"), ("Müller", "mac_roman"), ("Wałęsa", "cp1250")])
-def test_name_in_another_legacy_encoding_is_refused(name: str, encoding: str) -> None:
-    (problem,) = read(f"name\n{name}\n".encode(encoding)).problems
-    assert "UTF-8" in problem
+@pytest.mark.parametrize(
+    ("name", "encoding"), [("Иванов", "cp1251"), ("Müller", "mac_roman"), ("Dvořák", "cp1250"), ("Zoë", "cp1252")]
+)
+def test_name_in_a_legacy_encoding_is_refused(name: str, encoding: str) -> None:
+    with pytest.raises(ConfigError, match=r"line 2.*CSV UTF-8"):
+        read(f"name\n{name}\n".encode(encoding))
 
 
-@pytest.mark.parametrize("content", ["Müller, Jörg\n", "First name,Last name\nJörg,Müller\n"])
+@pytest.mark.parametrize("last", ["Total,11", "Total students,2", "Summe (7b),11", "NAME,Points", "points,name"])
+def test_total_or_second_header_gets_no_account(last: str) -> None:
+    with pytest.raises(ConfigError, match=r"line 4 (looks like a total|repeats the header)"):
+        read(f"name,points\nAnna Lee,4\nBen Ray,7\n{last}\n")
+
+
+def test_person_with_the_name_of_a_total_gets_an_account() -> None:
+    assert accounts_of(read("name,points\nAnna Lee,4\nBen Ray,7\nSuma Rao,11\n"))[-1] == "suma-rao"
+
+
+def test_line_of_several_people_gives_an_account_each() -> None:
+    assert accounts_of(read("Anna Lee, Ben Ray, Zoe Fox\n")) == ["anna-lee", "ben-ray", "zoe-fox"]
+
+
+@pytest.mark.parametrize("name", ["Anna Lee <anna@example.org>", "\x1b[32mAnna\x1b[0m", '"Anna&nbsp;Lee"'])
+def test_markup_does_not_become_part_of_an_account(name: str) -> None:
+    (problem,) = read(f"name\n{name}\n").problems
+    assert "keep only the name" in problem
+
+
+def test_stray_quotes_do_not_join_two_names() -> None:
+    (problem,) = read('name\n"Anna Lee\nBen Ray"\n').problems
+    assert problem.startswith("line 2: the name goes on")
+
+
+@pytest.mark.parametrize(
+    "content",
+    ["Müller, Jörg\n", "First name,Last name\nJörg,Müller\n", "de Vries, Anna Maria\n", "name,surname\nAnna,Lee\n"],
+)
 def test_name_in_two_cells_is_not_guessed(content: str) -> None:
     with pytest.raises(ConfigError, match="--column"):
         read(content)
@@ -84,14 +114,12 @@ def test_name_in_two_cells_is_not_guessed(content: str) -> None:
     ("content", "doubt"),
     [
         ("name\nde Vries\n", None),
-        ("de Vries, Anna Maria\n", "taken for 2 people"),
-        ("name,surname\nAnna,Lee\n", "'surname' is not used"),
         ("name,surname,account\nAnna,Lee,s1\n", None),
         ("id,name\n1,Anna\n#N/A,Ben\n", "line 3 begins with #"),
         ("# class 7b, autumn\nname\n# left in May\nAnna\n", None),
     ],
 )
-def test_guess_that_can_split_shorten_or_omit_a_person_is_reported(content: str, doubt: str | None) -> None:
+def test_comment_that_can_omit_a_person_is_reported(content: str, doubt: str | None) -> None:
     notes: list[str] = []
     read_participants(content.encode(), (), notes.append)
     assert [doubt is not None and doubt in line for line in notes] == [True] * (doubt is not None)

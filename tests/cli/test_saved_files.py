@@ -42,13 +42,15 @@ EXPECTED_TEXT = {
 
 HARMLESS_VARIANTS: dict[str, Callable[[bytes], bytes]] = {
     "byte order mark": lambda text: b"\xef\xbb\xbf" + text,
+    "UTF-16": lambda text: text.decode().encode("utf-16"),
+    "big-endian UTF-16": lambda text: f"\ufeff{text.decode()}".encode("utf-16-be"),
     "line ends of Windows": lambda text: text.replace(b"\n", b"\r\n"),
     "blanks at the ends": lambda text: text.replace(b"\n", b"  \n") + b"\n  \n",
 }
 REFUSED_VARIANTS: dict[str, tuple[Callable[[bytes], bytes], str]] = {
-    "UTF-16": (lambda text: text.decode().encode("utf-16"), "this is UTF-16 text: save it as UTF-8"),
-    "UTF-16 without a mark": (lambda text: text.decode().encode("utf-16-le"), "this is UTF-16 text: save it as UTF-8"),
-    "Latin-1": (lambda text: text + "# Zürich".encode("latin-1"), "is not UTF-8 text, but probably Latin-1: save it"),
+    "UTF-16 without a mark": (lambda text: text.decode().encode("utf-16-le"), "save it as UTF-8"),
+    "UTF-32": (lambda text: text.decode().encode("utf-32"), "not encoded as UTF-8 (line 1): save it as UTF-8"),
+    "Latin-1": (lambda text: b"\n# Z\xfcrich\n" + text, "not encoded as UTF-8 (line 2): save it as UTF-8"),
     "a title": (lambda text: b"My notes\n" + text, "1"),
 }
 

@@ -215,7 +215,7 @@ def test_invalid_setting_error_names_the_problem_and_its_source(
         ("p2p_port = \n", "line 1 is not TOML"),
         ("[node]\np2p_port = 1\n", "node is not a setting"),
         ("a = " + "[" * 100_000, "is not TOML"),
-        (b"\xff\xfe", "this is UTF-16 text: save it as UTF-8"),
+        (b"# Z\xfcrich", "save it as UTF-8"),
         (b"#" * (MAX_CONFIG_BYTES + 1), "is larger than"),
     ],
 )

@@ -55,7 +55,7 @@ def sheets(data: bytes) -> None:
                 decode_call(row.memo.removeprefix(b"app:land."), actions)
     text, table = data[:64].decode("utf-8", "replace").replace("\0", ""), Fields({"key": IntType(), "value": StrType()})
     memo = encode_call("a", "b", {"key": 1, "value": text})
-    assert list(read_sheet(write_sheet(table, [(1, text)]), "a", "b", table)) == [Row(2, memo)]
+    assert list(read_sheet(write_sheet(table, [(1, text)]), "a", "b", table, as_written=True)) == [Row(2, memo)]
 
 
 def sheet_examples() -> Iterator[bytes]:

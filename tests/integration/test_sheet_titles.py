@@ -147,7 +147,15 @@ def test_empty_line_in_a_list_of_logins_makes_no_title(reader: Reader, text: str
 
 @pytest.mark.parametrize("text", ["name\nanna\n\nname\nben", "Name\nAnna Lee\n\nName\nBen Fox"])
 def test_group_above_a_repeated_header_is_no_title(text: str) -> None:
-    assert read_class_list(text.encode(), None, print)[0].line == 2
+    with pytest.raises(ConfigError, match="line 4 repeats the header"):
+        invite(text, print)
+
+
+@pytest.mark.parametrize("separator", [",", ";", "\t", "|", ", "])
+@pytest.mark.parametrize("above", ["", "sep={}\n", '"Class 7b, autumn"\n\n', "\n" * 30])
+def test_all_readers_find_the_same_separator_and_header(read: Reader, separator: str, above: str) -> None:
+    table = f'name{separator}note\n60{separator}"a, b; c"\n40{separator}d'
+    assert read(above.format(separator[0]) + table, print) == 2
 
 
 @pytest.mark.parametrize("text", ["7b\n\nlogin\nben", "7b\n\nStudent\nben", "Class 7b\n\nstudent\nben"])

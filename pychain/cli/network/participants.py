@@ -12,10 +12,12 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from pychain.base.errors import ConfigError
+from pychain.base.input import normalise_name
 from pychain.base.spreadsheets import SheetRow, escape_formula, join_rows, unescape_formula
 from pychain.cli.network.class_list import (
     NAME_HEADINGS,
     PART_OF_NAME,
+    TOO_MANY_CELLS,
     check_count,
     clean_cell,
     derive_name,
@@ -34,8 +36,8 @@ from pychain.p2p.membership.certificates import ADMIN, is_member_name
 ACCOUNT = "account"
 _HEADINGS = ("name", "fullname", "student", "pupil", *NAME_HEADINGS, ACCOUNT)
 """The headings of the column of names, the best one first. A card should have the real name, and not a login."""
-_MISREAD = re.compile(r"[^\0-\x7f]{3}|[^\0-\x7f\w\s\u2019\u2013\u00b4]|[²³¹¼½¾ƒˆªºµ]|(?<=\w)[À-ÞŠŒŽŸ](?=[a-z])")
-"""What letters in another legacy encoding look like if they are read as Windows-1252, as in `MŸller` or `Èâàíîâ`."""
+_MARKUP = re.compile(r"[\x1b<>]|&#?\w+;")
+"""Matches colour codes, HTML, and the brackets of `Anna Lee <anna@example.org>`, which would become part of a name."""
 
 
 class Participant(NamedTuple):
@@ -74,7 +76,7 @@ def read_participants(content: bytes, columns: Sequence[str], note: Callable[[st
     columns: the headings or numbers of the columns that make up a real name. Without any, the column is searched for.
     note: is called with a sentence about each guess, and about each part of the file that is not used.
     """
-    used, comments = split_comments(split_list(content, note), note)
+    used, comments = split_comments(split_list(content, [*columns, *_HEADINGS], note), note)
     rows = [SheetRow(line, [*map(unescape_formula, cells)]) for line, cells in used]
     header, rows, indexes = _find_names(rows, comments, columns, note)
     check_count(len(rows))
@@ -82,25 +84,19 @@ def read_participants(content: bytes, columns: Sequence[str], note: Callable[[st
     account_index = _find_account_column(headings)
     shown_indexes = indexes or _find_parts_of_names(headings, note)
     if indexes and not columns and account_index is None:
-        for index, heading in enumerate(headings):
-            if index not in indexes and PART_OF_NAME.fullmatch(normalise_heading(heading)):
-                note(f"the column {quote(heading)} is not used. To join two columns, repeat --column")
+        _refuse_partial_names(headings, rows, indexes[0])
     width = max(len(headings), max(indexes, default=0) + 1)
-    is_legacy = _has_legacy_encoding(content)
-    if is_legacy:
-        note('the file is not UTF-8, so it is read as Windows-1252. Check the accents, or save it as "CSV UTF-8"')
 
     participants, problems = [], {}
     for row in rows:
         chosen = "" if account_index is None else row.cell(account_index)
-        as_written = chosen if clean_cell(chosen) else _join(row, indexes)
-        written = clean_cell(as_written)
+        written = clean_cell(chosen) or clean_cell(_join(row, indexes))
         account = written if is_member_name(written) else derive_name(written)
         participants.append(Participant(row, _join(row, shown_indexes), account))
         if header is not None and any(row.cells[width:]):
-            problems[row.line] = "it has more cells than the header; put a text with a separator in double quotes"
-        elif is_legacy and _MISREAD.search(as_written):
-            problems[row.line] = f'{quote(as_written)} seems to be in another encoding; save the file as "CSV UTF-8"'
+            problems[row.line] = TOO_MANY_CELLS
+        elif any(len(row.cell(index).splitlines()) > 1 for index in indexes):
+            problems[row.line] = "the name goes on in the next line; write it in one line, and check its quotes"
         elif problem := _explain_unusable(written, account):
             problems[row.line] = problem
     problems |= _find_collisions([each for each in participants if each.row.line not in problems])
@@ -135,8 +131,6 @@ def _find_names(
     rows = rows_below(rows, comments, 0 if is_titled else None, note)
     if not columns and len(rows) == 1 and _is_line_of_people(rows[0]):
         people = [SheetRow(rows[0].line, [cell]) for cell in rows[0].cells if cell]
-        if len(people) > 1:
-            note(f"line {rows[0].line} is taken for {len(people)} people. Put a name with a comma in double quotes")
         return None, people, [0]
     indexes = indexes or [guess_column(rows, note)]
     if not is_titled:
@@ -145,9 +139,13 @@ def _find_names(
 
 
 def _is_line_of_people(row: SheetRow) -> bool:
-    """Returns True for a line such as `anna, ben` or `Anna Lee, Ben Ray`, but not for `Müller, Jörg`."""
+    """Returns True for a line such as `anna, ben` or `Anna Lee, Ben Ray, Zoe Fox`.
+
+    Two real names may be one person, as in `de Vries, Anna Maria`.
+    """
     cells = [cell for cell in row.cells if cell]
-    return all(is_member_name(cell) and not cell.isdigit() for cell in cells) or all(" " in cell for cell in cells)
+    are_real_names = len(cells) != 2 and all(" " in cell for cell in cells)
+    return are_real_names or all(is_member_name(cell) and not cell.isdigit() for cell in cells)
 
 
 def _find_account_column(headings: Sequence[str]) -> int | None:
@@ -178,9 +176,20 @@ def _join(row: SheetRow, indexes: Sequence[int]) -> str:
     return " ".join(word for index in indexes for word in row.cell(index).split())
 
 
-def _has_legacy_encoding(content: bytes) -> bool:
-    """Returns True if a text is neither UTF-8 nor UTF-16, which is the only encoding with zero bytes."""
-    return b"\0" not in content and content.decode("utf-8", "ignore").encode() != content
+def _refuse_partial_names(headings: Sequence[str], rows: Sequence[SheetRow], column: int) -> None:
+    """Raises ConfigError if a column such as `surname` has a part of a name that the column of names lacks."""
+    for index, heading in enumerate(headings):
+        if PART_OF_NAME.fullmatch(normalise_heading(heading)) and any(
+            _words_of(row.cell(index)) - _words_of(row.cell(column)) for row in rows
+        ):
+            raise ConfigError(
+                f"the column {quote(headings[column])} lacks a part of the names, which is in {quote(heading)}; "
+                "choose the column with --column, and repeat that option to join two columns"
+            )
+
+
+def _words_of(name: str) -> set[str]:
+    return set(normalise_name(name).replace(",", " ").split())
 
 
 def _explain_unusable(written: str, account: str) -> str | None:
@@ -189,6 +198,8 @@ def _explain_unusable(written: str, account: str) -> str | None:
         return "the name is missing, or its column must be chosen with --column"
     if "pychain:" in written.lower() or "#/key/" in written:
         return "this is an invitation or a link, and not a name"
+    if _MARKUP.search(written):
+        return f"{quote(written)} has HTML, a colour code or a mail address in it; keep only the name"
     if not account or any(not each.isascii() and (each.isalnum() or each == "\ufffd") for each in to_latin(written)):
         return f"{quote(written)} has no form in the letters a-z"
     return f"'{ADMIN}' is the administrator's own name" if account == ADMIN else None

@@ -15,7 +15,6 @@ from types import ModuleType
 from typing import Any, NamedTuple
 
 from pychain.base.errors import ConfigError, ImpureError
-from pychain.base.input import is_utf16
 from pychain.base.signals import raise_if_signalled
 from pychain.system.plugins.neighbours import Neighbours, module_name
 from pychain.system.plugins.purity import builtins_of_plugins
@@ -77,9 +76,9 @@ def read_file(path: str, given: Source | None = None) -> UserFile:
 
 def parse_source(path: str, source: bytes) -> ast.Module:
     """Returns the syntax tree of a file's contents. Raises ConfigError, with the file and line, for a syntax error."""
-    # Windows PowerShell writes UTF-16 by default, and Python's own message for it only mentions null bytes.
-    if is_utf16(source):
-        raise ConfigError(f"{path}:1: the file is encoded as UTF-16; save it as UTF-8")
+    # Python decodes its own source. It cannot read the UTF-16 of Windows PowerShell, and only mentions null bytes.
+    if b"\0" in source:
+        raise ConfigError(f"{path}:1: the file is not encoded as UTF-8; save it as UTF-8")
     with _report_syntax_errors(path):
         return ast.parse(source, path)
 

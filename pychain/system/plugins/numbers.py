@@ -1,8 +1,8 @@
 """Numbers in the cells of a table, as spreadsheets of any country write them.
 
 `1.200` is 1200 in Germany and 1.2 in Britain. The other numbers of the same file usually show which mark is the decimal
-one. If they do not, a file with commas between its columns has decimal points. In other files the number is refused,
-unless it is unlikely to be round thousands.
+one. If they do not, the number is refused, unless its mark goes with the file's separator and it is unlikely to be
+round thousands.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from math import isfinite
 from pychain.base.input import describe_character, strip_invisible
 
 _OTHER_MARK = {".": ",", ",": "."}
-_USUAL_MARK = {",": ".", "": ".", ";": ","}
-"""The decimal mark that goes with a separator of columns. A file with one column has no separator."""
+_USUAL_MARK = {",": ".", ";": ","}
+"""The decimal mark that goes with a separator of columns. A file with one column does not show its mark."""
 _AMBIGUOUS = re.compile(r"[+-]?[1-9]\d{0,2}([.,])\d{3}")
 _PLAIN = re.compile(r"[+-]?(?=[.,]?\d)(?:\d+(?:_\d+)*)?([.,]?)\d*(?:[eE][+-]?\d+)?")
 _GROUPED = re.compile(r"([+-]?[1-9]\d{0,2}([., '\u2019])\d{3}(?:\2\d{3})*)(?:(?!\2)([.,])(\d+))?")
@@ -36,8 +36,6 @@ class Numbers:
         self._usual_mark = _USUAL_MARK.get(separator)
         self._marks: dict[str, None] = {}
         """The decimal marks that the numbers have shown so far."""
-        self.doubt: str | None = None
-        """A warning about the first number that was read as a fraction, although it looks like round thousands."""
 
     def read(self, text: str) -> float | None:
         """Returns the number in a cell that `clean_cell` has cleaned. Raises ValueError if it is not a finite number.
@@ -73,9 +71,6 @@ class Numbers:
             return fraction if mark in self._marks else whole
         # Programs write 1.125 between commas all the time. A fraction seldom ends in 0, but round thousands do.
         if not self._marks and mark == self._usual_mark and not text.endswith("0"):
-            return fraction
-        if not self._marks and mark == self._usual_mark == ".":
-            self.doubt = self.doubt or f"'{text}' is read as {fraction:g}. Write {whole:g} if you meant that"
             return fraction
         # Suggest a spelling of the fraction that does not have exactly three decimals.
         decimal = f"{text}0" if text[-1] != "0" else text.rstrip("0").rstrip(mark)

@@ -12,15 +12,18 @@ BOM = "\ufeff"
 """The byte order mark, which some editors write before a text."""
 
 
-def password_candidates(text: str) -> list[str]:
+def password_candidates(*texts: str) -> list[str]:
     """Returns the candidate forms of an existing password: stripped first, then as earlier versions read it."""
-    plain = text.removeprefix(BOM)
-    return [each for each in dict.fromkeys((plain.strip(), plain, text[:MAX_SECRET_CHARACTERS])) if each]
+    candidates = []
+    for text in texts:
+        plain = text.removeprefix(BOM)
+        candidates += [plain.strip(), plain, text[:MAX_SECRET_CHARACTERS]]
+    return [each for each in dict.fromkeys(candidates) if each]
 
 
-def unlock_with_candidates(wallet: SealedWallet, text: str) -> tuple[OpenWallet, str]:
+def unlock_with_candidates(wallet: SealedWallet, *texts: str) -> tuple[OpenWallet, str]:
     """Returns the decrypted wallet with the form of the password that worked. Raises WrongPasswordError if none did."""
-    for password in password_candidates(text):
+    for password in password_candidates(*texts):
         try:
             return wallet.unlock(password), password
         except WrongPasswordError:

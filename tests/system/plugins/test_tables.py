@@ -47,12 +47,6 @@ def test_trace_is_read_in_any_spreadsheet_format(text: str, tmp_path: Path) -> N
     assert load_table(tmp_path, text).steps == [(1200, 0.5)]
 
 
-def test_comma_separated_file_uses_decimal_points(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """The number 1.250 could also mean 1250, so the log reports once how it was read."""
-    assert load_table(tmp_path, "second,factor\n5,1.250\n10,2.500\n").steps == [(5, 1.25), (10, 2.5)]
-    assert [record.getMessage().count("'1.250' is read as 1.25") for record in caplog.records] == [1]
-
-
 @pytest.mark.parametrize("text", ["second,factor\n1,1.125\n", "second;factor\n1;1,125\n", "second\tfactor\n1.0\t1.125"])
 def test_three_decimals_are_read_if_the_separator_is_unambiguous(text: str, tmp_path: Path) -> None:
     assert load_table(tmp_path, text).steps == [(1, 1.125)]
@@ -63,10 +57,8 @@ def test_single_column_accepts_decimal_commas_and_percentages(rows: str, tmp_pat
     assert load_table(tmp_path, f"Hash share\n{rows}").shares(2) == [40.5, 59.5]
 
 
-@pytest.mark.parametrize(
-    ("last", "is_warned"), [("Gesamtschule,40", False), ("Razem,60.3", True), (",60.3", True), ("Total 2026,7", True)]
-)
-def test_possible_total_is_read_with_a_warning(
+@pytest.mark.parametrize(("last", "is_warned"), [("Gesamtschule,40", False), ("C,60.3", True)])
+def test_share_that_equals_the_others_is_read_with_a_warning(
     last: str, is_warned: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     assert len(load_table(tmp_path, f"pool,hash_share\nA,40.1\nB,20.2\n{last}\n").shares(3)) == 3
@@ -100,7 +92,13 @@ def test_columns_are_found_by_name(tmp_path: Path) -> None:
         ("second,factor\n", "the table has no rows"),
         ("second,factor\n1795132800,2\n", "second 1795132800 looks like a Unix time"),
         ("second,factor\n9,2\n5,2\n", "5 comes after 9"),
-        ("1,2\nsecond,factor\n3,4\n", "not '1,2'"),
+        ("1,2\nsecond,factor\n3,4\n", ":1: this may be a row"),
+        ("hash_share\n1.200\n800\n", ":2: column 'hash_share': '1.200' may mean 1200 or 1.2"),
+        ("hash_share\n1.234\n800\n", "'1.234' may mean"),
+        ("second,factor\n10.000,2\n", "'10.000' may mean 10000 or 10"),
+        ("pool,hash_share\nA,40.1\nB,20.2\n,60.3\n", ":4: this row is a total"),
+        ("pool,hash_share\nA,40\nB,20\nTotal 2026,7\n", ":4: this row is a total"),
+        ("hash_share\n60\n40\n100\n", ":4: this row is the total"),
         ("A,60\npool,hash_share\nB,40\n", ":1: this may be a row, but is above the header in line 2"),
         ('Pools\n"A, Ltd";60,5 %\npool;hash_share\nB;39,5 %\n', ":2: this may be a row"),
         ("1e3,2\nsecond,factor\n3000,4\n", ":1: this may be a row"),
