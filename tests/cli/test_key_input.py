@@ -284,9 +284,14 @@ def test_restore_and_export_accept_secrets_however_they_were_saved(
     """The passphrase and the password are saved with different line ends, byte order marks and normal forms."""
     words = mnemonic_of(entropy)
     saved = f"{prefix}{unicodedata.normalize(normal_form, passphrase)}{suffix}"
+    layout = data.draw(layouts(words.split()))
+    try:
+        mnemonic_kind(has_passphrase=False).parse(layout)
+    except PychainError as error:
+        assume("can be read as other mnemonics too" not in str(error))  # rarely, a layout is ambiguous
     with TemporaryDirectory() as folder:
         files = {
-            "words": data.draw(layouts(words.split())),
+            "words": layout,
             "plain": passphrase,
             "saved": saved,
             "blanks": f"{saved} \n",
