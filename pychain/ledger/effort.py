@@ -37,8 +37,8 @@ FOR_PEER: Final = Wait(
 FOR_ADMINISTRATOR: Final = Wait(
     "until the administrator is online",
     "mining is paused until the administrator's node (the member 'admin') is online, because blocks that are mined "
-    "apart can undo confirmed payments. To go on without it, restart one permanent node with --mine-alone, and the "
-    "other miners with --no-mine-alone, including the administrator's node",
+    "apart can undo confirmed payments. If it is off and has no later blocks, you can go on without it: restart one "
+    "permanent node with --mine-alone, and the other miners with --no-mine-alone, including the administrator's node",
 )
 FOR_CATCH_UP: Final = Wait(
     "until this node has caught up with a member",

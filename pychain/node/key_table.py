@@ -48,8 +48,8 @@ class KeyTable:
         self._stored = [range(0) for _ in KeyPool]
         """The numbers of each pool's records that are in pages."""
 
-    def load(self, owners: set[bytes]) -> list[str]:
-        """Load the keys, and add the owner of each to `owners`. Returns a warning if some are unreadable."""
+    def load(self) -> list[str]:
+        """Load the keys, and return a warning if some are unreadable."""
         errors: list[DecodeError] = []
         if index := self._ledger.store.table(_INDEX_ROW):
             try:
@@ -60,7 +60,7 @@ class KeyTable:
             queue.first = stored.start
             for page in _pages_of(stored):
                 try:
-                    owners.update(self._load_page(pool, page, stored))
+                    self._load_page(pool, page, stored)
                 except DecodeError as error:
                     errors.append(error)
             if queue.end != stored.stop:  # the readable records get new numbers, so that they are all written again
@@ -70,15 +70,14 @@ class KeyTable:
         advice = "so check a payment's status before you repeat its call"
         return [f"some idempotency keys are unreadable, {advice}: {error}" for error in errors[:1]]
 
-    def _load_page(self, pool: KeyPool, page: int, stored: range) -> list[bytes]:
-        """Load the records of a page that are in the range `stored`, and return their owners.
-
-        Raises DecodeError if the page is damaged or missing.
-        """
+    def _load_page(self, pool: KeyPool, page: int, stored: range) -> None:
+        """Load the records of a page that are in the range `stored`. Raises DecodeError if it is damaged or missing."""
         first, records = saved.load(_PAGE_MAGIC, self._ledger.store.table(_page_row(pool, page)) or b"", _PAGE)
         if not all(is_record(record) and record[0] == pool for record in records):
             raise DecodeError("a page of keys has a malformed record")
-        return [self._keys.restore(record).owner for number, record in enumerate(records, first) if number in stored]
+        for number, record in enumerate(records, first):
+            if number in stored:
+                self._keys.restore(record)
 
     def save(self) -> None:
         """Put the pages that have changed, and the index, into the next commit."""

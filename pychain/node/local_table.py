@@ -31,7 +31,7 @@ from pychain.chain.block import decode_block
 from pychain.chain.transaction import Transfer, decode_transfer
 from pychain.ledger.idempotency_key import KeyPool
 from pychain.ledger.ledger import Ledger
-from pychain.ledger.mempool.local import MinedIn
+from pychain.ledger.mempool.local import MinedIn, TakenOver
 from pychain.ledger.mempool.origins import DroppedTransfer
 from pychain.ledger.mempool.pending import Pending
 from pychain.ledger.outcomes import Candidate
@@ -47,6 +47,8 @@ checkpoints for each transfer is constant, and a start reads a bounded log."""
 _MAGIC: Final = b"pychain own transfers 2\n"
 _MAGIC_1: Final = b"pychain own transfers 1\n"
 _LOG_MAGIC: Final = b"pychain own log 1\n"
+_TAKEN_OVER: Final = "taken-over"
+"""The `reason` of a change that only records a `TakenOver`."""
 _LENGTH_BYTES: Final = 4
 _MAX_TRIED_ENDS: Final = 16
 """Bounds the work of finding the end of an entry whose length is damaged."""
@@ -269,7 +271,9 @@ class LocalTable:
             if not is_record(record):
                 raise DecodeError("an idempotency key is malformed")
             self._keys.add(record)
-        if change.reason:
+        if change.reason == _TAKEN_OVER:
+            self._local.take_over(transfer)
+        elif change.reason:
             self._local.drop(transfer, change.reason, change.time)
         else:
             self._local.untrack(transfer.txid)  # the logged time is the newer one
@@ -278,8 +282,10 @@ class LocalTable:
             self._local.defer(transfer)
 
 
-def _encode_change(change: Pending | DroppedTransfer) -> _Change:
-    """Convert a pending or dropped local transfer to its stored form."""
+def _encode_change(change: Pending | DroppedTransfer | TakenOver) -> _Change:
+    """Convert a change of a local transfer to its stored form."""
+    if isinstance(change, TakenOver):
+        return _Change(change.transfer.raw, 0, _TAKEN_OVER)
     if isinstance(change, Pending):
         return _Change(change.transfer.raw, change.since, running_s=change.running_s)
     return _Change(change.transfer.raw, change.time, change.reason)

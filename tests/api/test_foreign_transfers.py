@@ -10,14 +10,17 @@ import pytest
 
 from pychain.api.errors import RpcError
 from pychain.api.services import foreign_transfers
+from pychain.base.time import seconds
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import Transfer
+from pychain.client import DroppedError, RefusedError, UnreachableError
 from pychain.sim.host import Host
 from pychain.testing import network
 from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.node import SPEC, address
 from tests.api.simulated import mine, simulated
+from tests.client.test_exactly_once import lose_response
 from tests.client.test_pay_many import start_program
 
 PAYER, LANDLORD, MINER = address(dev_key(0)), address(dev_key(5)), address(dev_key(9))
@@ -198,6 +201,84 @@ def test_order_is_refused_while_its_transfer_competes_with_a_local_one() -> None
         # Once the local transfer has won, the order can be paid.
         net[1].mine()
         start_program(net[1]).pay(dev_key(0), LANDLORD, 500, idempotency_key="first")
+
+
+def test_own_transfers_are_not_recorded_as_foreign_while_a_reorganisation_is_written(host: Host) -> None:
+    order(host, "january")
+    mine(host)
+    other = simulated()
+    first, second = [other.api.call("getblock", each, 0) for each in mine(other, 2, dev_key(8))]
+    host.api.call("submitblock", first)
+    host.disk.commit_ns = seconds(1)
+    host._world.run_for(1)
+
+    reorganisation = host.api.begin("submitblock", second)
+    host._world.run_for(0.5)
+    host.api.call("getkeyedtransfer", "wages", PAYER, LANDLORD, 1)
+    reorganisation.wait()
+    mine(host)
+    order(host, "february")
+
+
+def test_own_transfers_are_not_recorded_as_foreign_just_after_a_crash(host: Host) -> None:
+    for number in range(600):
+        order(host, f"order {number}", f"order {number}")
+        if number % 60 == 59:
+            mine(host)
+    order(host, "january")
+    mine(host)
+    restart(host)
+
+    host.api.call("getkeyedtransfer", "wages", PAYER, LANDLORD, 1)
+    mine(host)
+    order(host, "february")
+
+
+@pytest.mark.parametrize("step", ["droptransaction", "sendrawtransaction"])
+def test_taken_over_transfer_stays_foreign_through_a_crash_before_the_next_commit(step: str) -> None:
+    with network(2, world="virtual") as net:
+        old, new = net
+        txid = start_program(old).pay(dev_key(0), LANDLORD, 500, idempotency_key="order")
+        net.wait_converged(mempools=True)
+        net.simulation.hosts["node1"].disk.commit_ns = seconds(5)
+        new.call(step, txid if step == "droptransaction" else new.call("getrawtransaction", txid))
+        new.kill()
+        new.restart()
+        old.mine()
+        net.wait_converged()
+
+        with pytest.raises(Exception, match=f"idempotency-key-ambiguous.*{txid}"):
+            start_program(new).pay(dev_key(0), LANDLORD, 500, idempotency_key="order")
+
+
+def test_repeated_automatic_key_is_refused_if_its_transfer_arrives_during_the_call() -> None:
+    with network(2, world="virtual") as net:
+        net.partition([0], [1])
+        with pytest.raises(UnreachableError) as lost:
+            start_program(net[0], lose_response).pay(dev_key(0), LANDLORD, 500, timeout_s=0)
+
+        def arrive(send):
+            net.heal()
+            net.wait_converged(mempools=True)
+            return send()
+
+        with pytest.raises(RefusedError, match="idempotency-key-ambiguous"):
+            start_program(net[1], arrive).pay(dev_key(0), LANDLORD, 500, idempotency_key=lost.value.idempotency_key)
+
+
+def test_next_rent_is_no_fee_bump_of_a_dropped_one() -> None:
+    with network(1, world="virtual") as net:
+        [node], program = net, start_program(net[0])
+        january = program.pay(dev_key(0), LANDLORD, 500, idempotency_key="january")
+        node.call("droptransaction", january)
+        program.pay(dev_key(0), LANDLORD, 500, idempotency_key="february")
+        node.mine()
+        node.kill()
+        node.restart()
+
+        with pytest.raises(DroppedError, match=january):
+            program.pay(dev_key(0), LANDLORD, 500, idempotency_key="january")
+        assert [each["txid"] for each in node.call("getaccountdropped", PAYER)] == [january]
 
 
 def test_dev_fund_is_refused_whichever_key_has_paid_through_the_other_node() -> None:

@@ -209,7 +209,8 @@ def test_import_refuses_to_skip_a_row_whose_value_was_changed_since(shell: Shell
 
         land = client.app("land")
         land.wait(land.send(dev_key(1), "note", key="tea", value="90"))
-        assert "Other accounts have made 1 call" in load("tea,100\ncake,250")
+        assert "Other accounts have made calls" in refuse("tea,100\ncake,250")
+        assert "Other accounts have made 1 call" in load("tea,100\ncake,250", "--skip-sent")
         # These calls could be those of an interrupted import, but this machine knows that they came from another file.
         assert ": lines 2-3." in refuse("tea,100\ncake,250\nmilk,80")
 

@@ -26,6 +26,7 @@ from pychain.chain.block import decode_block
 from pychain.chain.transaction import decode_transaction
 from pychain.daemon.chain_files.format import ChainFileError, read_chain, write_chain
 from pychain.ledger.archive import Archive
+from pychain.ledger.idempotency_key import KeyPool
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.overlay import Overlay
 from pychain.mining.stratum.client import PoolSession
@@ -308,10 +309,9 @@ def tables(data: bytes) -> None:
     with suppress(DecodeError):
         PendingTable(cast(Any, _FakeIntake())).load(content)
     keys = IdempotencyKeys(RunningTime(), Archive(Overlay(MemoryStore())))
-    rows = {"keys v1": _KEY_INDEX, "keys v1 caller 0": content}
-    owners: set[bytes] = set()
-    KeyTable(cast(Any, SimpleNamespace(store=SimpleNamespace(table=rows.get))), keys).load(owners)
-    assert len(owners) <= 2
+    rows = {"keys v1": _KEY_INDEX, "keys v1 caller 0": content, "keys v1 automatic 0": content}
+    KeyTable(cast(Any, SimpleNamespace(store=SimpleNamespace(table=rows.get))), keys).load()
+    assert len(keys.queues[KeyPool.AUTOMATIC].records) <= 2
 
 
 def table_examples() -> Iterator[bytes]:

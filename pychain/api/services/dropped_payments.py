@@ -28,9 +28,11 @@ Unpaid = tuple[DroppedTransfer, Transfer | None]
 """The record of a payment that was not made, and its conflict if the node has one."""
 
 
-def classify_conflict(dropped: Transfer, conflict: Transfer) -> ConflictKind:
+def classify_conflict(queries: Queries, dropped: Transfer, conflict: Transfer) -> ConflictKind:
     """Returns how two transfers with the same sender and sequence differ."""
     if (dropped.recipient, dropped.memo) != (conflict.recipient, conflict.memo):
+        return "other-payment"
+    if queries.origins.is_superseded(dropped.txid):
         return "other-payment"
     if dropped.amount == conflict.amount:
         return "same-payment"
@@ -47,7 +49,7 @@ async def find_unpaid(
     if not dropped:
         return []
     pending = {each.transfer.sequence: each.transfer for each in queries.unconfirmed_from(sender)}
-    undecided = _select_unpaid([each for each in dropped if each.transfer.sequence >= next_sequence], pending)
+    undecided = _select_unpaid(queries, [each for each in dropped if each.transfer.sequence >= next_sequence], pending)
 
     decided = [each for each in dropped if each.transfer.sequence < next_sequence and each.time >= wall_s - LISTED_S]
     # Nearly all replacements are fee bumps, of which an account can have thousands. They are not worth a long search.
@@ -57,10 +59,12 @@ async def find_unpaid(
     recent = await records.find_mined(sender, latest, depth)
     decided = [each for each in decided if each.reason != replaced or each.transfer.sequence in recent][-MAX_LISTED:]
     older = await records.find_mined(sender, {each.transfer.sequence for each in decided}.difference(recent))
-    return [*undecided, *reversed(_select_unpaid(decided, recent | older))][:count]
+    return [*undecided, *reversed(_select_unpaid(queries, decided, recent | older))][:count]
 
 
-def _select_unpaid(dropped: Sequence[DroppedTransfer], conflicts: Mapping[int, Transfer]) -> list[Unpaid]:
+def _select_unpaid(
+    queries: Queries, dropped: Sequence[DroppedTransfer], conflicts: Mapping[int, Transfer]
+) -> list[Unpaid]:
     """Returns the payments that their conflicts have not made, in sequence order. `dropped` has the oldest first."""
     unpaid: list[Unpaid] = []
     dropped_later: dict[tuple[int, bytes, bytes], Transfer] = {}
@@ -70,7 +74,7 @@ def _select_unpaid(dropped: Sequence[DroppedTransfer], conflicts: Mapping[int, T
         # If a fee bump was dropped too, only its record stands for the payment.
         order = (transfer.sequence, transfer.recipient, transfer.memo)
         successors = [each for each in (conflict, dropped_later.get(order)) if each is not None]
-        if all(classify_conflict(transfer, each) == "other-payment" for each in successors):
+        if all(classify_conflict(queries, transfer, each) == "other-payment" for each in successors):
             unpaid.append((record, conflict))
         dropped_later[order] = transfer
     return sorted(unpaid, key=lambda each: each[0].transfer.sequence)

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import takewhile
 
 from pychain.api.backend import Backend
-from pychain.api.errors import Code, RpcError
+from pychain.api.errors import Code, RpcError, raise_if_refused
 from pychain.api.runtime import Signal
 from pychain.api.services.records import read_transactions
 from pychain.chain.address import encode_address
@@ -61,7 +61,7 @@ class ForeignPayments:
                 if found is not None and found.sequence >= account.adopted_below and found.sequence != sequence:
                     raise self._refusal(
                         f"the transfer {hash_hex(found.txid)} came through another node and makes the same payment, so "
-                        "it may be this order"
+                        "it or an earlier one may be this order"
                     )
         if account.pruned_below > account.adopted_below:
             raise self._refusal(
@@ -74,8 +74,8 @@ class ForeignPayments:
         return RpcError(
             Code.VERIFY_REJECTED,
             f"{AMBIGUOUS}: nothing was sent. This node does not know the key, but {cause}. If this is a new payment, "
-            "and no earlier order of the account will be repeated, run "
-            f"`pychain rpc adopttransfers {address} {self.end() - 1}` for this node, and repeat the call",
+            "and no earlier order or list of the account will be repeated, run "
+            f"`pychain rpc adopttransfers {address} {self.end() - 1}` with this node's --datadir, and call again",
         )
 
 
@@ -124,17 +124,23 @@ class ForeignTransfers:
             read = await backend.run_in_thread(partial(read_transactions, backend.read_body, places))
             if not queries.is_active(tip):
                 return
-            foreign = [each for each in read[: len(wanted)] if isinstance(each, Transfer) and each.sender == sender]
-            lowest = min([lowest, *[each.sequence for each in foreign]])
-            if new := [each for each in foreign if each.sequence >= first.sequence]:
-                await backend.ask(RecordForeign(new))
+            sent = {
+                place: each
+                for place, each in zip(wanted, read, strict=False)
+                if isinstance(each, Transfer) and each.sender == sender
+            }
+            lowest = min([lowest, *[each.sequence for each in sent.values()]])
+            # After a crash and during a reorganisation, the node tracks some of its mined transfers as unmined.
+            foreign = [sent[place] for place in queries.select_foreign(sent) if sent[place].sequence >= first.sequence]
+            if new := [each for each in foreign if not queries.is_tracked(each.txid)]:
+                raise_if_refused(await backend.ask(RecordForeign(new)))
             is_pruned = len(read) < len(places)
             if is_last or is_pruned:
                 break
             before = read[-1].txid
         if queries.is_active(tip):
             pruned_below = lowest if is_pruned and lowest > first.sequence else 0
-            await backend.ask(MarkExamined(sender, end, newest_block or tip.hash, pruned_below))
+            raise_if_refused(await backend.ask(MarkExamined(sender, end, newest_block or tip.hash, pruned_below)))
 
     def _is_from(self, height: int, place: TransactionPlace) -> bool:
         """Whether a transaction's block has at least this height."""

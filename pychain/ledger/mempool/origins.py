@@ -11,6 +11,7 @@ These rows of the archive describe the origins:
 | `block HASH` | the positions of the local transfers in a block that `local` no longer tracks |
 | `account KEY` | an `AccountOrigins` |
 | `foreign DIGEST` | the sequence and the txid of the newest foreign transfer that makes a payment |
+| `superseded TXID` | a mark for a dropped transfer whose sequence a new payment has taken |
 | `dropped TXID` | a local transfer whose record has left `local.dropped` |
 
 Invariants:
@@ -50,7 +51,6 @@ class AccountOrigins(Struct, array_like=True, omit_defaults=True, gc=False):
     adopted_below: the lower transfers count as the node's own, by the operator's word or since an upgrade.
     foreign_below: all recorded foreign transfers are lower.
     pruned_below: some lower transfers could not be examined, because their blocks were pruned.
-    has_paid_earlier: whether the account is known to have paid through this node before it had an archive.
     """
 
     examined_below: int = 0
@@ -58,7 +58,6 @@ class AccountOrigins(Struct, array_like=True, omit_defaults=True, gc=False):
     adopted_below: int = 0
     foreign_below: int = 0
     pruned_below: int = 0
-    has_paid_earlier: bool = False
 
 
 class ForeignTransfer(NamedTuple):
@@ -114,9 +113,9 @@ class Origins:
         self._archive.put("", earlier_tip or bytes(HASH_BYTES))
         self._archive.flush()
 
-    def count_as_earlier(self, sender: bytes, end: int, *, has_paid: bool) -> None:
+    def count_as_earlier(self, sender: bytes, end: int) -> None:
         """Adopt an account's transfers below the sequence `end`, which were mined before the archive began."""
-        self._put_account(sender, AccountOrigins(adopted_below=end, has_paid_earlier=has_paid))
+        self._put_account(sender, AccountOrigins(adopted_below=end))
 
     # --- accounts
 
@@ -215,18 +214,20 @@ class Origins:
         merged = sorted({*self.positions(block_hash), *positions})
         self._archive.put(f" block {block_hash.hex()}", msgpack.encode(merged))
 
-    def earlier_positions(self, block: Block, tracked_blocks: int) -> list[int]:
-        """Returns the positions of the transfers that count as local in a block from before the archive.
+    def is_earlier(self, block_hash: bytes, tracked_blocks: int) -> bool:
+        """Whether all transfers of a block count as local, because it was too deep to be tracked before the archive."""
+        earlier_tip, entry = self._tree.get(self._archive.get("")), self._tree.get(block_hash)
+        if earlier_tip is None or entry is None:
+            return False
+        return earlier_tip.height - entry.height >= tracked_blocks and earlier_tip.descends_from(entry)
 
-        Only the last `tracked_blocks` had a record then. In older blocks, all transfers of the node's payers count.
-        """
-        earlier_tip, entry = self._tree.get(self._archive.get("")), self._tree.get(block.hash)
-        if earlier_tip is None or entry is None or earlier_tip.height - entry.height < tracked_blocks:
-            return []
-        if not earlier_tip.descends_from(entry):
-            return []
-        is_payer = [self.account(key).has_paid_earlier for key in block.accounts]
-        return [position for position, (sender, _, _, _, _) in enumerate(block.moves, 1) if is_payer[sender]]
+    def is_superseded(self, txid: bytes) -> bool:
+        return bool(self._archive.get(f" superseded {txid.hex()}"))
+
+    def mark_superseded(self, txid: bytes) -> None:
+        """Record in the next commit that no transfer with a dropped one's sequence makes its payment, even if equal."""
+        self._archive.put(f" superseded {txid.hex()}", b"\1")
+        self._archive.flush()
 
     def find_dropped(self, txid: bytes) -> DroppedTransfer | None:
         """Returns the archived record of a dropped transfer, which may have returned since, or None."""

@@ -144,11 +144,9 @@ class Program:
         except RefusedError as error:
             if error.reason != "idempotency-key-ambiguous":
                 raise
-            named = re.search("[0-9a-f]{64}", error.message)
-            txid = named[0] if named else (self._find_payment(order) or {}).get("txid")
-            if txid is None or self.orders_by_txid.setdefault(txid, order) is not order:
+            if (found := self._find_payment(order)) is None:
                 return error.message
-            order.txid = txid
+            order.txid = found["txid"]
         return None
 
 

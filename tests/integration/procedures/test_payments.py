@@ -202,6 +202,16 @@ def test_move_does_not_mistake_an_earlier_order_with_the_same_memo(scene: Scene)
     assert scene.finish(unsent) == ["rent", "rent"]
 
 
+def test_move_counts_equal_open_orders(scene: Scene) -> None:
+    relayed = [scene.program.pay(Order("rent", attempt=number)) for number in range(2)]
+    scene.net.wait_converged(mempools=True)
+    scene.move()
+
+    orders = [*relayed, Order("rent", attempt=2)]
+    scene.program.take_over(orders)
+    assert scene.finish(*orders) == ["rent"] * 3
+
+
 @pytest.mark.parametrize("is_relayed", [False, True])
 def test_move_does_not_pay_a_cancelled_order(scene: Scene, is_relayed: bool) -> None:
     order = scene.program.pay(Order("A"))
