@@ -5,7 +5,8 @@ import pytest
 from pychain.system.layout import Kind, is_backed_up, kind_of
 
 PATHS = {
-    Kind.KEPT: "node.key spec.toml.12 state state/data.mdb wallets/a.json apps/shop apps/shop/shop@1.py set-aside/1/a",
+    Kind.KEPT: "node.key spec.toml.12 state state/data.mdb wallets/a.json apps/shop apps/shop/shop@1.py set-aside/1/a "
+    "apps/shop.1/shop@1.py .gitignore",
     Kind.GROWING: "blocks/blk00000.dat blocks/blk123456.dat state/own-transfers-v1.7.log",
     Kind.REBUILT: ".last-backup apps/shop.sqlite apps/shop.sqlite-wal apps/shop.sqlite-shm",
     Kind.TEMPORARY: ".lock shared/.lock node.log.3 state/lock.mdb apps/shop.sqlite.new-journal blocks/lost+found "
