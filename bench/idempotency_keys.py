@@ -19,13 +19,14 @@ from functools import partial
 from pathlib import Path
 
 import chains
-from support.daemons import Daemon, run_node
+from support.daemons import Daemon, cache_bytecode, run_node
 from support.processes import anonymous_bytes, process_clock_seconds
 from support.rounds import Results, compare
 
 from pychain.chain.address import encode_address
 from pychain.chain.spec import parse_spec
 from pychain.client import BlockingClient
+from pychain.ledger.mempool.local import KEPT_BLOCKS
 from pychain.wallet import PrivateKey
 
 FULLEST_POOL = 250_000
@@ -62,6 +63,7 @@ def fill(side: Side, network_file: Path) -> None:
             if (first + BATCH) % QUEUE == 0:
                 mine(node)
         mine(node)
+        node.call("generatetoaddress", KEPT_BLOCKS, SHOP)  # so that neither node still tracks these payments
 
 
 def mine(node: Daemon) -> None:
@@ -104,6 +106,7 @@ def main() -> None:
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
+        cache_bytecode(directory / "bytecode")
         network = chains.network([(key, chains.BALANCE) for key in (chains.Account(1).key, PAYER.public_key)])
         network_file = directory / "network.toml"
         network_file.write_text(network.replace("[node]\n", f"[node]\nmax_pending_per_account = {QUEUE}\n"))
