@@ -189,7 +189,7 @@ def test_damaged_chain_goes_to_another_file_and_keeps_the_last_backup(shell: She
     assert "holds the backup of a node" in shell.fails(EXIT_FAILURE, "chain", "export", "b.tar", *DEV)
     assert "add --network dev" in shell.fails(EXIT_FAILURE, "backup", "c.tar", "--datadir", "node", "--network", "main")
     if damage == "row":
-        flip_bit(Path("node/state/data.mdb"), b"pychain key index")
+        flip_bit(Path("node/state/data.mdb"), b"pychain own transfers")
     elif damage == "block":
         flip_bit(Path("node/blocks/blk00000.dat"), bytes.fromhex(expected["blocks"][3]))
     else:
