@@ -98,9 +98,6 @@ def _has_other_readings(text: str, words: list[str], is_mnemonic: Callable[[list
         return False
     if all(map(is_mnemonic, rows)):
         return True
-    # Lines with single spaces are running text, but nobody breaks running text after every second word.
-    if all(len(cells) <= 1 for cells in lines) and any(len(row) > 2 for row in rows):
-        return False
     # A column may have one word or several in each row, and empty lines may divide the table into blocks.
     for table in (lines, [[[word] for word in chain(*cells)] for cells in lines]):
         columns = _read_columns(table)

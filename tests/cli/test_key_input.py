@@ -111,7 +111,7 @@ def test_mnemonic_is_read_correctly_in_every_layout(entropy: bytes, data: st.Dat
 @given(
     entropy=st.binary(min_size=16, max_size=16),
     columns=st.sampled_from([2, 3, 4, 6]),
-    between=st.sampled_from(["  ", "\t", ",", ";", " | ", '","']),
+    between=st.sampled_from([" ", "  ", "\t", ",", ";", " | ", '","']),
 )
 def test_unnumbered_columns_are_refused_as_ambiguous(entropy: bytes, columns: int, between: str) -> None:
     """Read by rows, one such layout in 16 would have a valid checksum."""
@@ -130,9 +130,10 @@ def test_unnumbered_columns_are_refused_as_ambiguous(entropy: bytes, columns: in
         "\r".join(f"{{{row}}} {{{row + 6}}}" for row in range(6)),
         "\n".join(f"{row + 1}. {{{row}}}\t{{{row + 6}}}" for row in range(6)),
         "{0} {1} {2};{6} {7} {8}\n{3} {4} {5};{9} {10} {11}",
+        "{0} {4} {8}\n{1} {5} {9}\n{2} {6} {10}\n{3} {7} {11}",
         "{0},{3}\n{1},{4}\n{2},{5}\n\n{6},{9}\n{7},{10}\n{8},{11}",
     ],
-    ids=["commas", "single spaces", "numbered rows", "several words in a cell", "two blocks"],
+    ids=["commas", "single spaces", "numbered rows", "several words in a cell", "three columns", "two blocks"],
 )
 def test_columns_are_refused_even_if_the_rows_have_a_valid_checksum(layout: str) -> None:
     texts = (layout.format(*mnemonic_of(sha256(b"%d" % number).digest()[:16]).split()) for number in range(1000))
@@ -141,11 +142,17 @@ def test_columns_are_refused_even_if_the_rows_have_a_valid_checksum(layout: str)
         parse_mnemonic(text)
 
 
-@pytest.mark.parametrize("row", ["{1} {2} {3} {4}\n", "{0}. {1}, {2}, {3}, {4}\n"])
-def test_rows_of_running_text_or_with_the_numbers_of_their_words_are_read(row: str) -> None:
+@pytest.mark.parametrize("row", ["{0} {1} {2} {3} {4}\n", "{0}. {1}, {2}, {3}, {4}\n"])
+def test_rows_with_the_numbers_of_their_words_are_read(row: str) -> None:
     for number in range(100):
         words = mnemonic_of(sha256(b"%d" % number).digest()[:16]).split()
         assert parse_mnemonic("".join(row.format(at + 1, *words[at:]) for at in (0, 4, 8))).split() == words
+
+
+def test_lines_with_single_spaces_are_read_only_if_they_have_one_reading() -> None:
+    with pytest.raises(PychainError, match="the one that you mean"):
+        parse_mnemonic("wear spike merit\ninflict lamp dizzy\ndamp group tuna\nflavor panther issue")
+    assert parse_mnemonic("abandon abandon abandon\n" * 3 + "abandon abandon about") == mnemonic_of(bytes(16))
 
 
 def test_two_mnemonics_on_separate_lines_are_not_joined() -> None:
