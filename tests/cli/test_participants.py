@@ -82,6 +82,40 @@ def test_total_or_second_header_gets_no_account(last: str) -> None:
         read(f"name,points\nAnna Lee,4\nBen Ray,7\n{last}\n")
 
 
+@pytest.mark.parametrize("header", ["name;points\n", ""])
+@pytest.mark.parametrize("last", ["Average;3,5", "Count;2", "Σ;7", "2 students", "Students: 2"])
+def test_summary_gets_no_account(header: str, last: str) -> None:
+    with pytest.raises(ConfigError, match="looks like a total"):
+        read(f"{header}Anna Lee;3\nBen Ray;4\n{last}\n")
+
+
+@pytest.mark.parametrize("names", ["Anna Lee\nCount Basie", "1 Anna\n2 Ben", "Alex Ray\nAlex Ray 2", "Anna\nMax"])
+def test_names_that_resemble_a_summary_get_accounts(names: str) -> None:
+    assert len(accounts_of(read(f"name\n{names}\n"))) == 2
+
+
+@pytest.mark.parametrize("name", ["Ji?? ??astn?", "Zo? K", "Zo\ufffd K"])
+def test_name_with_lost_letters_gets_no_account(name: str) -> None:
+    (problem,) = read(f'"Name"\n"{name}"\n').problems
+    assert "has lost letters" in problem
+
+
+def test_two_columns_with_the_heading_of_the_names_are_chosen_by_number() -> None:
+    content = "name;Name\nAnna Lee;Ben Ray\n"
+    for columns in ((), ("name",)):
+        with pytest.raises(ConfigError, match="line 1 has several columns 'name'"):
+            read(content, *columns)
+    assert accounts_of(read(content, "2")) == ["ben-ray"]
+
+
+@pytest.mark.parametrize("heading", ["Vorname", "Nachname", "Forename", "Prénom"])
+def test_part_of_a_name_under_another_heading_is_not_dropped(heading: str) -> None:
+    content = f"Name;{heading}\nMeier;Al\n"
+    with pytest.raises(ConfigError, match="lacks a part of the names"):
+        read(content)
+    assert accounts_of(read(content, heading, "Name")) == ["al-meier"]
+
+
 def test_person_with_the_name_of_a_total_gets_an_account() -> None:
     assert accounts_of(read("name,points\nAnna Lee,4\nBen Ray,7\nSuma Rao,11\n"))[-1] == "suma-rao"
 

@@ -200,7 +200,9 @@ def _explain_unusable(written: str, account: str) -> str | None:
         return "this is an invitation or a link, and not a name"
     if _MARKUP.search(written):
         return f"{quote(written)} has HTML, a colour code or a mail address in it; keep only the name"
-    if not account or any(not each.isascii() and (each.isalnum() or each == "\ufffd") for each in to_latin(written)):
+    if "?" in written or "\ufffd" in written:
+        return f"{quote(written)} has lost letters in an export; correct the name, or export the list again as UTF-8"
+    if not account or any(not each.isascii() and each.isalnum() for each in to_latin(written)):
         return f"{quote(written)} has no form in the letters a-z"
     return f"'{ADMIN}' is the administrator's own name" if account == ADMIN else None
 
