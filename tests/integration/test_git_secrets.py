@@ -111,6 +111,25 @@ def test_restored_secrets_are_ignored(shell: Shell, has_own_rules: bool) -> None
     assert staged_secrets() == []
 
 
+@pytest.mark.parametrize("has_own_rules", [False, True])
+@pytest.mark.parametrize("folder", [".", "out"])
+def test_restored_invitations_are_ignored(shell: Shell, folder: str, has_own_rules: bool) -> None:
+    output = Path("data", folder)
+    create_network(shell, "data")
+    output.mkdir(exist_ok=True)
+    (output / "notes.txt").write_text("pychain: invite amy")
+    if has_own_rules:
+        (output / ".gitignore").write_text(OWN_RULES)
+    shell.ok("network", "invite", "amy", "--output-dir", str(output), "--host", "127.0.0.1:9", "--datadir", "data")
+    assert shell("backup", "../data.tar", "--datadir", "data").code == 0
+
+    assert shell("restore", "../data.tar", "--datadir", "new").code == 0
+
+    assert Path("new", folder, "amy.txt").exists()
+    staged = {Path(name) for name in stage_all() if name.endswith(".txt")}
+    assert staged == {output / "notes.txt", Path("new", folder, "notes.txt")}
+
+
 def test_restore_accepts_a_directory_with_only_the_generated_gitignore(shell: Shell) -> None:
     create_network(shell, "../office")
     assert shell("backup", "../office.tar", "--datadir", "../office").code == 0
