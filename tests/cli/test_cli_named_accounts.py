@@ -160,7 +160,7 @@ def test_commands_accept_and_show_a_name(shell: Shell, node: Daemon, monkeypatch
 
 def test_class_list_gives_cards_only_to_new_people(shell: Shell, node: Daemon) -> None:
     link = ("network", "link", *URL, "--json", "--from")
-    Path("class.csv").write_text('name\n"Müller, Jörg"\n<b>Lee</b>\n', "utf-8")
+    Path("class.csv").write_text('name,account\n"Müller, Jörg",\n<b>Lee</b>,b-lee-b\n', "utf-8")
     first = shell(*link, "class.csv", "--sheet", "1.html", "--roster", "roster.csv").json
     assert ([each["name"] for each in first["links"]], first["skipped"]) == (["muller-jorg", "b-lee-b"], [])
     assert all(name in Path("1.html").read_text("utf-8") for name in ("Müller, Jörg", "&lt;b&gt;Lee"))
