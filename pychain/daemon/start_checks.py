@@ -29,6 +29,7 @@ from pychain.system.layout import (
     LOCK_FILE,
     LOG_FILE,
     NOTIFIED_FILE,
+    READER_FILE,
     READY_FILE,
     STATE_DIRECTORY,
     STORE_LOCK,
@@ -47,7 +48,7 @@ def check_own_files(settings: Settings) -> None:
     for path in (datadir / BLOCKS_DIRECTORY, datadir / STATE_DIRECTORY):
         if os.path.isfile(path):
             raise ConfigError(f"{path} must be a directory; move it away")
-    for path in (datadir / COOKIE_FILE, datadir / READY_FILE, datadir / STORE_LOCK):
+    for path in (datadir / COOKIE_FILE, datadir / READER_FILE, datadir / READY_FILE, datadir / STORE_LOCK):
         if os.path.isdir(path):  # Docker creates a directory if it is told to mount a file that is missing
             raise ConfigError(f"{path} must not be a directory; move it away")
     for path in (datadir / LOCK_FILE, datadir / LOG_FILE):

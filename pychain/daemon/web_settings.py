@@ -17,10 +17,6 @@ if TYPE_CHECKING:
     from pychain.daemon.settings import Options
 
 MAX_PORT = 65_535
-CHOOSE_READS = (
-    "Add --api-open-reads (the setting api_open_reads) to allow that, or --no-api-open-reads to require a password"
-)
-"""The remedy for a closed network whose chain non-members could read."""
 
 
 @dataclass(frozen=True, slots=True)

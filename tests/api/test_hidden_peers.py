@@ -19,7 +19,7 @@ from tests.daemon.process import TIMEOUT_S
 def test_resources_and_metrics_hide_peers_from_remote_clients(tmp_path: Path) -> None:
     flags = {"api_hide_peers": True, "api_allowed_hosts": ["node.test"], "stratum_host": "0.0.0.0", "stratum_port": 0}
     with (
-        ClosedNetworkNode(tmp_path / "node", **flags) as node,
+        ClosedNetworkNode(tmp_path / "node", api_open_reads=True, **flags) as node,
         ClosedNetworkNode(tmp_path / "peer", connect=[node.process.p2p]),
     ):
         assert node.process.ready is not None

@@ -54,7 +54,6 @@ def shell_in(datadir: Path, capsys: Capture) -> Shell:
         ("--public-url http://0.0.0.0:80", "nobody can connect"),
         ("--public-url https://club.example --websocket-origin app.example", "websocket_origins: 'app.example'"),
         ("--websocket-origin *", "--public-url"),
-        ("--public-url https://club.example", "--no-api-open-reads"),
     ],
 )
 def test_node_refuses_bad_settings(tmp_path: Path, capsys: Capture, options: str, named: str) -> None:
@@ -136,7 +135,7 @@ def test_member_joins_and_connects_by_a_url(hub: Daemon, capsys: Capture, tmp_pa
         anna.wait_until(lambda: outbound["id"] not in [peer["id"] for peer in anna.rpc("getpeerinfo")])
 
         # Anna's own node has no public URL.
-        assert BrowserClient(anna.ready["api"], **HANDSHAKE).get("/").status == 200
+        assert BrowserClient(anna.ready["api"], **HANDSHAKE).get("/").status == 401
 
 
 def test_administrator_is_restored_through_a_url(hub: Daemon, capsys: Capture, tmp_path: Path) -> None:

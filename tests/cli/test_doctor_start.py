@@ -54,6 +54,7 @@ def refusals(capsys, tmp_path, monkeypatch):
         ({"node.key": "short"}, "not a node key"),
         ({"blocks": ""}, "blocks must be a directory"),
         ({".cookie/other": ""}, ".cookie must not"),
+        ({".reader/other": ""}, ".reader must not"),
         ({".notified/other": ""}, ".notified"),
         ({"node.log/other": ""}, "node.log"),
         ({"pychain.toml": 'plugins = ["gone.py"]'}, "gone.py"),
@@ -128,11 +129,10 @@ def test_doctor_only_names_a_rule_that_the_command_line_may_add(refusals, tmp_pa
     assert not refusals("--plugin", str(user_rules.write_rules(tmp_path)), notes=True)
 
 
-def test_doctor_only_names_the_choice_of_reads_that_the_command_line_may_add(refusals, capsys):
+def test_doctor_checks_the_settings_of_a_closed_network(refusals, capsys):
     Shell(capsys).ok("network", "create", "office", "--datadir", "node")
     Path("node/pychain.toml").write_text('api_host = "0.0.0.0"')
-    assert not refusals()
-    assert "api_open_reads" in refusals(notes=True)
+    assert not refusals(notes=True)
 
     Path("node/pychain.toml").write_text('api_host = "0.0.0.0"\nweb_dir = "gone"')
     assert "web_dir" in refusals()

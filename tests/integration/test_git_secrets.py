@@ -67,6 +67,7 @@ def test_start_covers_a_directory_of_an_older_release_and_hides_no_file_of_the_u
 
     with closing(DataDirectory(Path())) as directory:
         directory.write_cookie("secret")
+        directory.write_reader("secret")
         assert stage_all() == {*own, ".gitignore", ".lock"}
 
 

@@ -210,6 +210,7 @@ def private_network(pychain: Recorder) -> None:
         pychain("network revoke ben emil", nullable=address)
         pychain("network show", nullable=address)
         pychain("network members")
+        pychain("explorer")
         pychain("network publish {}", spec, nullable=address)
         pychain("network resolve", nullable=address)
         pychain("app export registry exported")

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+from http.client import HTTPConnection
+
 import pytest
 
 from pychain.testing import Network, Node, network
 from pychain.testing.runtime import World
+from tests.api.visitor import basic
+from tests.daemon.process import TIMEOUT_S
 
 WORLDS = ["virtual", pytest.param("real", marks=pytest.mark.wide)]
 
@@ -77,3 +82,16 @@ def test_open_network_has_no_members() -> None:
         assert peer_names(net[0]) == []
         with pytest.raises(ValueError, match="closed=True"):
             net.revoke(1)
+
+
+@pytest.mark.parametrize("world", WORLDS)
+def test_program_reads_a_closed_network_only_with_the_login(world: World) -> None:
+    def get_status(node: Node, path: str, **headers: str) -> int:
+        with closing(HTTPConnection(node.url.removeprefix("http://"), timeout=TIMEOUT_S)) as connection:
+            connection.request("GET", path, headers=headers)
+            return connection.getresponse().status
+
+    with network(1, world=world, closed=True) as net:
+        for path in ("/api/v1/blocks", "/api/v1/events"):
+            assert get_status(net[0], path) == 401
+            assert get_status(net[0], path, authorization=basic(*net[0].login.split(":"))) == 200

@@ -4,7 +4,7 @@ A request may have three kinds of credentials, and gets whatever one of them all
 
 | credentials | allow |
 |---|---|
-| none | reads (GET), like Bitcoin Core's REST interface, unless the operator requires a password for them |
+| none | reads (GET), like Bitcoin Core's REST interface, if the node has open reads |
 | an API user's password | everything, or only reads if the user is read-only |
 | the cookie of a browser's login | the routes for `Audience.ACCOUNTS` |
 
@@ -88,8 +88,6 @@ class Router(Routes):
         self._cookies = cookies
         self._https_host = https_host
         self._websocket = websocket
-        self.has_served_stranger = False
-        """Whether a request that is not local has been allowed to read without a password."""
         self._cached_routes: dict[_Head, Route] = {}
         """Caches the routes of accepted local calls, keyed by all checked parts of the head.
 
@@ -158,7 +156,6 @@ class Router(Routes):
         if audience is Audience.PUBLIC:
             return endpoint.route
         if is_open:
-            self.has_served_stranger = self.has_served_stranger or not is_local(request)
             is_hidden = audience is Audience.PEERS and not request.sees_peers
             if not is_hidden and (audience is not Audience.OPERATOR or is_local(request)):
                 return endpoint.route
@@ -233,7 +230,8 @@ def _unauthorised_route(text: str, challenge: bytes) -> Route:
 
 _REFUSE_PASSWORD = _unauthorised_route(
     "user and password are missing or wrong. Programs on the node's machine use the file .cookie in its data "
-    "directory. For anyone else, the operator creates a user with `pychain rpc-auth NAME --read-only`",
+    "directory. By default, `pychain explorer` prints a login for a closed network's explorer. For anyone else, the "
+    "operator creates a user with `pychain rpc-auth NAME --read-only`",
     b'Basic realm="pychain"',
 )
 _REFUSE_PAGE = _unauthorised_route("this needs a login with a named account's key, or an API password", b"Pychain")

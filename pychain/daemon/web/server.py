@@ -19,11 +19,11 @@ from pychain.api.http.router import Router
 from pychain.api.http.server import MAX_CONNECTIONS, HttpServer
 from pychain.api.route_table import EXPLORER, FILES, routes
 from pychain.base.log import get_logger
-from pychain.base.warnings import NodeWarning, WarningCode
 from pychain.daemon.net.connection import Connection
 from pychain.daemon.settings import COOKIE_USER, Settings
+from pychain.daemon.settings.parsers import READER_USER
 from pychain.daemon.web.api_ports import ApiPorts
-from pychain.daemon.web_settings import CHOOSE_READS, WebSettings
+from pychain.daemon.web_settings import WebSettings
 
 if TYPE_CHECKING:
     from pychain.api.web.login import Logins
@@ -43,12 +43,14 @@ class ApiServer:
         context: Context,
         ports: ApiPorts,
         cookie: str,
+        reader: str | None,
         room: int,
         new_peer: Callable[[], Connection],
     ) -> None:
         """Set up the routes and access control.
 
         cookie: the password of the cookie user.
+        reader: the password of the explorer's read-only user, or None if the node has no such user.
         room: the most connections that the file descriptor limit allows.
         new_peer: makes the connection for a peer that arrives by WebSocket.
         """
@@ -57,23 +59,22 @@ class ApiServer:
         self._ports = ports
         context.serves_web, context.serves_site = web.is_on, web.site is not None
         logins = _create_logins(settings, context)
-        users = {COOKIE_USER: credential(cookie), **settings.api_users, **settings.api_readers}
+        readers = dict(settings.api_readers)
+        if reader is not None:
+            readers[READER_USER] = credential(reader)
+        users = {COOKIE_USER: credential(cookie), **settings.api_users, **readers}
         public_hosts = [] if web.public is None else [web.public.host]
-        self._router = router = Router(
+        router = Router(
             HostGuard(options.api_allowed_hosts + public_hosts),
-            BasicAuth(users, read_only=settings.api_readers),
+            BasicAuth(users, read_only=readers),
             RateLimiter(options.api_rate_limit),
-            open_reads=options.api_open_reads,
+            open_reads=_has_open_reads(settings, context),
             hides_peers=options.api_hide_peers,
             trusted_proxies=web.trusted_proxies,
             cookies=logins,
             https_host=web.public.host if web.public is not None and web.public.scheme == "wss" else None,
             websocket=_websocket_route(web, new_peer),
         )
-        # With a setting for proxies, a closed network's node has warned since its start.
-        has_warned = options.api_allowed_hosts or options.api_trusted_proxies
-        if context.queries.member is not None and "api_open_reads" not in settings.given and not has_warned:
-            context.warning_board.add(self._warn_of_open_reads)
         if options.api_faults:
             context.faults.configure(parse_misbehaviour(options.api_faults))
         app: App = router
@@ -90,14 +91,6 @@ class ApiServer:
             router.mount(logins.routes())
             router.mount(_browser_routes(settings, context, ports))
             router.mount(_public_views(web, context, api))
-
-    def _warn_of_open_reads(self) -> list[NodeWarning]:
-        """Returns a warning once a proxy has published a closed network whose operator has not chosen open reads."""
-        text = (
-            "a forwarded request was answered without a password, so anyone who reaches that proxy can read this "
-            f"closed network's chain. {CHOOSE_READS}"
-        )
-        return [NodeWarning(WarningCode.OPEN_ACCESS, text)] if self._router.has_served_stranger else []
 
     async def start(self) -> None:
         """Serve on the bound sockets."""
@@ -134,6 +127,15 @@ def _websocket_route(web: WebSettings, new_peer: Callable[[], Connection]) -> Ro
     return peer_route(web.websocket_origins, new_peer)
 
 
+def _has_open_reads(settings: Settings, context: Context) -> bool:
+    """Returns True if reading needs no login.
+
+    A closed network makes no exception for loopback, because other users and the clients of a proxy arrive there too.
+    """
+    chosen = settings.options.api_open_reads
+    return context.queries.member is None if chosen is None else chosen
+
+
 def _create_logins(settings: Settings, context: Context) -> Logins | None:
     """Returns the logins of browsers, or None if the node does not serve browsers."""
     if not settings.web.is_on:
@@ -144,12 +146,12 @@ def _create_logins(settings: Settings, context: Context) -> Logins | None:
         _log.warning(
             "browsers need an API password, because reads are not open and an open network has no named accounts"
         )
-    return Logins(context, open_reads=settings.options.api_open_reads)
+    return Logins(context, open_reads=_has_open_reads(settings, context))
 
 
 def _needs_password(settings: Settings, context: Context) -> bool:
     """Returns True if no key allows reading. Anyone can make a key, so only a named one may replace the password."""
-    return not settings.options.api_open_reads and context.queries.member is None
+    return not _has_open_reads(settings, context) and context.queries.member is None
 
 
 def _browser_routes(settings: Settings, context: Context, ports: ApiPorts) -> Iterator[RouteDef]:

@@ -98,6 +98,10 @@ class Browser:
         self.driver.get(f"{self.base}/#{route}")
         self.until(lambda: self.find("#pulse[data-state=live]") and self.find("#network:not([hidden])"))
 
+    def log_in(self, user: str, password: str) -> None:
+        """Answer the site's request for a password. Headless Chromium has no dialog, but remembers a URL's login."""
+        self.driver.get(f"{self.base.replace('://', f'://{user}:{password}@')}/openapi.json")
+
     def pass_warning(self, url: str) -> None:
         """Load an https URL with an unknown certificate, and click through the warning."""
         self.driver.get(url)

@@ -25,6 +25,7 @@ def test_explorer_lists_members_and_shows_a_warning_without_a_reload(
         assert admin.ready is not None
         chromium.base = admin.ready["api"].rstrip("/")
         chromium.view(DESKTOP)
+        chromium.log_in(*(tmp_path / "admin" / ".reader").read_text("utf-8").split(":"))
         with Daemon(tmp_path / "anna").wait_ready() as anna:
             chromium.open("/peers")
             statuses = "table[aria-label=Members] td[data-label=Status]"
