@@ -20,6 +20,6 @@ def blame_host(error: Exception, name: str) -> None:
     vars(error).setdefault(_HOST_ATTRIBUTE, name)
 
 
-def blamed_host(error: Exception) -> str | None:
+def blamed_host(error: BaseException) -> str | None:
     """Returns the name of the host whose input or scheduled action raised an exception, or None."""
     return vars(error).get(_HOST_ATTRIBUTE)

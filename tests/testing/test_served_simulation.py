@@ -10,6 +10,7 @@ import sys
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -87,3 +88,33 @@ def run_script(seed: int) -> Any:
 def test_served_simulation_is_deterministic_for_a_seed() -> None:
     first, again, other = run_script(7), run_script(7), run_script(8)
     assert first["digest"] == again["digest"] != other["digest"]
+
+
+VIOLATING_SCENARIO = """
+from pychain.sim import Parameters, Scenario
+from pychain.sim.checkers.violation import Violation
+from pychain.sim.stage import spec_of
+
+def run(stage, parameters):
+    world = stage.open(spec_of(5), 50)
+    stage.miners([[]], 1)
+    world.start()
+    stage.inspector.violations.append(Violation("planted-rule", "n0", "it is wrong"))
+    world.run_for(60)
+
+PLANTED = Scenario("planted", "", Parameters, run, ())
+"""
+
+
+def test_served_scenario_with_a_violation_fails_when_it_is_stopped(tmp_path: Path) -> None:
+    (tmp_path / "planted.py").write_text(VIOLATING_SCENARIO)
+    command = [sys.executable, "-m", "pychain", "sim", "serve", "planted", "--plugin", str(tmp_path / "planted.py")]
+
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        assert process.stdout is not None
+        process.stdout.readline()
+        process.send_signal(signal.SIGTERM)
+        _, errors = process.communicate(timeout=TIMEOUT_S)
+
+    assert process.returncode == 1
+    assert "planted-rule" in errors
