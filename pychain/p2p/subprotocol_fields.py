@@ -1,13 +1,13 @@
 """Lists the fields of a sub-protocol's messages, so that peers can compare their definitions.
 
-A message travels as an array without names. If two nodes order its fields differently, values of the same type arrive
-in the wrong fields, and decoding cannot notice it. The same holds for a record inside a message.
+A message travels as an array without names. If two nodes order its fields differently, values of the same type would
+arrive in the wrong fields, and decoding cannot notice it. The same holds for a record inside a message.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from msgspec import MsgspecError, Raw, inspect, msgpack, structs
 
@@ -18,6 +18,25 @@ FieldNames: TypeAlias = dict[str, list[str]]
 """The names of each array's fields, by the array's path, such as `Bid` or `Bid.items`."""
 
 _MAP_HEADER_BYTES = 5
+
+
+class Conflict(NamedTuple):
+    """An array for which neither our list of fields nor a peer's begins with the other. `path` has our names."""
+
+    path: str
+    ours: list[str]
+    theirs: list[str]
+
+    @property
+    def kind(self) -> str:
+        """The name of the message class that contains the array."""
+        return self.path.partition(".")[0]
+
+    @property
+    def has_moved_field(self) -> bool:
+        """True if both lists have a field, but at different positions. Otherwise fields have only been renamed."""
+        positions = {name: position for position, name in enumerate(self.ours)}
+        return any(positions.get(name, position) != position for position, name in enumerate(self.theirs))
 
 
 def list_fields(messages: Iterable[type[Fields]]) -> FieldNames:
@@ -55,8 +74,8 @@ def _find_arrays(kind: object, path: str, outer: tuple[type, ...]) -> Iterator[t
             yield from _find_arrays(part, path, outer)
 
 
-def find_conflicts(ours: FieldNames, body: bytes) -> Iterator[tuple[str, list[str]]]:
-    """Yields each path at which neither list of fields begins with the other, with the peer's list.
+def find_conflicts(ours: FieldNames, body: bytes) -> Iterator[Conflict]:
+    """Yields the conflicts between our fields and a peer's.
 
     body: the peer's encoded `FieldNames`. A malformed one has no conflicts.
     """
@@ -65,6 +84,19 @@ def find_conflicts(ours: FieldNames, body: bytes) -> Iterator[tuple[str, list[st
         theirs = msgpack.decode(body, type=dict[str, list[str]])
     except (MsgspecError, UnicodeError, RecursionError):
         return
-    for path, fields in theirs.items():
-        if any(our != their for our, their in zip(ours.get(path, ()), fields, strict=False)):
-            yield path, fields
+    for path, our_fields in ours.items():
+        their_fields = theirs.get(_translate_path(path, ours, theirs), [])
+        if any(our != their for our, their in zip(our_fields, their_fields, strict=False)):
+            yield Conflict(path, our_fields, their_fields)
+
+
+def _translate_path(path: str, ours: FieldNames, theirs: FieldNames) -> str:
+    """Returns the peer's path of an array. It differs from ours if a field that contains the array was renamed."""
+    our_path, *steps = path.split(".")
+    their_path = our_path
+    for step in steps:
+        name, bracket, tag = step.partition("[")
+        their_names = dict(zip(ours.get(our_path, ()), theirs.get(their_path, ()), strict=False))
+        our_path += f".{step}"
+        their_path += f".{their_names.get(name, name)}{bracket}{tag}"
+    return their_path

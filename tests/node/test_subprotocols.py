@@ -23,6 +23,7 @@ from pychain.node.requests import CallSubprotocol, Refused
 from pychain.p2p import limits
 from pychain.p2p.subprotocol_fields import list_fields
 from pychain.sim import World
+from pychain.sim.host import Host
 from tests.support.puppet import BLOCK, Puppet, message
 from tests.support.vocabulary import Blocks, NodeWithChain
 
@@ -375,26 +376,59 @@ def lots(*fields: str) -> tuple[str, Any]:
 
 
 @pytest.mark.parametrize(
-    ("ours", "theirs", "conflict"),
+    ("ours", "theirs", "conflict", "arrives"),
     [
-        (["item", "price"], ["item", "price"], None),
-        (["item", "price"], ["item", "price", "count"], None),
-        (["item", "price"], ["item", "count", "price"], "Bid has the fields (item, price) here, but (item, count, "),
-        (["item", "price"], ["price", "item"], "Bid has the fields (item, price) here, but (price, item) at peer "),
-        (["item", lots("x")], ["item", lots("x", "y")], None),
-        (["item", lots("x")], ["item", lots("y", "x")], "Bid.lots has the fields (x) here, but (y, x)"),
+        (["item", "price"], ["item", "price"], None, True),
+        (["item", "price"], ["item", "price", "count"], None, True),
+        (["item", "price"], ["item", "cost"], "Bid has the fields (item, price) here, but (item, cost) at peer ", True),
+        (["item", "price"], ["item", "count", "price"], "(item, price) here, but (item, count, price)", False),
+        (["item", "price"], ["price", "item"], "(item, price) here, but (price, item)", False),
+        (["item", lots("x")], ["item", lots("x", "y")], None, True),
+        (["item", lots("x")], ["item", lots("y", "x")], "Bid.lots has the fields (x) here, but (y, x)", False),
     ],
 )
-def test_peers_warn_once_if_their_fields_conflict(ours: Any, theirs: Any, conflict: str | None) -> None:
+def test_peers_warn_once_of_conflicting_fields_and_drop_moved_ones(
+    ours: Any, theirs: Any, conflict: str | None, arrives: bool
+) -> None:
+    a, b = exchange_bids(ours, theirs)
+
+    assert a.events.count(Published("probe", b'"Bid"')) == (2 if arrives else 0)
+    assert b.events.count(Published("probe", b'"Bid"')) == (1 if arrives else 0)
+    assert a.events.count(Published("probe", b'"Note"')) == 2
+    assert [conflict in each for each in a.node.queries.warnings()] == ([True] if conflict else [])
+    assert len(b.node.queries.warnings()) == (1 if conflict else 0)
+
+
+def test_moved_field_is_noticed_inside_a_renamed_field() -> None:
+    a, _ = exchange_bids([lots("x", "y")], [("parts", lots("y", "x")[1])])
+
+    assert Published("probe", b'"Bid"') not in a.events
+    assert "Bid.lots has the fields (x, y) here, but (y, x)" in a.node.queries.warnings()[-1]
+
+
+def test_moved_field_drops_only_the_messages_of_that_peer() -> None:
+    node = NodeWithChain(subprotocols=[Probe])
+    moved, same = connect(node), connect(node)
+
+    moved.send(message("custom", "probe", "", msgpack.encode({"Note": ["title", "text"]})) + note("title"))
+    same.send(note("text"))
+
+    assert run(node, lambda p: p.calls[2:]) == ["text"]
+
+
+def exchange_bids(ours: Any, theirs: Any) -> tuple[Host, Host]:
+    """Lets a node and two peers with other fields send each other a Bid and a Note. Returns the node and one peer."""
+
     def configure(fields: Any) -> NodeConfig:
         class Auction(Probe):
             messages = (Note, record("Bid", *fields))
 
             def on_connect(self, peer: int) -> None:
                 self.send(peer, self.messages[1]())
+                self.send(peer, Note("hello"))
 
-            def on_message(self, peer: int, bid: Any) -> None:
-                self.publish("bid")
+            def on_message(self, peer: int, received: Any) -> None:
+                self.publish(type(received).__name__)
 
         return NodeConfig(RULEBOOK, subprotocols=[Auction])
 
@@ -403,10 +437,7 @@ def test_peers_warn_once_if_their_fields_conflict(ours: Any, theirs: Any, confli
     b, _ = [world.add(name, ["a"], config=configure(theirs)) for name in "bc"]
     world.start()
     world.run_for(2)
-
-    assert a.events.count(Published("probe", b'"bid"')) == 2
-    assert [conflict in each for each in a.node.queries.warnings()] == ([True] if conflict else [])
-    assert len(b.node.queries.warnings()) == (1 if conflict else 0)
+    return a, b
 
 
 @pytest.mark.parametrize("body", [b"", b"\x81\xa4Note\x07", b"\x81\xa4Note\x91\xa1\xff", b"\x91" * 60_000], ids=len)
