@@ -144,20 +144,22 @@ def test_catching_up_credits_missed_payments_and_rewards_and_undoes_a_replaced_p
         assert sorted(read_credits().values()) == [5, 7, reward]
 
 
-def test_failing_command_is_logged(tmp_path: Path) -> None:
-    with Daemon(tmp_path / "node", network="dev", blocknotify="exit 3").wait_ready() as node:
-        node.rpc("generatetoaddress", 1, MINER)
-        node.wait_until(lambda: "blocknotify: the command `exit 3` failed with exit code 3" in node.log)
+def test_failing_command_is_logged_without_its_text(tmp_path: Path) -> None:
+    with Daemon(tmp_path / "node", network="dev", blocknotify="exit 3 # SECRET").wait_ready() as node:
+        (mined,) = node.rpc("generatetoaddress", 1, MINER)
+        node.wait_until(lambda: "failed with exit code 3" in node.log)
+        assert "SECRET" not in node.log
+        assert f"blocknotify: the command for {mined} failed" in node.log
         assert node.stop() == 0
 
 
 @pytest.mark.wide
 def test_hanging_commands_do_not_block_others(tmp_path: Path) -> None:
-    hanging = {"blocknotify": "sleep 600 # %s", "notify_timeout_s": 1}
+    hanging = {"blocknotify": "sleep 600", "notify_timeout_s": 1}
     short_warning_delay = "from pychain.daemon import notify; notify.SLOW_S = 0.05"
     with Daemon(tmp_path / "node", short_warning_delay, network="dev", **hanging).wait_ready() as node:
         mined = node.rpc("generatetoaddress", 2 * MAX_RUNNING, MINER)
-        node.wait_until(lambda: sorted(re.findall(r"# (\w+)` timed out after 1 s", node.log)) == sorted(mined))
+        node.wait_until(lambda: sorted(re.findall(r"for (\w+) timed out after 1 s", node.log)) == sorted(mined))
         assert node.log.count("is still running after 0.05 s") == len(mined)
         assert node.stop() == 0
 
@@ -167,8 +169,9 @@ def test_log_names_the_setting_of_a_hanging_command(tmp_path: Path) -> None:
     hanging = {"blocknotify": "sleep 600", "walletnotify": "sleep 601", "watch": [MINER], "notify_timeout_s": 1}
     with Daemon(tmp_path / "node", network="dev", **hanging).wait_ready() as node:
         node.rpc("generatetoaddress", 1, MINER)
-        node.wait_until(lambda: "blocknotify: the command `sleep 600` timed out after 1 s" in node.log)
-        node.wait_until(lambda: "walletnotify: the command `sleep 601` timed out after 1 s" in node.log)
+        node.wait_until(lambda: re.search(r"blocknotify: the command for \w+ timed out after 1 s", node.log))
+        node.wait_until(lambda: re.search(r"walletnotify: the command for \w+ timed out after 1 s", node.log))
+        assert "sleep 60" not in node.log
         assert "still running after" not in node.log
         assert node.stop() == 0
 
