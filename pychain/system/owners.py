@@ -65,6 +65,23 @@ def is_writable_by_others(status: os.stat_result) -> bool:
     return bool(status.st_mode & stat.S_IWOTH or (status.st_mode & stat.S_IWGRP and not is_own_volume(status)))
 
 
+def is_unsafe_for_root(file: Path) -> bool:
+    """Returns True if this process is root, and another user can change a file, or replace it in its directory."""
+    if os.geteuid() != 0:
+        return False
+    try:
+        statuses = (file.parent.stat(), Path(os.path.realpath(file)).parent.stat(), file.stat())
+        return file.lstat().st_uid != 0 or any(map(_may_others_change, statuses))
+    except OSError:  # its owner may have deleted it since it was read
+        return True
+
+
+def _may_others_change(status: os.stat_result) -> bool:
+    """Returns True if a user other than root can write to a file, or can replace root's files in a directory."""
+    is_sticky_directory = stat.S_ISDIR(status.st_mode) and status.st_mode & stat.S_ISVTX
+    return status.st_uid != 0 or bool(status.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not is_sticky_directory)
+
+
 def _find_foreign_directory(path: Path) -> tuple[Path, os.stat_result] | None:
     """Returns the data directory that contains `path`, with its owner, if we are root and it is another user's."""
     if os.geteuid() == 0:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pychain.api.http.guard import Credential
+from pychain.base.errors import ConfigError
 from pychain.chain.spec import ChainSpec
 from pychain.consensus.rulebook import Rulebook
 from pychain.daemon.closed import is_closed
@@ -59,6 +60,8 @@ class Settings:
     """The names of the options that the operator has set explicitly."""
     command_directories: Mapping[str, Path] = field(default_factory=dict)
     """Where the notify commands from a configuration file run, by setting. Others run in the working directory."""
+    untrusted: Mapping[str, Path] = field(default_factory=dict)
+    """The options that another user may have chosen for root, each with its file. Their code must not be executed."""
     api_readers: Mapping[str, Credential] = field(default_factory=dict)
     web: WebSettings = field(default_factory=WebSettings)
     plugin_classes: tuple[type, ...] = ()
@@ -79,8 +82,21 @@ class Settings:
 
         Raises ConfigError if the chain spec names an unknown rule, or if a plug-in is broken.
         """
+        if "plugins" in self.untrusted and self.options.plugins and (rule := self.find_unknown_rule()):
+            raise ConfigError(
+                f"the network's rule '{rule}' needs a plugin, but root does not execute those in "
+                f"{self.untrusted['plugins']}, because another user can change that file. Add --plugin with a copy of "
+                "the plugin that you have checked, and that only root can write"
+            )
         plugins = self._load_plugins()
         return Rulebook(self.spec, plugins.rules if plugins else ())
+
+    def find_unknown_rule(self) -> str | None:
+        """Returns a rule of the chain spec that is neither built in, nor installed, nor in a plug-in, or None."""
+        from pychain.daemon.plugins import find_unknown_rule
+
+        plugins = self._load_plugins()
+        return find_unknown_rule(self.spec, plugins.rules if plugins else ())
 
     def load_subprotocols(self) -> tuple[type[Subprotocol], ...]:
         """Returns the classes of the node's sub-protocols. Raises ConfigError if a plug-in is broken."""
@@ -88,8 +104,9 @@ class Settings:
         return plugins.subprotocols if plugins else ()
 
     def _load_plugins(self) -> NodePlugins | None:
-        if not (self.options.plugins or self.plugin_classes):
+        files = [] if "plugins" in self.untrusted else self.options.plugins
+        if not (files or self.plugin_classes):
             return None
         from pychain.daemon.plugins import load_node_plugins  # few nodes have any: the others start faster without it
 
-        return load_node_plugins(self.options.plugins, self.plugin_classes)
+        return load_node_plugins(files, self.plugin_classes)
