@@ -79,7 +79,7 @@ def test_error_at_the_time_limit_reports_the_mined_blocks(node: Node) -> None:
 
 def test_error_at_a_stop_reports_the_mined_blocks(node: Node) -> None:
     with ThreadPoolExecutor(1) as pool:
-        mining = pool.submit(node.mine, 1_000_000)
+        mining = pool.submit(node.call, "generatetoaddress", 1_000_000, node.wallet(0).address, 10**9)
         node.call("waitforblockheight", 30)
         node.call("stop")
 

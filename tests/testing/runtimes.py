@@ -40,12 +40,9 @@ def environment() -> dict[str, str]:
 
 
 def run_pytest(directory: Path, *arguments: str, timeout_s: float = TIMEOUT_S) -> subprocess.CompletedProcess[str]:
-    """Run pytest with the plugin on a directory, which also receives the temporary files.
-
-    A node's crash fails its test, unless `arguments` has another filter.
-    """
+    """Run pytest with the plugin on a directory, which also receives the temporary files."""
     options = ["-p", "no:cacheprovider", "-p", "pychain.testing.plugin", f"--basetemp={directory / 'temporary'}"]
-    command = [sys.executable, "-m", "pytest", *options, "-W", "error:exception in node", *arguments]
+    command = [sys.executable, "-m", "pytest", *options, *arguments]
     return subprocess.run(
         command, cwd=directory, env=environment(), capture_output=True, text=True, check=False, timeout=timeout_s
     )

@@ -106,13 +106,17 @@ def test_shrinking_keeps_the_failing_step_and_removes_a_missed_step() -> None:
 
 @pytest.mark.parametrize("world", ["virtual", pytest.param("real", marks=pytest.mark.wide)])
 @pytest.mark.parametrize("actions", [{"kill": [1], "restart": [1]}, {"pause": [1], "resume": [1]}])
-def test_failure_and_recovery_in_one_step_warn(world: World, actions: dict[str, Any]) -> None:
-    with pytest.warns(RuntimeWarning, match="node 1 stays down"):
-        report = run(schedule_of(Step(time="0.1s", stop=True, **actions)), world=world)
+def test_failure_and_recovery_in_one_step_fail_the_run(world: World, actions: dict[str, Any]) -> None:
+    report = run(schedule_of(Step(time="0.1s", stop=True, **actions)), world=world)
     assert report.down == [1]
+    assert any("node 1 stays down" in line for line in report.failures)
 
 
-@pytest.mark.filterwarnings("error::RuntimeWarning")
+def test_repeated_step_that_leaves_a_node_down_fails_once() -> None:
+    report = run(schedule_of(Step(every="1s", kill=[1], restart=[1]), Step(time="4s", stop=True)))
+    assert ["node 1 stays down" in line for line in report.failures] == [True]
+
+
 @pytest.mark.parametrize(
     ("first", "second", "down"),
     [
@@ -121,14 +125,6 @@ def test_failure_and_recovery_in_one_step_warn(world: World, actions: dict[str, 
         ({"pause": [1]}, {"resume": [1], "pause": [1]}, [1]),
     ],
 )
-def test_recovery_in_a_second_step_does_not_warn(
-    first: dict[str, Any], second: dict[str, Any], down: list[int]
-) -> None:
+def test_recovery_in_a_second_step_passes(first: dict[str, Any], second: dict[str, Any], down: list[int]) -> None:
     report = run(schedule_of(Step(time="1s", **first), Step(time="1s", **second), STOP))
     assert (report.down, report.failures) == (down, [])
-
-
-def test_shrinking_does_not_warn_of_its_own_candidates(recwarn: pytest.WarningsRecorder) -> None:
-    schedule = schedule_of(Step(time="1s", kill=[1]), Step(time="2s", restart=[1], kill=[1]), STOP)
-    assert shrink(schedule, lambda candidate: bool(run(candidate).down) and candidate == schedule) == schedule
-    assert not [each for each in recwarn if each.category is RuntimeWarning]

@@ -39,6 +39,29 @@ def test_puppet_serves_a_chain_to_the_node(pychain_network: Callable[..., Networ
     net.wait(lambda: node.rpc.getconnectioncount() == 0)
 
 
+@pytest.mark.parametrize(
+    "wait",
+    [
+        "net.wait(lambda: node.tip.height == 2)",
+        "for _ in range(3000): node.tip.height == 2 or net.sleep(0.01)",
+        "node.call('waitforblockheight', 2, 30_000)",
+        "next(event for event in events if event.data['height'] == 2)",
+        "other.wait(lambda: node.tip.height == 2)",
+    ],
+)
+def test_puppet_answers_during_any_wait(pychain_network: Callable[..., Network], wait: str) -> None:
+    net = pychain_network(1)
+    node = net[0]
+    blocks = [*forge(node, "tip - a1 - a2").values()]
+    with puppet(node) as peer, puppet(node, nonce=2) as other, node.events("tip") as events:
+        peer.follow(blocks)
+        peer.announce(*blocks)
+
+        exec(wait, {"net": net, "node": node, "other": other, "events": events})
+
+        assert node.tip.height == 2
+
+
 def test_node_disconnects_a_puppet_that_breaks_the_protocol(pychain_network: Callable[..., Network]) -> None:
     (node,) = pychain_network(1)
     with puppet(node) as peer:
