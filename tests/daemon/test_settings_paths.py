@@ -1,4 +1,4 @@
-"""A path in a settings file is relative to that file, whatever the working directory has."""
+"""A path in a settings file is relative to that file, and is refused if it may be meant for the working directory."""
 
 from __future__ import annotations
 
@@ -65,7 +65,56 @@ def test_chain_or_key_that_is_only_below_the_working_directory_is_not_abandoned(
     assert locate(datadir="data", config=CONFIG).datadir == Path.cwd() / "data"
 
     create(project / "data" / name)
+    Path("data/state/data.mdb").unlink(missing_ok=True)
     assert locate(config=CONFIG).datadir == project / "data"
+
+
+def test_datadir_is_refused_if_both_places_have_a_chain(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    CONFIG.write_text('network = "dev"\ndatadir = "data"\n')
+    create(project / "data/state/data.mdb")
+    create(Path("data/state/data.mdb"))
+
+    with pytest.raises(ConfigError, match=f"{Path.cwd()}/data has a chain too. Write the absolute path"):
+        locate(config=CONFIG)
+
+    monkeypatch.chdir(project)
+    assert locate(config=CONFIG).datadir == project / "data"
+
+
+@pytest.mark.parametrize(
+    ("name", "written", "file"),
+    [
+        ("network", "spec.toml", "spec.toml"),
+        ("apps", ["apps/ballot"], "apps/ballot/ballot@1.py"),
+        ("plugins", ["chat.py"], "chat.py"),
+        ("plugins", ["chat.py:Chat"], "chat.py"),
+        ("web_dir", "site", "site/js/main.js"),
+        ("api_tls_cert", "api.crt", "api.crt"),
+        ("api_tls_key", "api.key", "api.key"),
+    ],
+)
+def test_path_is_refused_if_both_places_have_other_content(project: Path, name: str, written: str, file: str) -> None:
+    CONFIG.write_text(toml_pairs({name: written}))
+    create(project / file, 'name = "one"')
+    create(Path(file), 'name = "two"')
+
+    with pytest.raises(ConfigError, match=f"{name} is relative to this file.* differs. Write the absolute path"):
+        load_settings({}, {}, CONFIG)
+
+
+def test_copy_of_an_application_is_accepted_until_the_original_gets_a_version(project: Path) -> None:
+    CONFIG.write_text('network = "dev"\napps = ["apps/ballot"]')
+    for path in (project / "apps/ballot/ballot@1.py", project / "apps/ballot/.copy.json"):
+        create(path)
+    for name in ("ballot@1.py", "__pycache__/ballot.pyc"):
+        create(Path("apps/ballot", name))
+    load_settings({}, {}, CONFIG)
+
+    create(Path("apps/ballot/ballot@50.py"))
+
+    with pytest.raises(ConfigError, match="differs"):
+        load_settings({}, {}, CONFIG)
+    load_settings({"apps": ["apps/ballot"]}, {}, CONFIG)  # a flag overrides the file
 
 
 def test_spec_that_is_only_in_the_working_directory_is_refused_with_its_path() -> None:
@@ -83,19 +132,25 @@ def test_spec_that_is_only_in_the_working_directory_is_refused_with_its_path() -
         ("sh hook %s", True),
         ("echo %s >>hook", True),
         ("paid --database=hook %s", True),
+        ("python3 -m shop.hook %s", True),
+        ("python3 -m shop %s", True),
+        ("python3 -m run %s", False),
+        ("uv run /opt/hook.py %s", False),
+        ("paid --into ./run %s", True),
         ("true && hook %s", False),
         ("cd ../other; ./hook %s", False),
         ("echo 'unfinished", False),
     ],
 )
 def test_start_refuses_a_command_whose_file_is_only_in_the_working_directory(command: str, is_refused: bool) -> None:
-    create(Path("hook"))
+    for name in ("hook", "shop/hook.py", "shop/__main__.py", "run/other"):
+        create(Path(name))
     CONFIG.write_text(toml_pairs({"network": "dev", "blocknotify": command}))
     check_settings(load_settings({"blocknotify": command}, {}, CONFIG))  # a flag's command runs here
     settings = load_settings({}, {}, CONFIG)
 
     if is_refused:
-        with pytest.raises(ConfigError, match="hook' is only in"):
+        with pytest.raises(ConfigError, match="' is only in"):
             check_settings(settings)
     else:
         check_settings(settings)
