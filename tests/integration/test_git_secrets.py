@@ -79,23 +79,34 @@ def test_invitations_are_ignored(shell: Shell) -> None:
     assert stage_all() == {"out/.gitignore", "out/notes.txt"}
 
 
-@pytest.mark.parametrize("datadir", [".", "nodes/[a] b*"])
-@pytest.mark.parametrize("is_further_tree", [False, True])
-def test_users_own_gitignore_stays_as_it_is(
-    shell: Shell, monkeypatch: pytest.MonkeyPatch, datadir: str, is_further_tree: bool
-) -> None:
-    if is_further_tree:
-        git("commit", "-q", "--allow-empty", "-m", "first")
-        git("worktree", "add", "-q", "../further")
-        monkeypatch.chdir("../further")
-    own = Path(datadir, ".gitignore")
-    own.parent.mkdir(parents=True, exist_ok=True)
-    own.write_text(OWN_RULES)
+@pytest.mark.parametrize("rules", [b"*.bak", b"# Z\xfcrich\r\n\r\n*.bak\r\n"])
+def test_users_own_gitignore_keeps_its_bytes_and_protects_a_moved_directory(shell: Shell, rules: bytes) -> None:
+    own = Path("../office/.gitignore")
+    own.parent.mkdir()
+    own.write_bytes(rules)
+    own.chmod(0o640)
+    create_network(shell, "../office")
+    extended = own.read_bytes()
+    DataDirectory(own.parent).close()
 
-    create_network(shell, datadir)
-
-    assert own.read_text() == OWN_RULES
+    assert extended.startswith(rules)
+    assert (own.read_bytes(), own.stat().st_mode & 0o777) == (extended, 0o640)
+    own.parent.rename("moved")
+    Path("moved/notes.bak").touch()
     assert staged_secrets() == []
+    assert "moved/notes.bak" not in stage_all()
+
+
+def test_gitignore_is_not_written_through_a_link(shell: Shell) -> None:
+    Path("rules").write_text(OWN_RULES)
+    Path(".gitignore").symlink_to("rules")
+    create_network(shell, ".")
+    assert Path("rules").read_text() == OWN_RULES
+
+
+def test_new_gitignore_is_readable_by_others(shell: Shell) -> None:
+    create_network(shell, ".")
+    assert Path(".gitignore").stat().st_mode & 0o777 == 0o644
 
 
 @pytest.mark.parametrize("has_own_rules", [False, True])
@@ -108,7 +119,7 @@ def test_restored_secrets_are_ignored(shell: Shell, has_own_rules: bool) -> None
     assert shell("restore", "../office.tar", "--datadir", "office").code == 0
 
     assert Path("office/network.key").exists()
-    assert Path("office/.gitignore").read_text() == Path("../office/.gitignore").read_text()
+    assert Path("office/.gitignore").read_text().startswith(Path("../office/.gitignore").read_text())
     assert staged_secrets() == []
 
 
