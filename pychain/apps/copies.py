@@ -89,8 +89,7 @@ def set_aside(datadir: Path, name: str, contents: Mapping[int, bytes]) -> Path:
 
     The path depends only on the list, so a command and its node save one copy between them.
     """
-    digest = sha256(msgspec.msgpack.encode(dict(contents))).hexdigest()[:12]
-    directory = datadir / SET_ASIDE_DIRECTORY / digest / name
+    directory = datadir / SET_ASIDE_DIRECTORY / _digest_list(contents) / name
     # Somebody may have edited an earlier copy, and that work must stay too.
     while os.path.lexists(directory):
         if _read_contents(directory) == contents:
@@ -108,6 +107,18 @@ def set_aside(datadir: Path, name: str, contents: Mapping[int, bytes]) -> Path:
             raise
     sync_directory(directory.parent)
     return directory
+
+
+def is_untouched_set_aside(directory: Path) -> bool:
+    """Returns True if a directory holds nothing but the list that `set_aside` has saved there."""
+    contents = _read_contents(directory)
+    if contents is None or directory.parent.name.rstrip("+") != _digest_list(contents):
+        return False
+    return set(os.listdir(directory)) == {version_file_name(directory.name, height) for height in contents}
+
+
+def _digest_list(contents: Mapping[int, bytes]) -> str:
+    return sha256(msgspec.msgpack.encode(dict(contents))).hexdigest()[:12]
 
 
 def set_aside_running(datadir: Path, name: str, new: VersionList) -> None:

@@ -20,7 +20,7 @@ from pychain.devnet.directory import is_up, stop_devnet
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.network import Devnet, Plan
 from pychain.devnet.record import NodeRecord, Record, require_record, write_record
-from pychain.devnet.relay import CONTROL_SOCKET
+from pychain.devnet.relay_socket import CONTROL_SOCKET
 from pychain.system.identity import Identity
 from tests.devnet.test_devnet_up import TIMEOUT_S, run_devnet
 

@@ -83,6 +83,28 @@ def test_start_waits_for_a_client_that_tests_the_lock(tmp_path: Path, monkeypatc
         DataDirectory(tmp_path).close()
 
 
+@pytest.mark.parametrize("has_live_node", [True, False])
+def test_copy_of_an_older_releases_devnet_does_not_stop_the_original(tmp_path: Path, has_live_node: bool) -> None:
+    original = DevnetShell(tmp_path / "original")
+    copy = DevnetShell(tmp_path / "copy")
+    original.run("up", "-n", "1", "--network", "dev", "--no-mine", "--detach")
+    try:
+        if not has_live_node:
+            original.run("kill", "0")
+        file = original.directory / "devnet.json"
+        record = json.loads(file.read_bytes())
+        del record["written_in"]
+        file.write_text(json.dumps(record))
+        subprocess.run(["cp", "-a", original.directory, copy.directory], check=True)
+
+        assert copy.run("down") == "0 nodes stopped\n"
+
+        states = [each["state"] for each in json.loads(original.run("status", "--json"))]
+        assert states == ["running" if has_live_node else "killed"]
+    finally:
+        original.run("down")
+
+
 def test_copy_of_a_devnet_is_stopped_and_starts_by_itself(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     original = DevnetShell(tmp_path / "original")
     copy = DevnetShell(tmp_path / "copy")

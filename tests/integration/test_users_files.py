@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from pychain.apps.copies import find_previous, keep_previous, list_unpublished, read_running, store_running
+from pychain.apps.copies import find_previous, keep_previous, list_unpublished, read_running, set_aside, store_running
 from pychain.apps.jobs import Discarded
 from pychain.apps.loader import AppFile
 from pychain.apps.sqlite_storage import open_storage
@@ -180,12 +180,22 @@ def test_reindex_removes_only_its_index(shell: Shell, tmp_path: Path) -> None:
     assert [[*path.parent.iterdir()] for path in own] == [[path] for path in own]
 
 
-@pytest.mark.parametrize("name", ["notes.md", "pychain.toml", ".gitignore", "blocks/notes", "apps/shop/shop.py"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        *("notes.md", "pychain.toml", ".gitignore", "poetry.lock", "shared", "blocks/notes", "reindexing/notes"),
+        *("apps/notes", "apps/shop/shop.py", "apps/shop.sqlite", "apps/shop.sqlite-wal", "previous-apps/notes"),
+        *("set-aside/notes.txt", "set-aside/old/shop/shop@1.py", "shared/prices.json", "wallets/poetry.lock"),
+    ],
+)
 def test_replaced_devnet_keeps_a_users_file_and_loses_its_chain(name: str) -> None:
     write_record(HERE, Record("dev", "line", [NodeRecord("node0"), NodeRecord("node1")]))
     for ours in ("output.log", "node.key", "blocks/blk00000.dat", "state/data.mdb"):
         write(f"node0/{ours}")
+    write("node0/contacts.lock", b"")
     store_running(Path("node0"), "ballot", shop(b"one"))
+    set_aside(Path("node0"), "ballot", {1: b"old"})
+    open_storage(Path("node0/apps/ballot.sqlite"), bytes(32), []).close()
     shutil.copytree("node0", "node1")
     own = write(f"node0/{name}")
 
@@ -193,6 +203,17 @@ def test_replaced_devnet_keeps_a_users_file_and_loses_its_chain(name: str) -> No
 
     assert own.read_bytes() == WORK
     assert not any(map(Path.exists, map(Path, ["node0/blocks/blk00000.dat", "node0/state", "node1"])))
+
+
+def test_replaced_devnet_keeps_a_users_database() -> None:
+    write_record(HERE, Record("dev", "line", [NodeRecord("node0")]))
+    own = write("node0/apps/shop.sqlite", b"")
+    with closing(sqlite3.connect(own)) as database:
+        database.execute("CREATE TABLE orders (item)")
+
+    clear(HERE)
+
+    assert own.exists()
 
 
 # --- files whose names a command derives
