@@ -195,7 +195,7 @@ def test_mistyped_variables_are_named() -> None:
         ({"threads": -1}, {}, "--threads: Expected `int` >= 0"),
         ({"api_users": ["alone"]}, {}, "api_users: expected name:salt"),
         ({"api_users": ["zoe:secret"]}, {}, "api_users: zoe: a password is stored as salt"),
-        ({"api_users": [f"__cookie__:ab${'0' * 64}"]}, {}, "other than __cookie__"),
+        ({"api_users": [f"__cookie__:ab${'0' * 64}"]}, {}, "name is not __cookie__"),
         ({"datadir": "a\0b"}, {}, "is not a path"),
     ],
 )
