@@ -17,20 +17,26 @@ T = TypeVar("T")
 class Call(Coroutine[Any, Any, Any]):
     """A coroutine that raises TypeError if it is used in place of its result. A plain one would be true and unequal."""
 
-    def __init__(self, name: str, coroutine: Any) -> None:
+    def __init__(self, name: str, coroutine: Any, on_use: Callable[[], object] = lambda: None) -> None:
+        """on_use: called when the test awaits or closes the coroutine, or gets an error for not awaiting it."""
         self._coroutine = coroutine
+        self._on_use = on_use
         coroutine.__qualname__ = self.__qualname__ = name  # for Python's warning that it was never awaited
 
     def send(self, value: Any) -> Any:
+        self._on_use()
         return self._coroutine.send(value)
 
     def throw(self, *error: Any) -> Any:
+        self._on_use()
         return self._coroutine.throw(*error)
 
     def close(self) -> None:
+        self._on_use()
         self._coroutine.close()
 
     def __await__(self) -> Generator[Any, None, Any]:
+        self._on_use()
         steps: Generator[Any, None, Any] = self._coroutine.__await__()
         return steps
 
@@ -41,6 +47,7 @@ class Call(Coroutine[Any, Any, Any]):
     def __getattr__(self, name: str) -> Any:
         if name.startswith(("cr_", "_")):  # event loops and debuggers inspect a coroutine
             return getattr(self._coroutine, name)
+        self._on_use()
         raise AttributeError(f"{self.__qualname__} was not awaited, so it has no '{name}': write (await ...).{name}")
 
     def refuse(self, *_: object) -> NoReturn:
