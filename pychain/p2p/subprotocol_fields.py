@@ -66,6 +66,9 @@ def _find_arrays(kind: object, path: str, outer: tuple[type, ...]) -> Iterator[t
             yield path, [field.name for field in kind.fields]
         for field in kind.fields:
             yield from _find_arrays(field.type, f"{path}.{field.name}", (*outer, kind.cls))
+    elif isinstance(kind, inspect.DictType):
+        yield from _find_arrays(kind.key_type, f"{path}[key]", outer)
+        yield from _find_arrays(kind.value_type, path, outer)
     elif isinstance(kind, inspect.TupleType):
         for index, item in enumerate(kind.item_types):
             yield from _find_arrays(item, f"{path}.{index}", outer)

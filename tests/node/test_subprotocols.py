@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from asyncio import CancelledError
+from collections import namedtuple
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar
 
+import msgspec
 import pytest
 from msgspec import Raw, Struct, defstruct, json, msgpack
 
@@ -21,7 +23,7 @@ from pychain.node import Fields, NodeConfig, Subprotocol
 from pychain.node.events import Notice, Published
 from pychain.node.requests import CallSubprotocol, Refused
 from pychain.p2p import limits
-from pychain.p2p.subprotocol_fields import list_fields
+from pychain.p2p.subprotocol_fields import find_conflicts, list_fields
 from pychain.sim import World
 from pychain.sim.host import Host
 from tests.support.puppet import BLOCK, Puppet, message
@@ -620,3 +622,12 @@ def test_methods_are_checked_and_described_by_their_annotations() -> None:
     (described,) = [each for each in api.call("rpc.discover")["methods"] if each["name"] == "typed.join"]
     assert described["params"][0] == {"name": "text", "required": True, "schema": {"type": "string"}}
     assert api.call("getblockchaininfo")["warnings"] == ""
+
+
+def test_moved_field_is_found_in_a_dictionarys_key() -> None:
+    def list_fields_with(*names: str):
+        row = dict[namedtuple("Key", names), namedtuple("Value", "amount")]
+        return list_fields([msgspec.defstruct("Book", [("rows", row)], bases=(Fields,), frozen=True)])
+
+    theirs = msgspec.msgpack.encode(list_fields_with("seller", "buyer"))
+    assert [each.has_moved_field for each in find_conflicts(list_fields_with("buyer", "seller"), theirs)] == [True]
