@@ -86,3 +86,16 @@ def test_roots_own_settings_file_can_name_a_plugin(shell: Shell) -> None:
     Path("root.toml").chmod(0o600)
 
     assert shell("chain", "export", "chain.dat", "--datadir", "node", "--config", "root.toml").code == 0
+
+
+def test_devnet_starts_no_node_with_another_users_plugin(shell: Shell) -> None:
+    options = ("--no-mine", "--detach", "--dir", "lab")
+    assert shell("devnet", "up", "-n", "1", "--network", "dev", *options).code == 0
+    assert shell("devnet", "down", "--dir", "lab").code == 0
+    for name in ("own.py", "pychain.toml"):
+        Path("node", name).replace(Path("lab/node0", name))
+    os.chown("lab/node0", SERVICE, SERVICE)
+
+    result = shell("devnet", "up", *options)
+    shell("devnet", "down", "--dir", "lab")
+    assert (result.code, "names plugins" in result.err, Path("executed").exists()) == (1, True, False)
