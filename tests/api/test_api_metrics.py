@@ -175,8 +175,8 @@ def test_manuals_prometheus_scrapes_twice_in_each_window_of_the_dashboard() -> N
     windows_s = [int(number) * unit_s[unit] for number, unit in re.findall(r"\[(\d+)([smh])\]", queries)]
     page = (DASHBOARD.parents[1] / "operations" / "monitor.md").read_text("utf-8")
 
-    [(number, unit)] = re.findall(r"scrape_interval: (\d+)([smh])", page)
-    assert 2 * int(number) * unit_s[unit] <= min(windows_s)
+    intervals_s = [int(number) * unit_s[unit] for number, unit in re.findall(r"scrape_interval: (\d+)([smh])", page)]
+    assert 2 * max(intervals_s) <= min(windows_s)
 
 
 def expressions(value: Any) -> Iterator[str]:

@@ -157,7 +157,8 @@ def test_doctor_finds_problems_without_a_running_node(capsys: pytest.CaptureFixt
         result = shell("doctor", "--json")
         assert result.code == 1
         found = {each["check"]: each for each in result.json if not each["ok"]}
-    assert found.keys() == {"data", "wallets", "keys", "last run", f"port {port}"}
+    # No node has written that `ready.json`, so a start would refuse to replace it.
+    assert found.keys() == {"data", "wallets", "keys", "last run", "start", f"port {port}"}
     assert all(each["advice"] for each in found.values())
     if sys.platform == "linux":  # only /proc names the owner of a port
         assert f"by pid {os.getpid()}" in found[f"port {port}"]["message"]

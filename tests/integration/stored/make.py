@@ -68,7 +68,6 @@ api_port = 0
 dev = true
 """
 SETTINGS = """\
-network = "../office.toml"
 listen = ["127.0.0.1"]
 min_relay_fee = 1000
 log_level = "debug"
@@ -162,6 +161,11 @@ class Node(DaemonProcess):
         for _ in range(blocks):
             self.rpc("setmocktime", START + 10 * (self.height + 1))
             self.rpc("generatetoaddress", 1, address)
+
+
+def settings_with_spec(release: Release) -> str:
+    """Returns settings that name the release's own `office.toml`."""
+    return f'network = "{release.home / "office.toml"}"\n{SETTINGS}'
 
 
 def write_files(release: Release) -> None:
@@ -291,7 +295,7 @@ def write_multisig(release: Release) -> dict[str, Any]:
     datadir, bob = ("--datadir", "node"), ("--datadir", "node", "--wallet", "bob")
     (release.home / "node").mkdir(mode=0o700, parents=True)
     (release.home / "office.toml").write_text(SPEC + UPGRADES)
-    (release.home / "node" / "pychain.toml").write_text(SETTINGS)
+    (release.home / "node" / "pychain.toml").write_text(settings_with_spec(release))
     for name in ("default", "bob"):
         release.run_json("wallet", "create", name, "--kdf", "interactive", *datadir)
     own, other = (release.run_json("wallet", "address", *options)["address"] for options in (datadir, bob))
@@ -374,7 +378,7 @@ def write_closed_network(release: Release) -> dict[str, Any]:
     (release.home / "office.toml").write_text(SPEC)
     (release.home / "ballot.py").write_bytes(BALLOT.read_bytes())
     (release.home / "passphrase.txt").write_text("twenty-fifth word\n")
-    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "../office.toml"\n', ""))
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS)
     release.run_json("network", "close", "--network", "office.toml", *datadir)
     release.run_json("network", "create", "lab", "--datadir", "lab")  # only `create` makes a faucet
     release.run_json("wallet", "create", "--kdf", "interactive", "--passphrase-file", "passphrase.txt", *datadir)
@@ -452,7 +456,7 @@ def write_published_network(release: Release) -> dict[str, Any]:
     (release.home / "node").mkdir(mode=0o700, parents=True)
     (release.home / "office.toml").write_text(SPEC)
     (release.home / "prices.csv").write_text(PRICES, "utf-8")
-    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "../office.toml"\n', ""))
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS)
     release.run_json("network", "close", "--network", "office.toml", *datadir)
     release.run_json("wallet", "create", "--kdf", "interactive", *datadir)
     own = release.run_json("wallet", "address", *datadir)["address"]
@@ -525,7 +529,7 @@ def write_backup(release: Release) -> dict[str, Any]:
     (release.home / "office.toml").write_text(SPEC)
     (release.home / "class.csv").write_text(CLASS_LIST, "utf-8")
     (release.home / "shop.py").write_text(SHOP.format(markup=0))
-    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "../office.toml"\n', ""))
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS)
     release.run_json("network", "close", "--network", "office.toml", *datadir)
     release.run_json("wallet", "create", "--kdf", "interactive", *datadir)
     own = release.run_json("wallet", "address", *datadir)["address"]
@@ -559,7 +563,7 @@ def write_network_with_url(release: Release) -> dict[str, Any]:
     datadir = ("--datadir", "node")
     (release.home / "node").mkdir(mode=0o700, parents=True)
     (release.home / "office.toml").write_text(SPEC)
-    (release.home / "node" / "pychain.toml").write_text(SETTINGS.replace('network = "../office.toml"\n', ""))
+    (release.home / "node" / "pychain.toml").write_text(SETTINGS)
     release.run_json("network", "close", "--network", "office.toml", *datadir)
     release.run_json("wallet", "create", "--kdf", "interactive", *datadir)
     own = release.run_json("wallet", "address", *datadir)["address"]
@@ -660,7 +664,7 @@ def write_replaced_files(release: Release) -> dict[str, Any]:
     (release.home / "node").mkdir(mode=0o700, parents=True)
     (release.home / "office.toml").write_text(SPEC)
     (release.home / "shop.py").write_text(SHOP.format(markup=0))
-    (release.home / "node" / "pychain.toml").write_text(SETTINGS)
+    (release.home / "node" / "pychain.toml").write_text(settings_with_spec(release))
     release.run_json("wallet", "create", "--kdf", "interactive", *datadir)
     own = release.run_json("wallet", "address", *datadir)["address"]
     with release.node("node", "--app", "shop.py") as node:
@@ -709,7 +713,7 @@ def make(program: Path, target: Path) -> None:
         release = Release(program, Path(name))
         (release.home / "office.toml").write_text(SPEC)
         (release.home / "node").mkdir(mode=0o700)
-        (release.home / "node" / "pychain.toml").write_text(SETTINGS)
+        (release.home / "node" / "pychain.toml").write_text(settings_with_spec(release))
         write_files(release)
         with release.node("node") as node, release.node("other") as other:
             write_chain(release, node)

@@ -44,9 +44,10 @@ class ReleaseData:
         with tarfile.open(release / "files.tar.gz") as archive:
             archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.3 and older have none
             archive.extractall(folder)
-        # The upgrade's step for settings whose paths start at the working directory.
+        # The settings name the spec by a path that held only where they were written.
         for file in folder.rglob("pychain.toml"):
-            file.write_text(file.read_text().replace('network = "office.toml"', 'network = "../office.toml"'))
+            spec = f'network = "{file.parent.with_name("office.toml").absolute()}"'
+            file.write_text(re.sub(r'network = ".*office\.toml"', spec, file.read_text()))
 
     def node(self, name: str) -> Daemon:
         """Returns a node of this version on a stored data directory. It dials no peer, because the stored addresses may
