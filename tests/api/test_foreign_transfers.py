@@ -80,8 +80,8 @@ def test_equal_payment_is_refused_until_one_command_adopts_all_earlier_transfers
     refusal = refusal_of(host, "february")
     assert rent in refusal
 
+    host.disk.commit_ns = seconds(1)
     adopt(host, refusal)
-    mine(host)
     restart(host)
     order(host, "february")
     order(host, "february's wages", "wages")

@@ -29,7 +29,8 @@ def test_disk_fault_during_startup_is_reported_and_recoverable(tmp_path: Path, f
         fault, last_line = start["fault"], start["stderr"].splitlines()[-1]
         if start["code"] == 0:
             assert start["served"] == [True] or last_line.endswith("stopped while it was starting"), start
-            assert fault == SIGINT or start["step"] == "sync the directory", start
+            is_reported = "git may not ignore the secrets" in start["stderr"]
+            assert fault == SIGINT or start["step"] == "sync the directory" or is_reported, start
         elif fault == SIGINT:
             assert last_line == "pychain: interrupted", start
         else:

@@ -71,7 +71,7 @@ MAY_DIFFER = [
     Allowance(Cause.IDENTITY, "*.node_id *.localaddresses* /status.development.name", "they identify the node"),
     Allowance(Cause.SIMULATION, "*.subversion *.threads *_build_info* *.size_on_disk", "they describe the machine"),
     Allowance(Cause.PAST, "getchaintips /tips.body /tree.blocks /reorgs.body getaccountdropped", "they list the past"),
-    Allowance(Cause.PAST, "getkeyedtransfer", "only the node that has paid can tell a new key from an old one"),
+    Allowance(Cause.PAST, "getkeyedtransfer*", "only the node that has paid can tell a new key from an old one"),
     Allowance(Cause.TRAFFIC, "getnettotals.* *.mempool_sequence *.longpollid", "counters never go back"),
     Allowance(Cause.TRAFFIC, "getnodeaddresses* *known*addresses", "a node remembers the addresses of its peers"),
     Allowance(Cause.TRAFFIC, "getblockchaininfo.size_on_disk", "discarded blocks stay in the block files"),

@@ -18,9 +18,9 @@ PROJECT = Path(__file__).parents[2] / "examples" / "exchange"
 @pytest.mark.parametrize(
     ("world", "selection", "passed"),
     [
-        pytest.param("virtual", "not seed1 and not seed2 and not pending_limit", 17, marks=pytest.mark.wide),
-        pytest.param("virtual", "", 20, marks=pytest.mark.long),
-        pytest.param("real", "", 20, marks=pytest.mark.long),
+        pytest.param("virtual", "not seed1 and not seed2 and not pending_limit", 18, marks=pytest.mark.wide),
+        pytest.param("virtual", "", 21, marks=pytest.mark.long),
+        pytest.param("real", "", 21, marks=pytest.mark.long),
     ],
 )
 def test_exchange_example_passes_its_tests(world: str, selection: str, passed: int, tmp_path: Path) -> None:
