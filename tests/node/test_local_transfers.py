@@ -95,6 +95,23 @@ def test_mined_transfer_is_kept_at_any_depth(confirmations, shutdown):
     assert node.local_transfers() == [spending]
 
 
+def test_funding_conflict_drops_a_transfer_whose_funding_was_missing_after_a_crash():
+    node = NodeWithChain()
+    funding, spending = ALICE.pay(NEWCOMER, amount=500_000), NEWCOMER.pay(SHOP, amount=100_000)
+    node.mine(funding)
+    node.submit(spending)
+    node.reorganise(depth=1)
+    node.restart(after="crash")
+    assert (node.mempool(), node.pending(NEWCOMER)) == ([], [spending])
+
+    # The node has not seen the funding since its start, until a block brings it back.
+    node.mine(funding)
+    assert node.mempool() == [spending]
+
+    node.reorganise(depth=1, including=[ALICE.pay(BOB)])
+    assert node.drop_reason(spending) == "bad-tx-balance"
+
+
 @pytest.mark.parametrize(
     ("where", "funding_reason"),
     [("in the reorganisation", "conflict"), ("in a later block", "conflict"), ("in the mempool", "replaced")],
