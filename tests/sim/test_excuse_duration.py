@@ -550,11 +550,11 @@ def undo_and_restore_funding(pair, *, is_damaged):
     assert len(pair.queries.mempool) == 1
 
 
-def test_funding_that_was_undone_in_a_damaged_block_is_an_excuse_also_after_the_repair(pair):
+def test_payment_is_dropped_if_its_funding_returns_from_a_damaged_block_and_meets_a_conflict(pair):
     undo_and_restore_funding(pair, is_damaged=True)
     Forger(pair.inspector, pair.stage.random).disconnect_transfers(pair.follower, dev_key(0), conflicts=True)
     pair.world.run_for(10)
-    assert pair.inspector.payments.dropped == 0
+    assert pair.inspector.payments.dropped == 1
 
     pair.inspector.payments.check_final([pair.follower], blocks=3)
     assert pair.inspector.violations == []
