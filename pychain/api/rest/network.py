@@ -25,6 +25,7 @@ from pychain.api.views.warnings import CodedWarnings, public_warning_views, warn
 from pychain.base.time import NS
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
+from pychain.ledger.template import template_on
 from pychain.wallet.keys import dev_key
 
 node_resources = Resources("Node and network")
@@ -55,6 +56,11 @@ class Development(Struct, kw_only=True):
 
     name: Annotated[str, Meta(description="the name of the data directory, which identifies the node locally")]
     time: UnixTime
+    clock_offset: Annotated[int, Meta(description="the seconds that `dev_shiftclock` has set")]
+    clock_frozen: Annotated[bool, Meta(description="whether `setmocktime` has frozen the clock")]
+    clock_lag: Annotated[
+        int, Meta(ge=0, description="the seconds that the clock must advance before a block can be valid, usually 0")
+    ]
     automine: AutomineView
     payee: Annotated[Address, Meta(description="the default recipient of block rewards")]
 
@@ -148,10 +154,15 @@ def status(context: Context) -> Status:
 
 
 def _development(context: Context) -> Development:
-    payee = context.queries.mining_to or dev_key(0).public_key
+    queries, backend = context.queries, context.backend
+    payee = queries.mining_to or dev_key(0).public_key
+    now_s = context.clock.now().wall_s
     return Development(
         name=context.process.name,
-        time=context.clock.now().wall_s,
+        time=now_s,
+        clock_offset=backend.offset_s,
+        clock_frozen=backend.mocked_s is not None,
+        clock_lag=template_on(queries.rulebook, queries.tip, now_s).early_s,
         automine=dev.dev_automine(context),
         payee=encode_address(context.spec.hrp, payee),
     )

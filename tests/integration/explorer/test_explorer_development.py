@@ -52,6 +52,96 @@ def test_drop_button_removes_a_pending_transfer(node: ApiNode, browser: Browser)
     assert node.call("getrawmempool") == []
 
 
+@pytest.fixture
+def restored(node: ApiNode) -> Iterator[None]:
+    """Stops all mining after the test, and restores the chain and the clock."""
+    snapshot = node.call("dev_snapshot")
+    yield
+    node.call("dev_automine", "off")
+    node.call("setmining", None)
+    node.call("dev_revert", snapshot)
+    node.call("setnetworkactive", True)
+
+
+@pytest.mark.usefixtures("restored")
+def test_clock_buttons_add_to_the_offset_that_the_node_has(node: ApiNode, browser: Browser) -> None:
+    browser.open()
+    click_control(browser, "+1 d")
+    browser.wait_for_text("The node's clock is 1 d ahead.")
+    snapshot = node.call("dev_snapshot")
+
+    # The card is drawn again.
+    browser.go("/block/0")
+    browser.until(lambda: not browser.find(".controls"))
+    browser.go("/")
+    click_control(browser, "+1 h")
+    browser.wait_for_text("The node's clock is 1 d 1 h ahead.")
+
+    # The offset changes behind the page's back.
+    node.call("dev_revert", snapshot)
+    node.call("dev_shiftclock", -7_200)
+    browser.wait_for_text("\N{MINUS SIGN}2 h")
+    click_control(browser, "+10 min")
+    browser.wait_for_text("The node's clock is 1 h 50 min behind.")
+
+
+@pytest.mark.usefixtures("restored")
+def test_clock_buttons_refuse_a_frozen_clock(node: ApiNode, browser: Browser) -> None:
+    node.call("setmocktime", node.call("getblockheader", node.call("getbestblockhash"))["time"])
+    browser.open()
+    click_control(browser, "+1 h")
+    browser.wait_for_text("Failed: the clock is frozen")
+    assert "frozen" in browser.texts(".tile .value")
+
+
+@pytest.mark.usefixtures("restored")
+def test_overview_says_why_no_automatic_block_comes(node: ApiNode, browser: Browser) -> None:
+    node.call("dev_shiftclock", 86_400)
+    node.generate(12)
+    node.call("dev_shiftclock", 0)
+    browser.open()
+    Select(browser.one(".controls select")).select_by_value("1")
+    browser.until(lambda: "paused" in browser.texts(".tile .value"))
+    browser.wait_for_text("No block can be mined, because the clock is behind the chain.")
+
+    height = node.call("getblockcount")
+    click_control(browser, "+1 d")
+    browser.until(lambda: node.call("getblockcount") > height and "behind the chain" not in browser.text)
+
+
+@pytest.mark.usefixtures("restored")
+def test_switching_automatic_blocks_off_says_that_the_miner_goes_on(node: ApiNode, browser: Browser) -> None:
+    node.call("setmining", address(dev_key(0)))
+    browser.open()
+    Select(browser.one(".controls select")).select_by_value("off")
+    browser.wait_for_text("Automatic blocks: off. The node's own miner goes on.")
+
+
+@pytest.mark.usefixtures("restored")
+def test_mine_button_pays_the_present_mining_address(node: ApiNode, browser: Browser) -> None:
+    node.call("setmining", address(dev_key(5)))
+    browser.open()
+    browser.wait_for_text("this node mines")
+    node.call("setmining", None)
+
+    click_control(browser, "Mine 10")
+    browser.wait_for_text("Mined 10 blocks.")
+    assert node.call("getblock", node.call("getbestblockhash"), 2)["tx"][0]["recipient"] == address(dev_key(0))
+
+
+def test_drop_button_names_the_later_transfers_that_go_too(node: ApiNode, browser: Browser) -> None:
+    txid = node.call("sendrawtransaction", node.transfer(dev_key(4), dev_key(1), 5, 100))
+    browser.visit(f"/tx/{txid}")
+    browser.wait_for_text("Only this node drops it")
+    assert "later" not in browser.text
+
+    node.call("sendrawtransaction", node.transfer(dev_key(4), dev_key(1), 6, 100))
+    browser.wait_for_text("This also drops the sender's 1 later transfer.")
+    click_control(browser, "Drop it")
+    browser.wait_for_text("operator removed it")
+    assert node.call("getrawmempool") == []
+
+
 CROSS_ORIGIN_PAGE = """<main id="main"></main><script>
 const post = (path, method, params, options) => () =>
   fetch("NODE" + path, {method: "POST", body: JSON.stringify({id: 1, method, params}), ...options});

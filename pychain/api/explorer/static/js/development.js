@@ -1,7 +1,8 @@
 /** The tiles and buttons that only development networks have, for mining, funding and shifting the clock. */
 
+import { get } from "./api.js";
 import { h } from "./dom.js";
-import { coins, count, duration, units } from "./format.js";
+import { coins, count, date, duration, units } from "./format.js";
 import { parseJson, writeJson } from "./json.js";
 import { addressOf } from "./names.js";
 import { button, tile } from "./parts.js";
@@ -10,8 +11,6 @@ import { request } from "./requests.js";
 const MODES = { off: "off", transaction: "for each transfer", 1: "every second", 10: "every 10 s" };
 /** Seconds by which the clock can be moved at once. */
 const STEPS = [600, 3_600, 86_400];
-/** A smaller clock offset comes from rounding and from the time that the request took. */
-const MAX_CLOCK_NOISE_S = 3;
 const FORBIDDEN = 403;
 let key = null;
 
@@ -49,39 +48,71 @@ async function perform(outcome, act) {
 }
 
 /** Returns the overview's tiles for the block time, the source of blocks, and the node's clock. */
-export function developmentTiles({ mining, mining_paused: paused, development: { time, automine } }, latest) {
+export function developmentTiles(status, latest) {
   // The genesis timestamp does not show when mining began.
   const blocks = latest.filter((block) => block.height > 0);
   const span = blocks.length > 1 ? (blocks[0].time - blocks.at(-1).time) / (blocks.length - 1) : null;
-  const automatic = automine.mode === "interval" ? `every ${duration(automine.interval)}` : MODES[automine.mode];
-  const own = paused ? tile("Mining", "paused", paused) : tile("Mining", mining ? "on" : "off", mining ? "this node mines" : "only on request");
-  const ahead = Math.round(time - Date.now() / 1000);
+  const { time, clock_offset: offset, clock_frozen: isFrozen } = status.development;
   return [
     tile("Between blocks", span === null ? "–" : duration(Math.max(0, span)), span === null ? "too few blocks" : `over ${blocks.length} blocks`),
-    automine.mode === "off" ? own : tile("Mining", "on", `automatic blocks: ${automatic}`),
-    tile("Clock offset", Math.abs(ahead) < MAX_CLOCK_NOISE_S ? "0 s" : `${ahead > 0 ? "+" : "−"}${duration(Math.abs(ahead))}`, "from this browser"),
+    miningTile(status),
+    isFrozen ? tile("Clock", "frozen", `at ${date(time)}`) : tile("Clock offset", `${offset ? (offset > 0 ? "+" : "−") : ""}${duration(Math.abs(offset))}`, "from the system's clock"),
   ];
 }
 
+function miningTile({ mining, mining_paused: paused, development: { automine, clock_lag: lag } }) {
+  const isAutomatic = automine.mode !== "off";
+  if (isAutomatic && lag > 0) return tile("Mining", "paused", "while the clock is behind the chain");
+  if (!isAutomatic && paused) return tile("Mining", "paused", paused);
+  const automatic = automine.mode === "interval" ? `every ${duration(automine.interval)}` : MODES[automine.mode];
+  const sources = [mining && "this node mines", isAutomatic && `automatic blocks: ${automatic}`].filter(Boolean);
+  return sources.length ? tile("Mining", "on", sources.join("; ")) : tile("Mining", "off", "only on request");
+}
+
+/** Returns a warning if the clock is so far behind the chain that no block can be valid. */
+export function clockWarning({ clock_lag: lag, clock_frozen: isFrozen }) {
+  const remedy = isFrozen ? "Set a later time with setmocktime." : `Move it forward by more than ${duration(lag)}.`;
+  return lag > 0 && h("p", { class: "card warning" }, `No block can be mined, because the clock is behind the chain. ${remedy}`);
+}
+
+/**
+ * Moves the node's clock forward by `seconds`, or resets it if they are null. Returns the outcome as text.
+ *
+ * The call sets an absolute offset, so it does no harm if the browser repeats it. The lock keeps another tab from
+ * changing the offset between the read and the call. A page without locks is not local, and the node refuses its call.
+ */
+function shiftClock(seconds) {
+  const shift = async () => {
+    const { development } = await get("status");
+    if (development.clock_frozen) throw new Error("the clock is frozen. Let it run with: pychain rpc setmocktime 0");
+    const offset = seconds === null ? 0 : development.clock_offset + seconds;
+    await call("dev_shiftclock", offset);
+    return offset ? `The node's clock is ${duration(Math.abs(offset))} ${offset > 0 ? "ahead" : "behind"}.` : "The node's clock is reset.";
+  };
+  return navigator.locks ? navigator.locks.request("pychain-clock", shift) : shift();
+}
+
+/** Sets the mode of automatic blocks. Returns the outcome as text. */
+async function setAutomatic(mode) {
+  await call("dev_automine", Number(mode) || mode);
+  const isMining = mode === "off" && (await get("status")).mining;
+  return `Automatic blocks: ${MODES[mode]}.${isMining ? " The node's own miner goes on. To stop it, run: pychain rpc setmining null" : ""}`;
+}
+
 /** Returns the card with the buttons. It is drawn only once, so typed text stays. `changed` is called after a change. */
-export function controls({ payee }, changed) {
+export function controls(changed) {
   const outcome = h("p", { class: "quiet outcome", role: "status" }, "Block rewards go to the node's mining address, or else to development key 0.");
   const mine = (blocks) => async () => {
+    const { payee } = (await get("status")).development;
     const hashes = await call("generatetoaddress", blocks, payee);
     return `Mined ${count(hashes.length, "block")}.`;
   };
-  let ahead = 0;
-  const shift = (seconds) => async () => {
-    ahead = seconds === null ? 0 : ahead + seconds;
-    await call("dev_shiftclock", ahead);
-    changed();
-    return ahead ? `The node's clock is ${duration(ahead)} ahead.` : "The node's clock is reset.";
-  };
+  const shift = (seconds) => () => shiftClock(seconds).finally(changed);
   const modes = h("select", { "aria-label": "Automatic blocks" }, h("option", { value: "" }, "Automatic blocks …"), Object.entries(MODES).map(([mode, text]) => h("option", { value: mode }, text)));
   modes.addEventListener("change", () => {
     const mode = modes.value;
     modes.value = "";
-    if (mode) perform(outcome, async () => (await call("dev_automine", Number(mode) || mode), `Automatic blocks: ${MODES[mode]}.`)).then(changed);
+    if (mode) perform(outcome, () => setAutomatic(mode)).then(changed);
   });
   return h(
     "section",
@@ -108,9 +139,10 @@ function funding(outcome) {
   return form;
 }
 
-/** The card of a pending transaction with a button that drops it. */
-export function dropping(txid) {
-  const outcome = h("p", { class: "quiet outcome", role: "status" }, "Only this node drops it, so its peers may still mine it.");
+/** The card of a pending transaction with a button that drops it, and with it the sender's `later` transfers. */
+export function dropping(txid, later) {
+  const followers = later > 0 ? `This also drops the sender's ${count(later, "later transfer")}. ` : "";
+  const outcome = h("p", { class: "quiet outcome", role: "status" }, `${followers}Only this node drops it, so its peers may still mine it.`);
   const drop = async () => (await call("dev_droptransaction", txid), "It has left the mempool.");
-  return h("section", { class: "card controls", "data-live": `drop-${txid}`, "aria-label": "Development" }, h("div", null, control("Drop it", outcome, drop)), outcome);
+  return h("section", { class: "card controls", "data-live": `drop-${txid}-${later}`, "aria-label": "Development" }, h("div", null, control("Drop it", outcome, drop)), outcome);
 }

@@ -1,7 +1,7 @@
 /** The first page: a live summary of the node. */
 
 import { decodeCall } from "../calls.js";
-import { controls, developmentTiles } from "../development.js";
+import { clockWarning, controls, developmentTiles } from "../development.js";
 import { h, quiet } from "../dom.js";
 import { bytes, coins, count, duration, hashRate, number, percent, quantity } from "../format.js";
 import { memoLine } from "../memos.js";
@@ -14,9 +14,10 @@ const TRANSFERS = 8;
 /** Pixels per height in the drawing of the tree, on a wide screen and a narrow one, and the width of its frame. */
 const PITCH_PX = [44, 30];
 const FRAME_PX = 36;
-/** Seconds between polls of values that have no events: hash rates and the sync progress. */
+/** Seconds between polls of values that have no events: hash rates, the sync progress, and a development clock. */
 const POLL_S = 3;
-const WARNINGS_POLL_S = 10;
+/** Seconds between checks whether warnings have changed, or the miner has started. */
+const IDLE_POLL_S = 10;
 
 export function overview(page) {
   let status = null;
@@ -33,21 +34,24 @@ export function overview(page) {
   }, 500);
   page.on("tip peer tx", read);
   page.onResize(read);
-  page.every(POLL_S, () => (status?.mining || status?.mining_paused || status?.sync.behind) && read());
+  page.every(POLL_S, () => (status?.mining || status?.mining_paused || status?.sync.behind || status?.development) && read());
   // A node that is stuck has no events, so its warnings would never appear or disappear.
-  page.every(WARNINGS_POLL_S, async () => {
+  page.every(IDLE_POLL_S, async () => {
     const latest = await page.get("status").catch(() => status);
-    if (String(latest?.warnings) !== String(status?.warnings)) read();
+    if (summarise(latest) !== summarise(status)) read();
   });
 }
+
+const summarise = (status) => status && [status.mining, status.mining_paused, status.sync.behind, ...status.warnings].join();
 
 function content({ status, blocks: latest, tree, transfers }, width, changed) {
   return [
     heading("Overview", h("p", { class: "sub" }, tipLine(status))),
     ...status.warnings.map((line) => h("p", { class: "card warning" }, line)),
+    status.development && clockWarning(status.development),
     status.sync.behind && sync(status),
     figures(status, latest),
-    status.development && controls(status.development, changed),
+    status.development && controls(changed),
     card("Chain", [h("span", { class: "quiet method" }, "transfers in each block"), h("a", { href: "#/forks" }, "Forks")], h("div", { class: "canvas" }, drawTree(tree, width).drawing)),
     h("div", { class: "columns" }, blocks(latest, status), transactions(transfers)),
   ];
