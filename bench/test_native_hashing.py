@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import random
 from array import array
+from collections.abc import Callable
+from hashlib import sha256
 from types import ModuleType
 
 import pytest
@@ -52,3 +54,13 @@ def test_header_chain(benchmark: BenchmarkFixture, module: ModuleType, kernel: s
 def test_one_header(benchmark: BenchmarkFixture, module: ModuleType, kernel: str) -> None:
     module.use(kernel)
     assert benchmark(module.header_hash, CHAIN[:80]) == reference.header_hash(CHAIN[:80])
+
+
+def hash_twice(header: bytes) -> bytes:
+    return sha256(sha256(header).digest()).digest()
+
+
+@pytest.mark.benchmark(group="one header, with the fastest kernel")
+@pytest.mark.parametrize("function", [native.header_hash, native.sha256d, hash_twice], ids=lambda each: each.__name__)
+def test_one_header_against_hashlib(benchmark: BenchmarkFixture, function: Callable[[bytes], bytes]) -> None:
+    assert benchmark.pedantic(function, (CHAIN[:80],), iterations=1_000, rounds=200) == hash_twice(CHAIN[:80])
