@@ -22,7 +22,7 @@ from pychain.stamps.proof import Proof
 from pychain.stamps.tree import Step, root_and_paths
 
 PROOF_SUFFIX = ".proof"
-MAX_REPEATED_BYTES = 10**9
+MAX_REPEATED_BYTES = 100_000_000
 """If the proofs of one run would be larger together, they share one file of headers by default."""
 _PROOF_BYTES = 2_000
 """The size of a proof without its headers, roughly."""
