@@ -56,7 +56,7 @@ def long_tree(request: pytest.FixtureRequest) -> Iterator[BlockTree]:
     """A chain of 66,000 blocks with a branch at each of `FORK_HEIGHTS`.
 
     The base is the index's initial linear part, in which an ancestor is found in one step. In the second variant two
-    stale blocks come first, so the chain lies beyond the base and lookups use the skip list.
+    stale blocks come first, so the chain lies beyond the base.
     """
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(tree_module, "PackedHeaders", CountedHeaders)
@@ -111,6 +111,33 @@ def test_ancestor_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, t
             assert trunk[start].ancestor(height) is trunk[height]
             most_steps = max(most_steps, CountedHeaders.steps)
     assert most_steps <= MAX_STEPS
+
+
+def test_ancestor_within_a_branch_that_arrived_in_one_piece_takes_no_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tree_module, "PackedHeaders", CountedHeaders)
+    tree = BlockTree(rulebook("most-work"))
+    grow(tree, on=tree.genesis, length=5)
+    branch = grow(tree, on=tree.genesis, length=300, nonce=1)
+
+    CountedHeaders.steps = 0
+    assert [branch[-1].ancestor(entry.height) for entry in branch] == branch
+    assert CountedHeaders.steps == 0
+
+
+@pytest.mark.parametrize("run", [1, 7, 100])
+def test_ancestor_lookup_among_interleaved_branches_takes_few_steps(monkeypatch: pytest.MonkeyPatch, run: int) -> None:
+    """Two branches grow in turns, by `run` blocks each, so that lookups need the skip list."""
+    monkeypatch.setattr(tree_module, "PackedHeaders", CountedHeaders)
+    tree = BlockTree(rulebook("most-work"))
+    chain, rival = [tree.genesis], tree.genesis
+    while len(chain) < 2_000:
+        chain += grow(tree, on=chain[-1], length=run)
+        rival = grow(tree, on=rival, length=run, nonce=1)[-1]
+
+    for entry in chain:
+        CountedHeaders.steps = 0
+        assert chain[-1].ancestor(entry.height) is entry
+        assert CountedHeaders.steps <= MAX_STEPS
 
 
 def test_fork_point_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, trunk: list[Entry]) -> None:
