@@ -11,14 +11,17 @@ import pytest
 
 from pychain.base.time import NS
 from pychain.chain.hashes import hash_hex
+from pychain.chain.header import decode_header
+from pychain.ledger.entry import Entry
 from pychain.ledger.policy import Policy
 from pychain.node.effects import Effect, Publish
 from pychain.node.events import BlockRefused, Event, Notice, PeerDown, Published
 from pychain.node.inputs import BodyDamaged, DialFailed
+from pychain.node.log import blocks as block_log
 from pychain.node.log import node_log
 from pychain.node.log.lines import Line, Output
 from pychain.node.log.throttle import SUMMARY_PERIOD_S
-from pychain.node.requests import ForgetBlocks, InvalidateBlock, LoadBlocks, ReconsiderBlock, SubmitBlock
+from pychain.node.requests import ForgetBlocks, InvalidateBlock, LoadBlocks, ReconsiderBlock, SubmitBlock, SubmitHeader
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
 from tests.support.puppet import TRANSACTION, frame
@@ -110,6 +113,48 @@ def test_run_of_own_blocks_is_mined_here_and_its_invalidation_is_logged() -> Non
 
     assert len(node.texts("mined here")) == 3
     assert node.texts("reorganised") == [f"reorganised to height 1 (2 blocks disconnected): {hash_hex(chain[0].hash)}"]
+
+
+def test_loaded_blocks_of_another_program_are_submitted_here(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(block_log, "MAX_REMEMBERED", 2)
+    node, chain = LoggingNode(), Blocks("genesis - a1..a3").up_to("a3")
+
+    node.request(LoadBlocks(tuple(block.raw for block in chain), is_external=True))
+
+    assert len(node.texts("submitted here")) == 3
+
+
+def test_block_of_a_deep_reorganisation_is_examined_a_few_times(monkeypatch: pytest.MonkeyPatch) -> None:
+    node, blocks = LoggingNode(), Blocks("genesis - a1..a200 \n genesis - b1..b201")
+    node.sync(blocks.up_to("a200"))
+    node.end_period()
+    for block in blocks.up_to("b201"):
+        node.request(SubmitHeader(decode_header(block.header)))
+    walks, descends_from = [], Entry.descends_from
+    monkeypatch.setattr(Entry, "descends_from", lambda one, other: walks.append(other) or descends_from(one, other))
+
+    for block in blocks.up_to("b201"):
+        node.request(SubmitBlock(block.raw))
+    node.end_period()
+
+    assert node.texts("side branch") == []
+    assert "after 201 blocks, 201 mined here" in node.texts("200 blocks disconnected")[0]
+    assert len(walks) < 20 * 201
+
+
+def test_waiting_blocks_are_a_side_branch_once_their_heavier_end_is_refused() -> None:
+    node, blocks = LoggingNode(), Blocks("genesis - a1..a3 \n genesis - b1..b3")
+    blocks.add("b4", on="b3", transfers=[with_bad_signature(ALICE.pay(BOB))])
+    node.sync(blocks.up_to("a3"))
+    for block in blocks.up_to("b4"):
+        node.request(SubmitHeader(decode_header(block.header)))
+    for block in blocks.up_to("b3"):
+        node.request(SubmitBlock(block.raw))
+    assert node.texts("side branch") == []
+
+    node.request(SubmitBlock(blocks["b4"].raw))
+
+    assert len(node.texts("side branch")) == 3
 
 
 def test_summarised_block_that_returns_was_stored_earlier() -> None:

@@ -7,6 +7,7 @@ the durable chain, it is on a side branch, or it is invalid.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from logging import INFO
@@ -82,10 +83,11 @@ class BlockLog:
 
     # --- origins
 
-    def on_submitted(self, raw: bytes) -> None:
-        """Record that another program has submitted a block, so that it does not count as mined here."""
-        self._submitted[native.sha256d(raw[:HEADER_BYTES])] = None
-        drop_oldest(self._submitted, keep=MAX_REMEMBERED)
+    def on_submitted(self, raws: Sequence[bytes]) -> None:
+        """Record that another program has submitted these blocks, so that they do not count as mined here."""
+        for raw in raws:
+            self._submitted[native.sha256d(raw[:HEADER_BYTES])] = None
+        drop_oldest(self._submitted, keep=max(MAX_REMEMBERED, len(raws)))
 
     def on_outcomes(self, outcomes: Outcomes) -> None:
         """Record the origins of the headers that failed in this turn, and of the bodies that were verified."""
@@ -104,7 +106,7 @@ class BlockLog:
             else:
                 self._remember(entry.hash, _Origin(source))
         drop_oldest(self._waiting, keep=MAX_WAITING)
-        self._write_other_blocks()
+        self._settle_after_bodies(outcomes)
 
     def pop_source(self, block_hash: bytes) -> Source:
         """Returns the source of a block that was refused, and gives the block no further line."""
@@ -140,7 +142,7 @@ class BlockLog:
             self._write_summary()
         # In a batch of generated blocks, the later ones are durable already, and their events are yet to come.
         if tip.height == self._ledger.commits.durable.height:
-            self._write_other_blocks()
+            self._settle_after_tip()
 
     def _is_syncing(self) -> bool:
         lead = self._tree.best_header.height - self._ledger.commits.durable.height
@@ -158,27 +160,46 @@ class BlockLog:
                 line.fields.update(fields)
             self._write(line)
 
-    def _write_other_blocks(self) -> None:
-        """Write the lines of the waiting blocks that no `NewTip` is going to report."""
+    def _settle_after_bodies(self, outcomes: Outcomes) -> None:
+        """Settle the oldest waiting blocks up to one that must wait on, and the blocks that arrived in this turn.
+
+        The blocks between them are left to the next tip. Otherwise each block of a deep reorganisation would examine
+        the earlier ones again.
+        """
         if not self._waiting or self._is_syncing():
             return
+        for _ in range(MAX_EXAMINED):
+            if not self._waiting or not self._settle(next(iter(self._waiting))):
+                break
+        for body in outcomes.bodies:
+            if body.verification.entry.hash in self._waiting:
+                self._settle(body.verification.entry.hash)
+
+    def _settle_after_tip(self) -> None:
+        """Settle the oldest waiting blocks, because a new tip may have decided the fate of any of them."""
+        if self._waiting and not self._is_syncing():
+            for block_hash in list(islice(self._waiting, MAX_EXAMINED)):
+                self._settle(block_hash)
+
+    def _settle(self, block_hash: bytes) -> bool:
+        """End a block's wait, with a line unless it is invalid. Returns False if a `NewTip` may yet report it."""
         tree, durable = self._tree, self._ledger.commits.durable
-        for block_hash in list(islice(self._waiting, MAX_EXAMINED)):
-            entry = tree.get(block_hash)
-            if entry is None or entry.invalid:
-                self._remember(block_hash, self._waiting.pop(block_hash))
-                continue
-            if entry.height > durable.height:
-                continue
-            if durable.descends_from(entry):
-                event, text = "BlockRepaired", f"block at height {entry.height} stored again"
-            elif tree.tip.descends_from(entry) or tree.best_header.descends_from(entry):
-                continue
-            else:
-                event, text = "SideBlock", f"side branch at height {entry.height}"
-            origin = self._waiting.pop(block_hash)
-            self._remember(block_hash, origin)
-            self._others.write(_describe_block(event, text, block_hash, entry.height, origin))
+        entry = tree.get(block_hash)
+        if entry is None or entry.invalid:
+            self._remember(block_hash, self._waiting.pop(block_hash))
+            return True
+        if entry.height > durable.height:
+            return False
+        if durable.descends_from(entry):
+            event, text = "BlockRepaired", f"block at height {entry.height} stored again"
+        elif tree.best_header.descends_from(entry) or tree.tip.descends_from(entry):
+            return False
+        else:
+            event, text = "SideBlock", f"side branch at height {entry.height}"
+        origin = self._waiting.pop(block_hash)
+        self._remember(block_hash, origin)
+        self._others.write(_describe_block(event, text, block_hash, entry.height, origin))
+        return True
 
     def _add_to_summary(self, tip: NewTip, origins: list[_Origin]) -> None:
         self._summary = summary = self._summary or _Summary(tip)
