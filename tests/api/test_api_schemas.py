@@ -93,6 +93,7 @@ MUTATING = {
     "stop",
     "dev_snapshot",
     "dev_revert",
+    "dev_loadblocks",
     "dev_misbehave",
     "dev_shiftclock",
     "dev_reorg",
