@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from binascii import unhexlify
 from itertools import chain
-from string import hexdigits
 from struct import Struct
 
 from pychain.base.errors import DecodeError
@@ -57,6 +57,7 @@ def parse_hash_hex(text: str) -> bytes:
     """Convert 64 hex digits in display order to a raw hash. Raises DecodeError for any other text."""
     if len(text) != 2 * HASH_BYTES:
         raise DecodeError(f"a hash has {2 * HASH_BYTES} hex digits, not {len(text)}")
-    if any(character not in hexdigits for character in text):  # bytes.fromhex would skip spaces
-        raise DecodeError(f"'{text}' is not a hash: it has characters that are not hex digits")
-    return bytes.fromhex(text)[::-1]
+    try:
+        return unhexlify(text)[::-1]  # `bytes.fromhex` would skip spaces
+    except ValueError:
+        raise DecodeError(f"'{text}' is not a hash: it has characters that are not hex digits") from None
