@@ -2,7 +2,8 @@
 
     RunningApp ── Follower ── jobs ── WorkerHost ── Worker ── Executor
 
-`application` is what the API's methods call. `follower` keeps an application at the node's tip, and queues its reads.
+`application` is what the API's methods call, and `reads` executes their reads singly or in batches. `follower` keeps an
+application at the node's tip, and queues its reads.
 `worker` executes the follower's jobs (`apps/jobs.py`), and encodes the API's results. Only the worker's host depends on
 the runtime: it is a child process in `daemon/apps`, and a direct call in `sim/apps.py`. A node without applications
 does not import this package.

@@ -15,7 +15,7 @@ Block tree entries are not kept across an `await`, because `dev_revert` deletes 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import groupby
@@ -53,6 +53,8 @@ MAX_ANSWERS, MAX_ANSWER_BYTES = 64, 256_000
 """The number and the size of the answers that are kept for equal reads. A page needs a handful."""
 BATCH_READS = 16
 """The most reads in one message to the worker. A message costs more than a short view."""
+READ_AHEAD = 64
+"""The most further reads in that message. They are the next calls of the batches that those reads belong to."""
 MAX_DEATHS = 3
 """The application is stalled if its worker ends this often in one block, or while it starts."""
 RETRY_S = 1.0
@@ -75,11 +77,13 @@ class _Stall(NamedTuple):
 
 
 class _WaitingRead:
-    """A read in the queue."""
+    """A read in the queue. `ahead` has its caller's next reads, which the worker executes too if it has time."""
 
-    def __init__(self, job: SharedRead | MakeRead, done: Signal) -> None:
+    def __init__(self, job: SharedRead | MakeRead, done: Signal, ahead: Sequence[SharedRead | MakeRead]) -> None:
         self.job = job
         self.done = done
+        self.ahead = ahead
+        self.results_ahead: list[Found | Failure] = []
         self.result: Found | Failure | RpcError | None = None
         self.is_retry = False
         """Whether the worker has ended during this read, or during another one of the same message."""
@@ -178,13 +182,22 @@ class Follower:
 
     async def read(self, job: SharedRead | MakeRead) -> Found | Failure:
         """Execute a read at the node's tip. Raises RpcError if the application is stalled, behind or too busy."""
+        results, _ = await self.read_first([job])
+        return results[0]
+
+    async def read_first(self, jobs: Sequence[SharedRead | MakeRead]) -> tuple[list[Found | Failure], bool]:
+        """Execute the first read like `read`, and as many of the next ones as the worker does in the same message.
+
+        Returns their results, and whether the worker has ended meanwhile, which one of the next reads may have caused.
+        """
+        job = jobs[0]
         if self.code_error is not None:  # the worker may still be starting again after its time limit
             raise self._stalled()
         if self._is_at_tip and not must_wait_for_commit(self._backend) and (answer := self._answers.get(job)):
-            return answer
+            return [answer], False
         if len(self._reads) >= MAX_WAITING_READS:
             raise self._not_ready(f"is too busy, with {MAX_WAITING_READS} reads waiting; try again later")
-        read = _WaitingRead(job, self._backend.signal())
+        read = _WaitingRead(job, self._backend.signal(), jobs[1 : 1 + READ_AHEAD])
         self._reads.append(read)
         self.wake()
         if not await read.done.wait(READ_WAIT_S) and read.result is None:
@@ -197,7 +210,7 @@ class Follower:
         assert read.result is not None
         if isinstance(read.result, RpcError):
             raise read.result
-        return read.result
+        return [read.result, *read.results_ahead], read.is_retry
 
     def _not_ready(self, why: str) -> RpcError:
         return RpcError(Code.IN_INITIAL_DOWNLOAD, f"the application {self.host.description.name} {why}")
@@ -223,19 +236,25 @@ class Follower:
         reads = self._serving = self._next_reads()
         if not reads:
             return
+        # The worker may leave the last reads undone, so those that nobody waits for yet come last.
+        ahead = [(read, job) for read in reads if not read.is_retry for job in read.ahead][:READ_AHEAD]
+        jobs = [read.job for read in reads] + [job for _, job in ahead]
         try:
-            results = await self.host.read([read.job() if callable(read.job) else read.job for read in reads])
+            results = await self.host.read([job() if callable(job) else job for job in jobs])
         except WorkerEndedError as error:
             # Another read or a kill from outside may be the cause, so a read is usually blamed only at a second try.
-            is_cause = len(reads) == 1 and (error.is_timeout or reads[0].is_retry)
+            is_cause = len(jobs) == 1 and (error.is_timeout or reads[0].is_retry)
             results = [Failure("failed", str(error))] if is_cause else []
             for read in reads:
                 read.is_retry = True
+        for job, result in zip(jobs, results, strict=False):
+            if not callable(job) and isinstance(result, Found) and len(result.json) <= MAX_ANSWER_BYTES:
+                self._answers[job] = result
+        drop_oldest(self._answers, keep=MAX_ANSWERS)
+        for (read, _), result in zip(ahead, results[len(reads) :], strict=False):
+            read.results_ahead.append(result)
         for read, result in zip(reads, results, strict=False):
             read.finish(result)
-            if not callable(read.job) and isinstance(result, Found) and len(result.json) <= MAX_ANSWER_BYTES:
-                self._answers[read.job] = result
-                drop_oldest(self._answers, keep=MAX_ANSWERS)
         self._requeue_unserved()
 
     def _next_reads(self) -> list[_WaitingRead]:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any
 
 from msgspec import Meta
 
 from pychain.api.context import Context
-from pychain.api.errors import Code, not_found
+from pychain.api.errors import Code, RpcError, not_found
 from pychain.api.lookups import key_of
-from pychain.api.method import Group
+from pychain.api.method import Batching, Group
 from pychain.api.types import Address, HashHex
 from pychain.api.views.applications import AppDetails, AppReceipt, AppReceipts, AppRows, AppSummary, AppViewResult
 from pychain.base.text import MAX_NAME
@@ -17,6 +19,7 @@ from pychain.chain.hashes import parse_hash_hex
 
 if TYPE_CHECKING:
     from pychain.api.apps.application import RunningApp
+    from pychain.api.apps.reads import AppRead
 
 group = Group("applications", "Applications")
 
@@ -41,6 +44,48 @@ def require_app(context: Context, name: str) -> RunningApp:
     names = ", ".join(app.name for app in context.apps)
     advice = f"It runs {names}" if names else "Start it with --app FILE, or with --published-apps"
     raise not_found(f"this node runs no application {name[:MAX_NAME]!r}. {advice}")
+
+
+def _view(name: str, view: str, arguments: Arguments | None, context: Context) -> AppRead[AppViewResult]:
+    return require_app(context, name).view(view, arguments or {})
+
+
+def _rows(name: str, table: str, after: Cursor, limit: int, context: Context) -> AppRead[AppRows]:
+    return require_app(context, name).rows(table, after or None, limit)
+
+
+def _receipt(name: str, txid: HashHex, context: Context) -> AppRead[AppReceipt]:
+    return require_app(context, name).receipt(parse_hash_hex(txid))
+
+
+def _receipts(name: str, before: Cursor, limit: int, context: Context) -> AppRead[AppReceipts]:
+    return require_app(context, name).receipts(before or None, limit)
+
+
+def _dry_run(
+    name: str, sender: Address, action: str, arguments: Arguments | None, context: Context
+) -> AppRead[AppReceipt]:
+    return require_app(context, name).dry_run(key_of(context, sender), action, arguments or {})
+
+
+async def _execute_reads(context: Context, calls: Sequence[Callable[[Context], AppRead[Any]]]) -> Sequence[Any]:
+    """Execute consecutive reads of a batch, with few messages to the applications' workers."""
+    reads: list[AppRead[Any] | RpcError] = []
+    for make_read in calls:
+        try:
+            reads.append(make_read(context))
+        except RpcError as error:
+            reads.append(error)
+    if not context.apps:  # every call has failed
+        return reads
+    from pychain.api.apps.reads import read_together
+
+    return await read_together(reads)
+
+
+def _batching(make_read: Callable[..., AppRead[Any]]) -> Batching:
+    """Returns the batching of a read. `make_read` takes the call's arguments, and then the context."""
+    return Batching(lambda *arguments: partial(make_read, *arguments), _execute_reads)
 
 
 @group.method(read_only=True)
@@ -68,40 +113,45 @@ async def getapp(context: Context, name: AppName) -> AppDetails:
     }
     | _NOT_READY,
     example=("ballot", "result", {"poll": "lunch"}),
+    batching=_batching(_view),
 )
 async def viewapp(context: Context, name: AppName, view: str, arguments: Arguments | None = None) -> AppViewResult:
     """Runs a view of an application at the node's tip, and returns its result."""
-    return await require_app(context, name).view(view, arguments or {})
+    return await _view(name, view, arguments, context)
 
 
 @group.method(
     read_only=True,
     errors={Code.INVALID_ADDRESS_OR_KEY: "the application or the table is unknown"} | _BAD_PAGE | _NOT_READY,
     example=("ballot", "polls"),
+    batching=_batching(_rows),
 )
 async def getapprows(
     context: Context, name: AppName, table: str, after: Cursor = None, limit: PageSize = DEFAULT_PAGE_SIZE
 ) -> AppRows:
     """Returns a page of the rows of an application's table, in key order."""
-    return await require_app(context, name).rows(table, after or None, limit)
+    return await _rows(name, table, after, limit, context)
 
 
 @group.method(
     read_only=True,
     errors={Code.INVALID_ADDRESS_OR_KEY: "the application is unknown, or has no such receipt"} | _NOT_READY,
     example=("ballot", "00" * 32),
+    batching=_batching(_receipt),
 )
 async def getappreceipt(context: Context, name: AppName, txid: HashHex) -> AppReceipt:
     """Returns the receipt of a call or a payment. A call in the mempool has the status `pending`."""
-    return await require_app(context, name).receipt(parse_hash_hex(txid))
+    return await _receipt(name, txid, context)
 
 
-@group.method(read_only=True, errors=UNKNOWN_APP | _BAD_PAGE | _NOT_READY, example=("ballot",))
+@group.method(
+    read_only=True, errors=UNKNOWN_APP | _BAD_PAGE | _NOT_READY, example=("ballot",), batching=_batching(_receipts)
+)
 async def listappreceipts(
     context: Context, name: AppName, before: Cursor = None, limit: PageSize = DEFAULT_PAGE_SIZE
 ) -> AppReceipts:
     """Returns a page of the receipts of an application's mined calls and payments, newest first."""
-    return await require_app(context, name).receipts(before or None, limit)
+    return await _receipts(name, before, limit, context)
 
 
 @group.method(
@@ -112,6 +162,7 @@ async def listappreceipts(
     }
     | _NOT_READY,
     example=("ballot", "dpyc1...", "vote", {"poll": "lunch", "option": "soup"}),
+    batching=_batching(_dry_run),
 )
 async def testappcall(
     context: Context,
@@ -125,4 +176,4 @@ async def testappcall(
     This dry run executes the sender's pending calls and then the new one, and keeps nothing. If the sender has more
     than 100 pending transfers, it executes nothing and the status is `skipped`.
     """
-    return await require_app(context, name).dry_run(key_of(context, sender), action, arguments or {})
+    return await _dry_run(name, sender, action, arguments, context)
