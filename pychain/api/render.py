@@ -1,4 +1,7 @@
-"""Builds and encodes large results on a worker thread, so that they do not block the node's thread."""
+"""Builds and encodes large results on a worker thread, so that they do not block the node's thread.
+
+Small results are built on the node's thread, because handing work to another thread costs about 60 microseconds.
+"""
 
 from __future__ import annotations
 
@@ -10,15 +13,35 @@ import msgspec
 from pychain.api.backend import Backend
 from pychain.api.runtime import Signal
 from pychain.base.rolling import drop_oldest
+from pychain.ledger.entry import Entry
 from pychain.node.unconfirmed.snapshot import Snapshot
 
 S = TypeVar("S")
 T = TypeVar("T")
 
+SMALL_BLOCK_BYTES = 12_000
+"""Reading and decoding a block of this size, about 70 transfers, costs as much as handing that work to a thread."""
+SMALL_LIST_ITEMS = 50
+"""The same holds for a list of this length."""
 ITEMS_AT_ONCE = 1_000
 """The number of items in one call of the encoder. It holds the GIL, so a long call would stall the node's thread."""
 MAX_SHARED_RESULTS = 16
 """The results that are kept for one snapshot. Callers choose some of the keys, such as the number of a page."""
+
+
+def read_block_quickly(backend: Backend, entry: Entry) -> bytes | None:
+    """Returns a serialised block if that needs no other thread. After None, await `Backend.body`."""
+    return backend.queries.raw_block(entry) or backend.quick_reads.body(entry.hash, SMALL_BLOCK_BYTES)
+
+
+async def work_on_block(backend: Backend, raw: bytes, work: Callable[[], T]) -> T:
+    """Returns the result of `work`, whose time grows with the size of `raw`. Only a large block is worth a thread."""
+    return work() if len(raw) <= SMALL_BLOCK_BYTES else await backend.run_in_thread(work)
+
+
+async def encode_for_block(backend: Backend, raw: bytes, make: Callable[[], T]) -> T:
+    """Like `encode_in_thread`, for a view of the block `raw`. The view of a small block is returned as it is."""
+    return make() if len(raw) <= SMALL_BLOCK_BYTES else await encode_in_thread(backend, make)
 
 
 async def encode_in_thread(backend: Backend, make: Callable[[], T]) -> T:

@@ -6,26 +6,28 @@ Both formats are promised by earlier releases, so a method is overridden here if
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Annotated
 
 from msgspec import UNSET, Meta, UnsetType, field, structs
 
+from pychain.api.backend import Backend
 from pychain.api.context import Context
 from pychain.api.errors import RpcError
 from pychain.api.lookups import require_block
 from pychain.api.method import Group, Method, method_table
-from pychain.api.methods import blockchain, control, mempool, network
-from pychain.api.methods.blockchain import ChainInfo
+from pychain.api.methods import control, mempool, network
+from pychain.api.methods.blockchain import ChainInfo, chain_info
 from pychain.api.methods.mempool import Acceptance, TestedTransfers
 from pychain.api.methods.network import NetworkInfo
+from pychain.api.render import read_block_quickly
 from pychain.api.services.feelimit import DEFAULT_MAX_FEE_RATE, MaxFeeRate
 from pychain.api.types import Bytes, Count, HashHex, Hex, UnixTime
-from pychain.api.views.blocks import HeaderView, header_view
+from pychain.api.views.blocks import HeaderView, extended_header_view
 from pychain.api.views.peers import PeerView
 from pychain.api.views.transactions import CoinbaseView, PendingFees, TransferView
 from pychain.base.codec import Reader
 from pychain.chain.header import HEADER_BYTES
+from pychain.ledger.entry import Entry
 from pychain.node.queries import Queries
 
 group = Group("core", "As Bitcoin Core answers")
@@ -84,23 +86,29 @@ class CoreAcceptance(Acceptance, kw_only=True):
 @group.method(read_only=True)
 def getblockchaininfo(context: Context) -> CoreChainInfo:
     """Returns the state of the chain, with Bitcoin Core's field `size_on_disk`."""
-    info = blockchain.getblockchaininfo(context)
-    return CoreChainInfo(**structs.asdict(info), size_on_disk=context.process.block_file_bytes())
+    return chain_info(CoreChainInfo, context, size_on_disk=context.process.block_file_bytes())
 
 
 @group.method(read_only=True)
 async def getblockheader(context: Context, blockhash: HashHex, verbose: bool = True) -> CoreHeader | str:
-    """Returns a block header with Bitcoin Core's field `nTx`, which requires reading the block."""
+    """Returns a block header with Bitcoin Core's field `nTx`."""
     entry = require_block(context, blockhash)
     if not verbose:
         return entry.header.raw.hex()
-    view = header_view(context.queries, entry)
-    raw = None
+    view = extended_header_view(CoreHeader, context.queries, entry, tx_count=0)
     if entry.has_body:
-        with suppress(OSError):  # the header of a damaged block is still known
-            raw = context.queries.raw_block(entry) or await context.backend.body(entry.hash)
-    # The transaction count directly follows the header, so the block need not be decoded.
-    return CoreHeader(**structs.asdict(view), tx_count=0 if raw is None else Reader(raw, HEADER_BYTES).compact_size())
+        try:
+            count = context.backend.quick_reads.transaction_count(entry.hash)
+            view.tx_count = count or await _read_transaction_count(context.backend, entry)
+        except OSError:
+            pass  # the header of a damaged block is still known
+    return view
+
+
+async def _read_transaction_count(backend: Backend, entry: Entry) -> int:
+    """Returns the number of a block's transactions, which follows its header, or 0 if the block is not stored."""
+    raw = read_block_quickly(backend, entry) or await backend.body(entry.hash)
+    return 0 if raw is None else Reader(raw, HEADER_BYTES).compact_size()
 
 
 @group.method(read_only=True, aliases={"verbosity": "verbose"}, consistent=True)

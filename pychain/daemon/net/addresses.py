@@ -28,5 +28,7 @@ def local_addresses(bound: tuple[NetAddress, ...]) -> tuple[NetAddress, ...]:
 
 
 def _replace_wildcards(bound: tuple[NetAddress, ...], find_host: Callable[[str], str | None]) -> tuple[NetAddress, ...]:
+    if all(address.is_usable for address in bound):
+        return bound
     hosts = [(address.host if address.is_usable else find_host(address.host), address.port) for address in bound]
     return tuple([NetAddress(host, port) for host, port in hosts if host is not None])

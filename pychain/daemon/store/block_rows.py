@@ -19,9 +19,11 @@ import lmdb
 from msgspec import MsgspecError, Struct, msgpack
 
 from pychain import native
+from pychain.base.codec import compact_size
+from pychain.chain.block import Block
 from pychain.chain.header import HEADER_BYTES
 from pychain.consensus.state import Reward
-from pychain.daemon.store.block_files import BodyLocation
+from pychain.daemon.store.block_files import RECORD, BodyLocation
 from pychain.daemon.store.checked_table import CHECKSUM_BYTES, CheckedTable, Row, Rows
 from pychain.daemon.store.environment import Environment, Snapshot
 from pychain.daemon.store.records import decode_number_key, number_key
@@ -34,6 +36,9 @@ KEY_BYTES = 20
 INDEX_SLICE = 512
 """Headers that are read and hashed at a time. Larger slices leave megabytes of memory resident."""
 
+MARK_EVERY = 64
+"""Reading one transaction of a block reads at most this many, which is about 10 KB."""
+
 _MAX_KNOWN_RECIPIENTS = 4_096
 """The most recipients that are remembered in each direction. One that was forgotten gets a second number."""
 
@@ -43,22 +48,30 @@ _HEADER_ROW_BYTES = _HEADER_KEY.size + 1 + CHECKSUM_BYTES
 _HEADER_FIELD = (_HEADER_KEY.size - HEADER_BYTES, _HEADER_KEY.size)
 _STATUS_FIELD = (_HEADER_KEY.size, _HEADER_KEY.size + 1)
 
+_MARK = struct.Struct("<I")
+
 _ONE_ACCOUNT = struct.Struct("<B32sQQ")
 """An undo record with one account: the count, the key, the balance and the sequence."""
 
 
-class _Block(Struct, array_like=True, gc=False):
+class _Block(Struct, array_like=True, omit_defaults=True, gc=False):
     """A row of `blocks`. A part that is not stored is None.
 
     location: a `BodyLocation`, as a plain tuple, which is decoded faster.
     reward: the recipient's number and the amount.
     undo: the number, balance and sequence of its only account, or a record that is shorter than that, or True if the
         record is in the table `undo`.
+    count: the number of the block's transactions. It is stored when the block is connected, and is missing if that
+        happened in format 8 or earlier.
+    marks: the offsets of the transactions `MARK_EVERY`, 2 * `MARK_EVERY` and so on, each as a u32. They are stored
+        with `count`.
     """
 
     location: tuple[int, int, int, int] | None = None
     reward: tuple[int, int] | None = None
     undo: tuple[int, int, int] | bytes | bool | None = None
+    count: int | None = None
+    marks: bytes = b""
 
 
 _DECODER = msgpack.Decoder(_Block)
@@ -105,6 +118,25 @@ class BlockRows:
         location = self._read(self._environment.newest, block_hash).location
         return None if location is None else BodyLocation._make(location)
 
+    def transaction_count(self, block_hash: bytes) -> int | None:
+        """Returns the number of a stored block's transactions, or None if its row lacks that."""
+        block = self._read(self._environment.newest, block_hash)
+        return None if block.location is None else block.count
+
+    def stretch(self, block_hash: bytes, position: int) -> tuple[int, int, int] | None:
+        """Returns the file, offset and size of the transactions between the two marks around a position.
+
+        Returns None if the body is not stored, or its row lacks marks.
+        """
+        block = self._read(self._environment.newest, block_hash)
+        if block.location is None or block.count is None:
+            return None
+        file, offset, length, _ = block.location
+        marks, at = block.marks, position // MARK_EVERY * _MARK.size
+        start = _MARK.unpack_from(marks, at - _MARK.size)[0] if at else HEADER_BYTES + len(compact_size(block.count))
+        end = _MARK.unpack_from(marks, at)[0] if at < len(marks) else length
+        return file, offset + RECORD.size + start, end - start
+
     def reward(self, block_hash: bytes) -> Reward | None:
         reward = self._read(self._environment.pinned, block_hash).reward
         return None if reward is None else Reward(self._recipient(reward[0]), reward[1])
@@ -127,10 +159,12 @@ class BlockRows:
         locations: Mapping[bytes, BodyLocation],
         rewards: Mapping[bytes, Reward],
         undo: Mapping[bytes, bytes],
+        connected: Mapping[bytes, Block],
         forgotten: Iterable[bytes] = (),
     ) -> dict[CheckedTable, Rows]:
         """Returns the rows that add these parts to their blocks, which must be written before the next call.
 
+        connected: the blocks that join the active chain. Each of them is in `undo` too.
         forgotten: the hashes of blocks that the same transaction deletes first.
         """
         tables, number = self._tables, self._number
@@ -145,6 +179,10 @@ class BlockRows:
             block.location = locations.get(block_hash, block.location)
             if (reward := rewards.get(block_hash)) is not None:
                 block.reward = number(reward[0]), reward[1]
+            if (decoded := connected.get(block_hash)) is not None:
+                block.count = decoded.count
+                if decoded.count > MARK_EVERY:
+                    block.marks = b"".join(map(_MARK.pack, decoded.offsets[MARK_EVERY:-1:MARK_EVERY]))
             if (record := undo.get(block_hash)) is not None:
                 block.undo = self._shorten(record)
                 if block.undo is True:

@@ -103,10 +103,13 @@ class CheckedTable:
 
     def seek(self, cursor: lmdb.Cursor[bytes], key: bytes) -> tuple[Row | None, Row | None]:
         """Returns the last row below `key`, and the first row that is not below it. The cursor stays at the former."""
-        if cursor.set_range(key):
-            above = self._row_from(cursor, key)
+        if (above := self.seek_above(cursor, key)) is not None:
             return self.step_down(cursor, key), above
         return (self._row_below(cursor, key) if cursor.last() else None), None
+
+    def seek_above(self, cursor: lmdb.Cursor[bytes], key: bytes) -> Row | None:
+        """Move the cursor to a row that is not below `key`, and return it. Only `step_down` proves it the first."""
+        return self._row_from(cursor, key) if cursor.set_range(key) else None
 
     def step_down(self, cursor: lmdb.Cursor[bytes], key: bytes) -> Row | None:
         """Move the cursor to the previous row, which must be below `key`, and return it. None if there is none."""

@@ -151,7 +151,7 @@ class _Copy:
             locations = {key: old.decode_location(row) for key, row in parts["bodies"].items()}
             rewards = {key: old.decode_reward(row) for key, row in parts["rewards"].items()}
             end = max([end, *map(BodyLocation.end, locations.values())])
-            self._new.put(blocks.encode(locations, rewards, parts["undo"]))
+            self._new.put(blocks.encode(locations, rewards, parts["undo"], connected={}))
 
     def _copy_runs(self, old: CheckedTable, new: CheckedTable) -> None:
         """Copy each run. Its chunks are cut again, because a full one has no room for a checksum."""

@@ -110,8 +110,12 @@ class RunIndex:
         found: set[int] = set()
         end = index_record(key, before)
         for chunk in self._chunks_downwards(cursor, run, end):
-            below_end = bisect_left(_offsets(chunk), end, key=partial(_record_at, chunk))
-            for offset in reversed(_offsets(chunk)[:below_end]):
+            # A lookup reads every run, and most runs lack the key. Searching the bytes shows that fastest.
+            if chunk[:HASH_BYTES] < key and key not in chunk:
+                return found
+            offsets = _offsets(chunk)
+            below_end = bisect_left(offsets, end, key=partial(_record_at, chunk))
+            for offset in reversed(offsets[:below_end]):
                 if len(found) == limit or not chunk.startswith(key, offset):
                     return found
                 found.add(decode_tx_number(chunk[offset + HASH_BYTES : offset + LOCATION_RECORD_BYTES]))
@@ -119,9 +123,12 @@ class RunIndex:
 
     def _chunks_downwards(self, cursor: lmdb.Cursor[bytes], run: bytes, end: bytes) -> Iterator[bytes]:
         """Yields the first chunk of a run that reaches the record `end`, if any, and then the chunks below it."""
-        row, reaching = self._table.seek(cursor, run + end)
+        bound = run + end
+        reaching = self._table.seek_above(cursor, bound)
+        # Most readers stop here, because they find a record below `end`. That proves that this is the right chunk.
         if reaching is not None and reaching[0].startswith(run):
             yield reaching[1]
+        row = self._table.seek(cursor, bound)[0] if reaching is None else self._table.step_down(cursor, bound)
         while row is not None and row[0].startswith(run):
             yield row[1]
             row = self._table.step_down(cursor, row[0])

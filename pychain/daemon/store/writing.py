@@ -83,7 +83,8 @@ def write_batch(
     changes: the result of `prepare_changes` for this batch.
     """
     next_number = changes.next.connection
-    rows = blocks.encode(appended.locations, batch.rewards, batch.undo, [record.hash for record in batch.forgotten])
+    forgotten = [record.hash for record in batch.forgotten]
+    rows = blocks.encode(appended.locations, batch.rewards, batch.undo, batch.connected, forgotten)
     meta = dict(rows[tables.meta])
     # The end of the block files is stored in the same transaction as the body locations, so truncating to it after a
     # crash cannot remove an indexed body.

@@ -1,0 +1,122 @@
+"""The reads for the node's thread return intact data from the page cache, or nothing."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from pychain.chain.block import Block
+from pychain.chain.header import new_header
+from pychain.daemon.store import LmdbStore
+from pychain.daemon.store.block_files import RECORD
+from pychain.daemon.store.block_rows import MARK_EVERY
+from pychain.ledger.store import Batch, TransactionPlace
+from tests.daemon.store.batches import ACCOUNTS, GENESIS
+from tests.support.blocks import block_under, unsigned
+
+ANY_SIZE = 10**9
+
+
+@pytest.fixture
+def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LmdbStore]:
+    """A store in which every block has its own file, and all files count as cached, on any system."""
+    monkeypatch.setattr("pychain.daemon.store.block_files._NO_WAIT", 0)
+    with closing(LmdbStore(tmp_path, GENESIS, roll_bytes=1)) as opened:
+        yield opened
+
+
+def make_block(count: int, height: int = 1) -> Block:
+    header = new_header(version=1, prev_hash=bytes(32), merkle_root=bytes(32), time=height, bits=0x207FFFFF, nonce=0)
+    transfers = [unsigned(ACCOUNTS[0], ACCOUNTS[1], sequence) for sequence in range(count - 1)]
+    return block_under(header, height, ACCOUNTS[2], transfers)
+
+
+def connect(store: LmdbStore, block: Block) -> None:
+    """Store a block, and connect it in a later commit."""
+    store.commit(Batch(bodies={block.hash: block.raw}))
+    store.commit(Batch(connected={block.hash: block}, undo={block.hash: b"\0"}))
+    store.advance()
+
+
+def read_each(store: LmdbStore, block: Block) -> list[bytes | None]:
+    txids = enumerate(block.txid_list())
+    return [store.quick_reads.transaction(txid, TransactionPlace(block.hash, at)) for at, txid in txids]
+
+
+@pytest.mark.parametrize("count", [1, 2, MARK_EVERY, MARK_EVERY + 1, 2 * MARK_EVERY, 253, 300])
+def test_connected_block_has_its_count_and_each_transaction(store: LmdbStore, count: int) -> None:
+    block = make_block(count)
+    connect(store, block)
+
+    assert store.quick_reads.transaction_count(block.hash) == count
+    assert read_each(store, block) == [each.raw for each in block.transactions]
+    assert store.quick_reads.body(block.hash, len(block.raw)) == block.raw
+    assert store.quick_reads.body(block.hash, len(block.raw) - 1) is None
+
+
+def test_row_without_a_count_leaves_the_reads_to_the_whole_block(store: LmdbStore) -> None:
+    block = make_block(3)
+    store.commit(Batch(bodies={block.hash: block.raw}))
+
+    assert store.quick_reads.transaction_count(block.hash) is None
+    assert read_each(store, block) == [None] * 3
+    assert store.quick_reads.body(block.hash, ANY_SIZE) == block.raw
+
+
+def test_no_damaged_byte_is_returned(store: LmdbStore, tmp_path: Path) -> None:
+    block = make_block(3)
+    connect(store, block)
+    file = tmp_path / "blocks/blk00000.dat"
+    intact, raws = file.read_bytes(), [each.raw for each in block.transactions]
+
+    for at in range(len(intact)):
+        for damaged in (intact[:at] + bytes((intact[at] ^ 0x81,)) + intact[at + 1 :], intact[:at]):
+            file.write_bytes(damaged)
+            assert store.quick_reads.body(block.hash, ANY_SIZE) is None
+            for position, found in enumerate(read_each(store, block)):
+                is_hit = block.offsets[position] <= at - RECORD.size < block.offsets[position + 1]
+                assert found in ((None,) if is_hit else (None, raws[position]))
+
+
+@pytest.mark.parametrize("number", [errno.EAGAIN, errno.EOPNOTSUPP])
+def test_read_that_could_wait_for_the_disk_is_declined(
+    store: LmdbStore, monkeypatch: pytest.MonkeyPatch, number: int
+) -> None:
+    def refuse(descriptor: int, buffers: object, offset: int, flags: int) -> int:
+        assert flags == 8
+        raise OSError(number, os.strerror(number))
+
+    block = make_block(2)
+    connect(store, block)
+    monkeypatch.setattr("pychain.daemon.store.block_files._NO_WAIT", 8)
+    monkeypatch.setattr(os, "preadv", refuse)
+
+    assert (store.quick_reads.body(block.hash, ANY_SIZE), read_each(store, block)) == (None, [None, None])
+
+
+def test_repaired_block_keeps_its_marks(store: LmdbStore, tmp_path: Path) -> None:
+    block = make_block(100)
+    connect(store, block)
+    store.commit(Batch(bodies={block.hash: block.raw}))
+    (tmp_path / "blocks/blk00000.dat").unlink()
+
+    assert read_each(store, block) == [each.raw for each in block.transactions]
+
+
+def test_pruning_ends_the_reads_and_lowers_the_size_on_disk(store: LmdbStore) -> None:
+    old, new = make_block(100, height=1), make_block(2, height=2)
+    connect(store, old)
+    assert store.block_file_bytes() == RECORD.size + len(old.raw)
+    connect(store, new)
+    assert store.block_file_bytes() == 2 * RECORD.size + len(old.raw) + len(new.raw)
+
+    assert store.prune(below=2, keep_bytes=0) == 1
+
+    assert store.block_file_bytes() == RECORD.size + len(new.raw)
+    assert (store.quick_reads.transaction_count(old.hash), store.quick_reads.body(old.hash, ANY_SIZE)) == (None, None)
+    assert read_each(store, old) == [None] * 100
