@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from itertools import count
 from types import SimpleNamespace
 from typing import cast
 
@@ -11,17 +12,16 @@ import pytest
 
 from pychain import native
 from pychain.api.backend import Backend
-from pychain.api.errors import RpcError
 from pychain.api.services.generate import search
 from pychain.api.services.verify import MAX_LEVEL, ChainVerifier
 from pychain.consensus.rulebook import Rulebook
 from pychain.consensus.state import ABSENT, Account, Reward, decode_undo
 from pychain.daemon.clock import Clock
-from pychain.ledger.store import Batch
+from pychain.ledger.store import Batch, QuickReads
 from pychain.ledger.template import BlockTemplate
-from pychain.node.requests import GetTemplate, SubmitBlock, SubmitTransfer
+from pychain.node.requests import GetTemplate, InvalidateBlock, SubmitBlock, SubmitTransfer
 from pychain.system.entropy import SystemEntropy
-from pychain.wallet.keys import dev_key
+from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.node import SPEC
 from tests.support.node_driver import LoneNode
@@ -29,6 +29,8 @@ from tests.support.undo import encode_undo
 
 BLOCKS = 5
 MINER, PAYER, PAYEE = dev_key(9), dev_key(0), dev_key(1)
+EARLY_PAYER = dev_key(2)
+"""It pays only in the first block, which is checked last."""
 
 
 class StoredChain:
@@ -36,19 +38,25 @@ class StoredChain:
 
     def __init__(self) -> None:
         self.driver = LoneNode(Rulebook(SPEC), SPEC.genesis_time + 1000)
-        for sequence in range(BLOCKS):
-            transfer = sign_transfer(PAYER, SPEC.genesis_hash, sequence, Payment(PAYEE.public_key, amount=5, fee=1000))
-            assert self.driver.request(SubmitTransfer(transfer.raw)) == transfer.txid
-            self.mine()
+        self.pay_and_mine(EARLY_PAYER)
+        for _ in range(BLOCKS - 1):
+            self.pay_and_mine()
         self._backend = SimpleNamespace(
             queries=self.driver.node.queries,
             store=self.driver.store,
+            quick_reads=QuickReads(),
             process=SimpleNamespace(prune_height=lambda: None),
             run_in_thread=asyncio.to_thread,
             run_verification=lambda work: asyncio.to_thread(work, 1),
             clock=Clock(),
         )
         self.verifier = ChainVerifier(cast(Backend, self._backend))
+
+    def pay_and_mine(self, payer: PrivateKey = PAYER, payee: PrivateKey = PAYEE) -> None:
+        sequence = self.driver.node.queries.mempool.next_sequence(payer.public_key)
+        transfer = sign_transfer(payer, SPEC.genesis_hash, sequence, Payment(payee.public_key, amount=5, fee=1000))
+        assert self.driver.request(SubmitTransfer(transfer.raw)) == transfer.txid
+        self.mine()
 
     def mine(self) -> None:
         template = self.driver.request(GetTemplate())
@@ -159,17 +167,44 @@ def test_wrong_reward_fails_level_3(chain: StoredChain) -> None:
     assert first_failing_level(chain) == 3
 
 
-def test_verifychain_survives_one_tip_change_but_not_endless_ones(chain: StoredChain) -> None:
-    changes = iter([True])
+@pytest.mark.parametrize("level", [3, 4])
+def test_check_finishes_while_new_blocks_change_unchecked_accounts(chain: StoredChain, level: int) -> None:
+    def two_blocks_arrive() -> None:
+        chain.pay_and_mine(EARLY_PAYER)
+        chain.pay_and_mine(PAYER, EARLY_PAYER)
 
-    def mine() -> None:
-        template = chain.driver.request(GetTemplate())
-        assert isinstance(template, BlockTemplate)
-        coinbase = template.coinbase(MINER.public_key, bytes(32))
-        blocks = (template.block(coinbase, template.time, nonce) for nonce in range(1000))
-        found = next(block for block in blocks if int.from_bytes(block.hash, "little") <= template.target)
-        assert chain.driver.request(SubmitBlock(found.raw)) is None
+    assert chain.verify(level, before_body=two_blocks_arrive)
+    assert chain.driver.node.queries.tip.height == 3 * BLOCKS, "no block was read twice"
 
-    assert chain.verify(4, before_body=lambda: mine() if next(changes, False) else None)
-    with pytest.raises(RpcError, match="the tip changed during the check"):
-        chain.verify(4, before_body=mine)
+
+def test_check_finds_damage_while_new_blocks_change_the_damaged_account(chain: StoredChain) -> None:
+    account = chain.driver.store.account(EARLY_PAYER.public_key)
+    chain.overwrite(Batch(accounts={EARLY_PAYER.public_key: Account(account.balance - 1, account.sequence)}))
+
+    assert not chain.verify(4, before_body=lambda: chain.pay_and_mine(PAYER, EARLY_PAYER))
+    assert "block 1 " in chain.verifier.warnings()[0].text
+
+
+@pytest.mark.parametrize(
+    ("replaced", "reads"),
+    [pytest.param(4, BLOCKS, id="checked blocks"), pytest.param(2, 3 + 3, id="unchecked blocks")],
+)
+def test_check_starts_again_only_if_its_block_is_replaced(chain: StoredChain, replaced: int, reads: int) -> None:
+    numbers = count(1)
+
+    def reorganise_at_block_3() -> None:
+        if next(numbers) == 3:
+            chain.driver.request(InvalidateBlock(chain.hash_at(replaced)))
+            chain.pay_and_mine(EARLY_PAYER)
+            chain.pay_and_mine(EARLY_PAYER)
+
+    assert chain.verify(4, before_body=reorganise_at_block_3)
+    assert next(numbers) - 1 == reads
+
+
+def test_small_blocks_are_checked_without_a_thread(chain: StoredChain) -> None:
+    backend = chain._backend
+    backend.quick_reads = SimpleNamespace(body=lambda block_hash, _: chain.driver.store.body(block_hash))
+    del backend.run_in_thread, backend.run_verification
+
+    assert chain.verify(4, before_body=lambda: pytest.fail("a block was read on a thread"))

@@ -91,6 +91,7 @@ def test_daemon_checks_each_block_with_its_setting_or_its_usable_cpus(
     record, spec = tmp_path / "threads.txt", tmp_path / "spec.toml"
     spec.write_text(NETWORK.toml())
     prelude = RECORD_THREADS_UNDER_QUOTA.format(record=str(record))
+    prelude += "from pychain.api.services import verify; verify.SMALL_BLOCK_BYTES = 0  # every block counts as large\n"
     raw = blocks()[1].raw.hex()
 
     with Daemon(tmp_path / "node", prelude, (), network=str(spec), **settings).wait_ready() as node:
