@@ -3,7 +3,8 @@
 Run: python bench/kernels.py [--json]
 
 Each result is the CPU time of one thread in the fastest of several repeats. The C core measures the limit
-of this CPU, as docs/internals/sha256.md explains.
+of this CPU, as docs/internals/sha256.md explains. That limit is an estimate, so a kernel's share of it is too. If a
+kernel is faster than the estimate, the estimate is wrong, and no share is given.
 """
 
 from __future__ import annotations
@@ -102,18 +103,31 @@ BULK_JOBS: dict[str, Callable[[ModuleType], object]] = {
 }
 
 
+def measure_limits(name: str) -> list[native.SearchBound]:
+    """Returns several estimates of a kernel's limit, or none if the C core cannot estimate it."""
+    return [limit for _ in range(REPEATS) if (limit := native.search_bound(name))]
+
+
+def share_of_limit(limits: list[native.SearchBound], hashes_per_s: float, *, versions: bool) -> float | None:
+    """Returns a rate as a share of the least disturbed limit, or None if no limit is at least that rate."""
+    share = min((limit.share(hashes_per_s, versions=versions) for limit in limits), default=None)
+    return share if share is not None and share <= 1 else None
+
+
 def measure_kernel(name: str, hashlib_s: float, fallback_s: dict[str, float]) -> dict[str, Any]:
     """Returns a kernel's row: its hash rate, that rate relative to hashlib and to the bound, and its bulk speed-ups."""
     native.use(name)
     count = 2**19 if name == "sha256:portable" else 2**22
+    # A limit can be disturbed too, so it is measured before and after the kernel.
+    limits = measure_limits(name)
     seconds = {versions: search_seconds(versions, count) for versions in (1, native.MAX_VERSIONS)}
+    limits += measure_limits(name)
     row: dict[str, Any] = {"name": name}
-    limit = native.search_bound(name)
     for versions, each in seconds.items():
         row[f"mhs_{versions}"] = 1e-6 / each
         row[f"times_loop_{versions}"] = hashlib_s / each
-        row[f"cycles_{versions}"] = None if limit is None else 1e9 * each / limit.cycle_ns
-        row[f"of_bound_{versions}"] = None if limit is None else limit.share(1 / each, versions=versions > 1)
+        row[f"cycles_{versions}"] = 1e9 * each / min(limit.cycle_ns for limit in limits) if limits else None
+        row[f"of_bound_{versions}"] = share_of_limit(limits, 1 / each, versions=versions > 1)
     for job, call in BULK_JOBS.items():
         row[job] = fallback_s[job] / fastest_seconds(partial(call, native))
     row["call_us"] = 1e6 * call_overhead_seconds()
@@ -138,6 +152,7 @@ def print_table(result: dict[str, Any]) -> None:
             f"{row['merkle']:>8.1f}{row['txids']:>7.1f}{row['headers']:>9.1f}"
             f"{row['call_us']:>9.2f}{row['threads_gain']:>9.2f}"
         )
+    print("\n`bound` is the share of an estimated limit. It is empty if the estimate is missing or too low.")
 
 
 def main() -> None:

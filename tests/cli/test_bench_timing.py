@@ -71,14 +71,14 @@ def test_core_that_is_always_slow_does_not_change_the_rate(machine, monkeypatch)
     assert masks[-1] == [4, 6]
 
 
-@pytest.mark.parametrize("cycles", [(40, 70, 70), (70, 40, 70), (70, 70, 40)])
-def test_disturbed_bound_does_not_raise_the_share_of_it(machine, monkeypatch, cycles):
-    bounds = iter(native.SearchBound(1.0, each, each) for each in cycles)
+@pytest.mark.parametrize("cycles_ns", [(0.5, 1, 1), (1, 0.5, 1), (1, 1, 0.5)])
+def test_disturbed_clock_cycle_does_not_lower_the_cycles_per_hash(machine, monkeypatch, cycles_ns):
+    bounds = iter(native.SearchBound(each, 40, 40) for each in cycles_ns)
     monkeypatch.setattr(native, "search_bound", lambda name: next(bounds))
 
     (row,) = machine.measure(machine.case("c", 50)._replace(searches=True))
 
-    assert row.share_of_bound == 0.8
+    assert row.cycles == 100
 
 
 def test_setup_and_idle_lanes_do_not_lower_the_rate(machine):

@@ -33,8 +33,11 @@ TYPES = {dict: "object", list: "array", str: "string", int: "integer", float: "f
 NULL = "null"
 MAPS = (".tips", ".messagessent", ".messagesrecv", ".features", ".mined", ".transactions")
 """The objects whose keys are data, such as hashes. The record has `*` for their keys."""
-OPTIONAL = (".*", ".cycles", ".share_of_bound")
-"""The fields that may be absent: the entries of `MAPS`, and what `bench` knows only of some CPUs."""
+SPEEDUPS = tuple(
+    f".results[]{name}" for name in ("", ".benchmark", ".name", ".ratio_to_fallback", ".reliable", ".text")
+)
+OPTIONAL = (".*", ".cycles", *SPEEDUPS)
+"""The fields that may be absent: the entries of `MAPS`, and what `bench` knows only with the C core or some CPUs."""
 
 
 class Recorder:

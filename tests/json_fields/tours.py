@@ -232,7 +232,7 @@ def simulation(pychain: Recorder) -> None:
     pychain("sim run quake.toml")
     pychain("sim shrink failing.toml")
     pychain.add("sim serve", _read_until("sim serve --nodes 1 --port 0 --paused", "}"))
-    pychain("bench mining signatures --seconds 0.01", nullable=[".load", ".sources"])
+    pychain("bench mining signatures --seconds 0.01", nullable=[".load", ".sources", ".caveat"])
 
 
 def devnet(pychain: Recorder) -> None:

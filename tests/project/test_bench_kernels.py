@@ -1,7 +1,8 @@
-"""The suites in bench/ time the kernels that PYCHAIN_KERNEL names."""
+"""The suites in bench/ time the kernels that PYCHAIN_KERNEL names, and report no share above a limit."""
 
 from __future__ import annotations
 
+import runpy
 import shutil
 from pathlib import Path
 
@@ -40,3 +41,13 @@ def test_each_row_starts_with_the_named_kernels_of_the_c_core(
     done = run_pytest(tmp_path, "-p", "benchmark")
 
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(("cycles", "share"), [((70, 40, 70), 0.8), ((70, 55), None), ((), None)])
+def test_share_of_the_limit_uses_the_best_estimate_and_never_exceeds_it(
+    cycles: tuple[int, ...], share: float | None
+) -> None:
+    share_of_limit = runpy.run_path(str(BENCH / "kernels.py"))["share_of_limit"]
+    limits = [native.SearchBound(1.0, each, each) for each in cycles]
+
+    assert share_of_limit(limits, 20e6, versions=False) == share

@@ -1,40 +1,61 @@
-"""Plots benchmark results with matplotlib: bars on a logarithmic scale, one panel per unit."""
+"""Plots benchmark results with matplotlib: the fastest kernel and the baselines, as bars on a linear scale."""
 
 from __future__ import annotations
 
 import re
+import textwrap
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from pathlib import Path
 
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
-from matplotlib.patches import Patch
-from matplotlib.ticker import FuncFormatter, NullLocator
+from matplotlib.ticker import FuncFormatter
 
 from pychain.cli.bench import labels
 from pychain.cli.bench.labels import format_si
+from pychain.cli.bench.reliability import Result
 from pychain.cli.bench.rows import Row
 from pychain.cli.picture import save
 
-WIDTH_IN, LINE_IN, MARGIN_IN = 8.5, 0.24, 0.5
+WIDTH_IN, LINE_IN, MARGIN_IN = 9.0, 0.27, 0.5
 COLOURS = {labels.C_CORE: "#2f6db3", labels.FALLBACK: "#e08a2e", labels.OTHER: "#b4bac4"}
 GRID, INK, FAINT = "#b4bac4", "#1f2430", "#6b7280"
 SMALL = 8.5
+LINE_CHARACTERS = 100
 
 
-def draw(path: Path, rows: list[Row], title: str) -> None:
-    """Save a bar chart of the results to `path`, with one panel per unit."""
-    panels = {unit: _lines(list(group)) for unit, group in groupby(rows, key=lambda row: row.unit)}
-    heights = [len(lines) * LINE_IN for lines in panels.values()]
-    figure = Figure(figsize=(WIDTH_IN, sum(heights) + MARGIN_IN * (2 + len(panels))), layout="constrained")
-    figure.suptitle(title, fontsize=10, color=FAINT)
+def draw(path: Path, rows: list[Row], results: Sequence[Result], notes: Sequence[str]) -> None:
+    """Save a bar chart to `path`, with the sentences of the results above it, and the notes below it."""
+    suites = groupby(_choose_rows(rows, results), key=lambda row: (row.benchmark.partition(",")[0], row.unit))
+    panels = [(unit, _lines(list(group))) for (_, unit), group in suites]
+    headlines = _wrap(dict.fromkeys(result.text for result in reversed(results)))
+    footnotes = _wrap(notes)
+    heights = [len(lines) * LINE_IN for _, lines in panels]
+    text_in = LINE_IN * (len(headlines) + len(footnotes))
+    figure = Figure(figsize=(WIDTH_IN, sum(heights) + text_in + MARGIN_IN * len(panels)), layout="constrained")
+    figure.suptitle("\n".join(headlines), fontsize=10, weight="bold", color=INK, linespacing=1.5)
+    figure.supxlabel("\n".join(footnotes), fontsize=SMALL, color=FAINT)
     grid = figure.subplots(len(panels), 1, squeeze=False, height_ratios=heights)
-    for (unit, lines), axes in zip(panels.items(), grid[:, 0], strict=True):
+    for (unit, lines), axes in zip(panels, grid[:, 0], strict=True):
         _draw_panel(axes, unit, lines)
-    kinds = [kind for kind in COLOURS if any(labels.row_kind(row) == kind for row in rows)]
-    legend = [Patch(color=COLOURS[kind], label=kind) for kind in kinds]
-    figure.legend(handles=legend, loc="outside lower center", ncols=len(legend), frameon=False, fontsize=SMALL)
     save(figure, path)
+
+
+def _wrap(sentences: Iterable[str]) -> list[str]:
+    return [line for each in sentences for line in textwrap.wrap(each, LINE_CHARACTERS, break_on_hyphens=False)]
+
+
+def _choose_rows(rows: list[Row], results: Sequence[Result]) -> Iterator[Row]:
+    """Yields each benchmark's rows without the C core, its fastest kernel, and any other kernel that a result names."""
+    named = {(result.benchmark, result.name) for result in results}
+    for _, group in groupby(rows, key=lambda row: row.benchmark):
+        candidates = list(group)
+        kernels = [row for row in candidates if labels.row_kind(row) == labels.C_CORE]
+        fastest = max(kernels, key=lambda row: row.median, default=None)
+        yield from (
+            row for row in candidates if row not in kernels or row is fastest or (row.benchmark, row.name) in named
+        )
 
 
 def _lines(rows: list[Row]) -> list[Row | str]:
@@ -52,13 +73,9 @@ def _draw_panel(axes: Axes, unit: str, lines: list[Row | str]) -> None:
     axes.set_yticks(list(rows), [labels.row_label(row) for row in rows.values()])
     axes.set_ylabel("implementation", fontsize=SMALL, color=FAINT)
     axes.set_ylim(len(lines) - 0.4, -0.6)
-    axes.set_xscale("log")
-    axes.set_xlim(min(rates) / 2, max(rates) * 40)  # room for the label behind the longest bar
-    axes.set_xlabel(
-        f"{unit.removesuffix('/s')} per second (logarithmic scale; higher is faster)", fontsize=SMALL, color=FAINT
-    )
+    axes.set_xlim(0, max(row.max for row in rows.values()) * 1.35)  # room for the label behind the longest bar
+    axes.set_xlabel(f"{unit.removesuffix('/s')} per second (higher is faster)", fontsize=SMALL, color=FAINT)
     axes.xaxis.set_major_formatter(FuncFormatter(lambda rate, _: re.sub(r"\.0+(?=\D|$)", "", format_si(rate))))
-    axes.xaxis.set_minor_locator(NullLocator())
     axes.tick_params(axis="both", length=0, labelcolor=INK, labelsize=SMALL)
     axes.grid(axis="x", color=GRID, linewidth=0.5, alpha=0.6)
     axes.set_axisbelow(True)

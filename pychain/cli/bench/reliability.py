@@ -9,9 +9,9 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-from msgspec import UNSET
+from msgspec import Struct
 
-from pychain.cli.bench.labels import benchmark_label, conclusions, row_label
+from pychain.cli.bench.labels import Conclusion, benchmark_label, conclusions, row_label, speedup
 from pychain.cli.bench.rows import Row
 
 LEAST_RELIABLE_S = 0.1
@@ -61,25 +61,53 @@ def find_doubt(seconds: float, load: LoadMeter) -> str | None:
     return "the machine is busy. Close other programs" if load.was_busy() else None
 
 
-def closing_sentences(rows: Sequence[Row], doubt: str | None) -> Iterator[str]:
-    """Yields the caveats, if there are any, and then the conclusions. `doubt` is the result of `find_doubt`."""
-    noisy = [row for row in rows if row.spread > MOST_RELIABLE_SPREAD]
+class Result(Struct):
+    """A speedup of the C core that a closing sentence gives. `benchmark` and `name` identify its row."""
+
+    benchmark: str
+    name: str
+    ratio_to_fallback: float
+    reliable: bool
+    text: str
+
+
+def find_caveat(rows: Sequence[Row], doubt: str | None) -> str | None:
+    """Returns the sentences that say which rows are unreliable and why, or None. `doubt` comes from `find_doubt`."""
     if doubt:
-        yield f"These results are unreliable: {doubt}."
-    elif noisy:
-        names = "; ".join(f"{row_label(row)} ({benchmark_label(row.benchmark).splitlines()[0]})" for row in noisy)
-        yield f"The spread exceeds {MOST_RELIABLE_SPREAD:.0%} for {names}. Close other programs, or increase --seconds."
+        return f"These results are unreliable: {doubt}."
+    noisy = [row for row in rows if row.spread > MOST_RELIABLE_SPREAD]
+    if not noisy:
+        return None
+    names = "; ".join(f"{row_label(row)} ({benchmark_label(row.benchmark).splitlines()[0]})" for row in noisy)
+    return f"The spread exceeds {MOST_RELIABLE_SPREAD:.0%} for {names}. Close other programs, or increase --seconds."
 
-    # The table shows whole percent, so a row that it gives as 100% needs no explanation.
-    too_fast = [row.name for row in rows if row.share_of_bound is not UNSET and round(row.share_of_bound, 2) > 1]
-    if too_fast:
-        kernels = ", ".join(dict.fromkeys(too_fast))
-        yield f"The estimated limit is too low for {kernels}, because the measured rate is above it."
 
-    unreliable = rows if doubt else noisy
+def _is_reliable(conclusion: Conclusion, doubt: str | None) -> bool:
+    return not any(doubt or row.spread > MOST_RELIABLE_SPREAD for row in conclusion.rows)
+
+
+def _mark(conclusion: Conclusion, doubt: str | None) -> str:
+    """Returns the sentence of a conclusion. People quote a single sentence, so each says if it is unreliable."""
+    if _is_reliable(conclusion, doubt):
+        return conclusion.text
+    # The mark replaces a detail, so that it fits on the line.
+    return f"{conclusion.text.removesuffix('.').partition(' (')[0]} (unreliable)."
+
+
+def closing_sentences(rows: Sequence[Row], doubt: str | None) -> Iterator[str]:
+    """Yields the caveat, if there is one, and then the conclusions."""
+    if caveat := find_caveat(rows, doubt):
+        yield caveat
     for conclusion in conclusions(rows):
-        # People quote a single sentence, so each has its own caveat. It replaces a detail, so that it fits on the line.
-        if any(row in unreliable for row in conclusion.rows):
-            yield f"{conclusion.text.removesuffix('.').partition(' (')[0]} (unreliable)."
-        else:
-            yield conclusion.text
+        yield _mark(conclusion, doubt)
+
+
+def list_results(rows: Sequence[Row], doubt: str | None) -> list[Result]:
+    """Returns the speedups of the closing sentences. The last one is the headline of the report's last line."""
+    return [
+        Result(
+            row.benchmark, row.name, float(f"{speedup(row, rows):.4g}"), _is_reliable(each, doubt), _mark(each, doubt)
+        )
+        for each in conclusions(rows)
+        for row in reversed(each.compared)
+    ]

@@ -1,4 +1,4 @@
-"""The benchmark suites: nonce search, batch hashing, signature checks and whole blocks.
+"""The benchmark suites: nonce search, hashing, signature checks and whole blocks.
 
 Each suite measures the native kernels and the baselines that they are compared with.
 """
@@ -39,6 +39,8 @@ VERSION_ROLLING = f"mining, {native.MAX_VERSIONS} versions"
 """The benchmark that tries many header versions for each nonce, as the node's miner does."""
 ALL_CORES = "mining, all cores"
 """The benchmark that rolls versions in one Python thread for each core. Only the C core releases the GIL."""
+HASHING, LARGE_BATCH, ONE_HEADER = "hashing", f"hashing, {LEAVES:,} a call", "hashing, one header"
+CHAIN = f"chain, a block of {BLOCK_TRANSFERS:,} transfers"
 
 Work = Callable[[int], object]
 
@@ -54,7 +56,7 @@ class Case(NamedTuple):
     kernel: bool = False
     """Whether `name` is a native kernel, which must be selected while the case is measured."""
     searches: bool = False
-    """Whether the kernel searches for nonces. Such a case is also compared with the CPU's estimated limit."""
+    """Whether the kernel searches for nonces. Such a case also reports its CPU cycles per hash."""
     threads: int = 1
 
     def select_kernel(self) -> AbstractContextManager[None]:
@@ -112,10 +114,9 @@ def _mining() -> Iterator[Case]:
 
 
 def _hashing() -> Iterator[Case]:
-    """Yields the hashing cases: double SHA-256 of 200-byte messages in small and large batches, and merkle roots."""
-    message = bytes(MESSAGE_BYTES)
+    """Yields the hashing cases: double SHA-256 of 200-byte messages in batches, of one header, and merkle roots."""
 
-    def loop(double: Callable[[bytes], bytes]) -> Work:
+    def loop(double: Callable[[bytes], bytes], message: bytes = bytes(MESSAGE_BYTES)) -> Work:
         def work(count: int) -> None:
             for _ in range(count):
                 double(message)
@@ -127,13 +128,15 @@ def _hashing() -> Iterator[Case]:
         return _repeated(backend.sha256d_many, buffer, offsets)
 
     leaves, merkle = b"".join(i.to_bytes(32, "little") for i in range(LEAVES)), f"merkle root of {LEAVES:,}"
-    yield Case("hashing", HASHLIB, "hashes/s", loop(_hashlib_double))
-    yield Case("hashing", REFERENCE, "hashes/s", batch_workload(reference, BATCH), BATCH)
-    yield Case("hashing", PYTHON, "hashes/s", loop(_python_double))
-    yield from _kernel_cases("sha256:", "hashing", "hashes/s", batch_workload(native, BATCH), BATCH)
-    yield from _kernel_cases(
-        "sha256:", f"hashing, {LEAVES:,} a call", "hashes/s", batch_workload(native, LEAVES), LEAVES
-    )
+    yield Case(HASHING, HASHLIB, "hashes/s", loop(_hashlib_double))
+    yield Case(HASHING, REFERENCE, "hashes/s", batch_workload(reference, BATCH), BATCH)
+    yield Case(HASHING, PYTHON, "hashes/s", loop(_python_double))
+    yield from _kernel_cases("sha256:", HASHING, "hashes/s", batch_workload(native, BATCH), BATCH)
+    yield from _kernel_cases("sha256:", LARGE_BATCH, "hashes/s", batch_workload(native, LEAVES), LEAVES)
+    yield Case(ONE_HEADER, HASHLIB, "hashes/s", loop(_hashlib_double, HEADER))
+    yield Case(ONE_HEADER, REFERENCE, "hashes/s", loop(reference.header_hash, HEADER))
+    yield Case(ONE_HEADER, PYTHON, "hashes/s", loop(_python_double, HEADER))
+    yield from _kernel_cases("sha256:", ONE_HEADER, "hashes/s", loop(native.header_hash, HEADER))
     yield Case(merkle, HASHLIB, "leaves/s", _repeated(reference.merkle_root, leaves), LEAVES)
     yield from _kernel_cases("sha256:", merkle, "leaves/s", _repeated(native.merkle_root, leaves), LEAVES)
 
@@ -184,14 +187,14 @@ def _signatures() -> Iterator[Case]:
 def _chain() -> Iterator[Case]:
     """Yields the cases that decode, validate and connect a block. The pure Python verifier gets a smaller block."""
     large, small = Sample(BLOCK_TRANSFERS), Sample(REFERENCE_BLOCK_TRANSFERS)
-    name, unit = f"chain, a block of {BLOCK_TRANSFERS:,} transfers", "transfers/s"
+    unit = "transfers/s"
     for implementation, verify, sample in (
         (LIBSODIUM, native.verify_strict, large),
         (OPENSSL, _verify_with_openssl, large),
         (REFERENCE, reference.verify, small),
     ):
-        yield Case(name, implementation, unit, sample.connect_workload(one_by_one(verify)), sample.transfers)
-    yield from _kernel_cases("ed25519:", name, unit, large.connect_workload(verify_as_batch), BLOCK_TRANSFERS)
+        yield Case(CHAIN, implementation, unit, sample.connect_workload(one_by_one(verify)), sample.transfers)
+    yield from _kernel_cases("ed25519:", CHAIN, unit, large.connect_workload(verify_as_batch), BLOCK_TRANSFERS)
 
 
 SUITES = {
