@@ -1,6 +1,7 @@
 """The live path: transfers go by HTTP to the first of four nodes in a line, until all four have them in blocks.
 
     python bench/live.py [--against PYTHON] [--cometbft FILE] [--core FILE] [--only single batch steady] [--rounds N]
+    python bench/live.py --devnet dev race [--seconds N] [--rounds N]
 
 There are three loads. `single` and `batch` send as fast as the node answers, one call or --batch calls in a request.
 `steady` sends --rate single calls a second. The fourth node makes a block a second. All nodes are on loopback.
@@ -8,6 +9,9 @@ There are three loads. `single` and `batch` send as fast as the node answers, on
 CPU time runs from the first call until the nodes have stopped, so that deferred work counts. Ratios refer to
 the pychain of --against if it is given, and otherwise to this one. If this pychain loses a transfer, the program fails.
 If another side does, its round is repeated.
+
+--devnet instead checks that `pychain devnet load` finds the limit of a default devnet of four nodes. It compares the
+command with a program that signs all its transfers in advance and sends them in batches at full speed.
 """
 
 from __future__ import annotations
@@ -24,10 +28,12 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from support.daemons import CallError, Daemon, cache_bytecode, encode_call, wait_until
+from support.daemons import Daemon, cache_bytecode, encode_call, wait_until
+from support.devnet_load import compare_load_command
 from support.live_sides import ACCOUNTS, CometBft, Core, Pychain, Side
 from support.processes import anonymous_bytes, cpu_seconds, peak_resident_bytes
 from support.rounds import Results, compare
+from support.submitting import encode_requests, submit
 
 NODES = 4
 BLOCK_EVERY_S = 1
@@ -101,35 +107,13 @@ class Cluster:
                 raise LostTransfersError("; ".join([summary, *reasons[:3]]))
 
 
-def encode_requests(node: Daemon, calls: Sequence[str], batch: int) -> list[bytes]:
-    """Returns complete HTTP requests, so that the client costs little while the nodes are measured."""
-    batches = [f"[{','.join(calls[first : first + batch])}]" for first in range(0, len(calls), batch)]
-    head = f"POST / HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\nAuthorization: {node.login}\r\n"
-    return [f"{head}Content-Length: {len(body)}\r\n\r\n{body}".encode() for body in (batches if batch > 1 else calls)]
-
-
-async def submit(node: Daemon, requests: Sequence[bytes], first_at: float, interval_s: float) -> None:
-    """Send requests over one connection, none before its time. Raises CallError if a call is refused."""
-    reader, writer = await asyncio.open_connection("127.0.0.1", node.api, limit=2**24)
-    with closing(writer):
-        for number, request in enumerate(requests):
-            if interval_s:
-                await asyncio.sleep(first_at + number * interval_s - time.monotonic())
-            writer.write(request)
-            head = await reader.readuntil(b"\r\n\r\n")
-            length = re.search(rb"(?i)content-length: *(\d+)", head)
-            response = await (reader.readexactly(int(length[1])) if length else reader.readuntil(b"\r\n0\r\n\r\n"))
-            if not head.startswith(b"HTTP/1.1 200") or re.search(rb'"error": ?[{"]|"code": ?[-1-9]', response):
-                raise CallError(f"a transfer was refused: {head.splitlines()[0]!r}, {response[:400]!r}")
-
-
 async def run_load(cluster: Cluster, requests: Sequence[Sequence[bytes]], load: Load) -> None:
     """Send each list of requests over its own connection, and return when all nodes have confirmed all transfers."""
     begin, gap_s = time.monotonic(), load.batch / load.rate if load.rate else 0
     await asyncio.gather(
         asyncio.to_thread(cluster.mine_until_confirmed, load.transfers),
         *[
-            submit(cluster.nodes[0], connection_requests, begin + index * gap_s, len(requests) * gap_s)
+            submit(cluster.nodes[0].api, connection_requests, begin + index * gap_s, len(requests) * gap_s)
             for index, connection_requests in enumerate(requests)
         ],
     )
@@ -143,7 +127,7 @@ def measure(side: Side, directory: Path, load: Load) -> Results:
         calls = [encode_call(side.submit_method, raw) for raw in side.prepare_transfers(nodes[-1], load.transfers)]
         # All transfers of an account use the same connection, so that they arrive in order.
         calls_by_connection = [calls[first :: load.connections] for first in range(load.connections)]
-        requests = [encode_requests(nodes[0], share, load.batch) for share in calls_by_connection]
+        requests = [encode_requests(nodes[0].login, share, load.batch) for share in calls_by_connection]
         wait_until(cluster.has_common_tip, "the nodes did not agree on a tip")
 
         before = [cpu_seconds(node.process.pid) for node in nodes]
@@ -178,13 +162,14 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--against", metavar="PYTHON", help="the interpreter of another installation of pychain")
     parser.add_argument("--cometbft", metavar="FILE", help="CometBFT 0.38, measured with its defaults and lean")
     parser.add_argument("--core", metavar="FILE", help="bitcoind; needs coincurve")
+    parser.add_argument("--devnet", nargs="+", choices=["dev", "race"], help="measure `devnet load` on these networks")
     loads = ["single", "batch", "steady"]
     parser.add_argument("--only", nargs="+", choices=loads, default=loads)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--transfers", type=int, default=20_000, help="for the loads at full speed")
     parser.add_argument("--batch", type=int, default=100, help="calls in a request of the load `batch`")
     parser.add_argument("--rate", type=int, default=300, help="calls a second of the load `steady`")
-    parser.add_argument("--seconds", type=int, default=10, help="the duration of the load `steady`")
+    parser.add_argument("--seconds", type=int, default=10, help="the duration of `steady` and of --devnet")
     parser.add_argument("--connections", type=int, default=16)
     arguments = parser.parse_args()
     for name, value in vars(arguments).items():
@@ -197,6 +182,10 @@ def parse_arguments() -> argparse.Namespace:
 
 def main() -> None:
     arguments = parse_arguments()
+    if arguments.devnet:
+        for network in arguments.devnet:
+            compare_load_command(network, arguments.seconds, arguments.rounds)
+        return
     sides: list[Side] = [Pychain("earlier", arguments.against)] if arguments.against else []
     sides.append(Pychain(OURS, sys.executable))
     if arguments.cometbft:

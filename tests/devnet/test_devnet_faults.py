@@ -219,17 +219,19 @@ def test_load_tracks_its_transfers_until_they_are_confirmed(tmp_path: Path) -> N
         reports: list[tuple[float, float]] = []
         await devnet.mine([0])
         # The load sends 40 transfers per second for one second.
-        report = await Load(devnet).run(40, 1, TIMEOUT_S, lambda *progress: reports.append(progress))
+        load = Load(devnet, 40, 1)
+        await load.run(TIMEOUT_S, lambda *progress: reports.append(progress))
+        report = load.report()
         assert (report.submitted, report.accepted, report.confirmed) == (40, 40, 40)
         assert (report.refused, report.unanswered, report.refusals) == (0, 0, {})
         assert report.accepted_in_ms is not None
         assert report.confirmed_in_ms is not None
         assert report.confirmed_in_ms.max >= report.confirmed_in_ms.p50 > 0
-        assert reports[0] == (0, 40)
+        assert (0, 40) in reports
         await devnet.kill(1)
         await devnet.pause(0)
         with pytest.raises(DevnetError, match="no node is running"):
-            Load(devnet)
+            Load(devnet, 40, 1)
 
     on_devnet(tmp_path, 2, test, "--mine-interval", "0.3")
 

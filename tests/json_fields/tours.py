@@ -244,7 +244,7 @@ def devnet(pychain: Recorder) -> None:
         pychain("devnet lag 5 --jitter 1")
         pychain("devnet lag 5 --between 0 1 --one-way --loss 0.01 --bandwidth 10000000")
         pychain("devnet lag 0")
-        pychain("devnet load --rate 5 --seconds 1", nullable=[".confirmed_in_ms"])
+        pychain("devnet load --rate 5 --seconds 1", nullable=[".confirmed_in_ms", ".limited_by", ".limit"])
         pychain("devnet chaos --every 200ms --for 300ms --depth 1", nullable=[".tip"])
         pychain("devnet status")
         pychain("devnet pause 1")
