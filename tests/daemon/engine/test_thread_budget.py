@@ -22,6 +22,8 @@ from tests.daemon.store.sample_chain import NETWORK, blocks
 RECORD_THREADS_UNDER_QUOTA = """
 from pychain import native
 from pychain.daemon.engine import workers
+from pychain.api.services import verify as chain_check
+chain_check.SMALL_BLOCK_BYTES = 0  # it checks a small block on the node's own thread
 workers.usable_cpus = lambda: 5
 verify = native.verify_transfers
 def record(*arguments, threads=0, **options):
@@ -91,7 +93,6 @@ def test_daemon_checks_each_block_with_its_setting_or_its_usable_cpus(
     record, spec = tmp_path / "threads.txt", tmp_path / "spec.toml"
     spec.write_text(NETWORK.toml())
     prelude = RECORD_THREADS_UNDER_QUOTA.format(record=str(record))
-    prelude += "from pychain.api.services import verify; verify.SMALL_BLOCK_BYTES = 0  # every block counts as large\n"
     raw = blocks()[1].raw.hex()
 
     with Daemon(tmp_path / "node", prelude, (), network=str(spec), **settings).wait_ready() as node:
