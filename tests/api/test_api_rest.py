@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -179,8 +180,23 @@ def test_search_finds_blocks_transactions_and_accounts(node: ApiNode) -> None:
     assert read(node, f"/search?q=%20{block_hash.upper()}%20") == block_match
     assert read(node, f"/search?q={coinbase}") == {"kind": "transaction", "txid": coinbase}
     assert read(node, f"/search?q={address(dev_key(1)).upper()}") == {"kind": "account", "address": address(dev_key(1))}
-    for unknown in (height + 1, "9" * 100, "f" * 64, "g" * 64, "", "%3Cscript%3E", f"{SPEC.hrp}1"):
+    for unknown in (height + 1, "9" * 100, "f" * 64, "", "%3Cscript%3E"):
         assert read(node, f"/search?q={unknown}") == {"kind": "nothing"}
+    for malformed in ("g" * 64, f"{SPEC.hrp}1"):
+        found = read(node, f"/search?q={malformed}")
+        assert found == {"kind": "nothing", "reason": found["reason"]}
+
+
+@pytest.mark.parametrize(("allocation", "entries"), [("false", 3), ("true", 4)])
+def test_full_last_page_of_a_history_has_no_cursor(tmp_path: Path, allocation: str, entries: int) -> None:
+    with ApiNode(tmp_path / "node") as node:
+        node.generate(3, dev_key(8))
+        history = f"/account/{address(dev_key(8))}/history?include_allocation={allocation}"
+
+        whole, short = (read(node, f"{history}&limit={limit}") for limit in (entries, entries - 1))
+        assert (len(whole["transactions"]), whole["next"]) == (entries, None)
+        assert short["transactions"] == whole["transactions"][:-1]
+        assert read(node, f"{history}&before={short['next']}")["transactions"] == whole["transactions"][-1:]
 
 
 @pytest.mark.parametrize(

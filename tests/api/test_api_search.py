@@ -12,6 +12,7 @@ import pytest
 
 from pychain.api.services import search as search_service
 from pychain.base.input import clean_pasted
+from pychain.chain.address import encode_address
 from pychain.sim.host import Host
 from pychain.wallet.keys import dev_key
 from tests.api.node import address
@@ -85,9 +86,25 @@ def test_replaced_transfer_is_found_and_names_its_replacement(targets: SearchTar
     assert read(targets.host, f"/tx/{targets.replaced}?include_dropped=true")["replaced_by_txid"] == targets.pending
 
 
-@pytest.mark.parametrize("text", ["", "999999", "12345678901234", "abc", "zz", "dpyc1", "tpyc1qqqqqqqq", "ab" * 32])
+@pytest.mark.parametrize("text", ["", "999999", "12345678901234", "abc", "zz", "tpyc1qqqqqqqq", "ab" * 32])
 def test_search_for_unknown_text_finds_nothing(targets: SearchTargets, text: str) -> None:
     assert search(targets, text) == {"kind": "nothing"}
+
+
+def test_search_accepts_the_end_of_a_hash(targets: SearchTargets) -> None:
+    assert search(targets, targets.block[-8:])["hash"] == targets.block
+    assert search(targets, targets.mined[-6:])["txid"] == targets.mined
+
+
+def test_search_says_what_is_wrong_with_an_address(targets: SearchTargets) -> None:
+    account = targets.account
+    mistyped = account[:20] + ("q" if account[20] != "q" else "p") + account[21:]
+    foreign = encode_address("tpyc", dev_key(3).public_key)
+    reasons = {mistyped: "character 21", account[:20] + account[21:]: "62 characters", foreign: "'test'", "dpyc1": "4"}
+    for text, reason in reasons.items():
+        found = search(targets, text)
+        assert found["kind"] == "nothing"
+        assert reason in found["reason"]
 
 
 def test_ambiguous_prefix_lists_several_matches(targets: SearchTargets, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from pychain.api.context import Context
 from pychain.api.endpoint import Resources
-from pychain.api.services.search import MAX_MATCHES, MIN_HEX_DIGITS, Abbreviation
+from pychain.api.services.search import MAX_MATCHES, MIN_ADDRESS_CHARACTERS, MIN_HEX_DIGITS, Abbreviation
 from pychain.api.types import Address, HashHex, Height
 from pychain.base.errors import DecodeError
 from pychain.base.input import clean_pasted
@@ -20,6 +20,10 @@ from pychain.ledger.tree import Entry
 find = Resources("Search")
 
 MAX_HEIGHT_DIGITS = 10
+MIN_END_DIGITS = 6
+"""Lists show this many last digits of a hash. With fewer, a height above the tip would often match some hash."""
+MIN_WHOLE_ADDRESS_CHARACTERS = 50
+"""A text of this length that is not hex was probably meant as a whole address."""
 _HEIGHT = re.compile(r"#?([0-9]+|[0-9]{1,3}(?:[,.'_\u2019][0-9]{3})+)")
 """Matches heights in common notations: 12345, 12,345, 12.345, 12'345 and #12345."""
 _HEX = re.compile(r"[0-9a-f]*")
@@ -46,15 +50,16 @@ class Found(Struct, kw_only=True):
     txid: HashHex | UnsetType = UNSET
     address: Address | UnsetType = UNSET
     matches: Annotated[list[Match], Meta(description="up to 8 matches, if there are several")] | UnsetType = UNSET
+    reason: Annotated[str, Meta(description="what is wrong with an address, as text for people")] | UnsetType = UNSET
 
 
 @find.get("/search", consistent=True, example=("0",))
 async def search(context: Context, q: Annotated[str, Meta(max_length=256, description="the text to find")]) -> Found:
     """Finds a block, transaction or account by its height, hash, txid or address.
 
-    Spaces, quotes, `0x` and thousands separators are ignored. You can abbreviate a hash or address to its first four or
-    more characters, or leave out its middle (`3f9a...07c2`). An abbreviated txid is searched only in the mempool and
-    the last 1,000 blocks.
+    Spaces, quotes, `0x` and thousands separators are ignored. You can abbreviate a hash to its first four or its
+    last six digits, and an address to its network's prefix and four more characters. You can also leave out the middle
+    (`3f9a...07c2`). An abbreviated txid is searched only in the mempool and the last 1,000 blocks.
     """
     text = clean_pasted(q)
     height = _HEIGHT.fullmatch(text)
@@ -66,8 +71,26 @@ async def search(context: Context, q: Annotated[str, Meta(max_length=256, descri
         return _search_result(_by_hash(context, parse_hash_hex(name)))
     try:
         return _search_result([_account(encode_address(context.spec.hrp, decode_address(context.spec.hrp, text)))])
-    except DecodeError:
-        return _search_result(await _by_abbreviation(context, name))
+    except DecodeError as error:
+        problem = str(error)
+    matches = await _by_abbreviation(context, name)
+    if not matches and len(name) >= MIN_END_DIGITS and _HEX.fullmatch(name):
+        # Block hashes all begin with zeros, so they are often named by their ends.
+        matches = await _by_abbreviation(context, f"...{name}")
+    if not matches:
+        return Found(kind="nothing", reason=_explain_address(context.spec.hrp, name, problem))
+    return _search_result(matches)
+
+
+def _explain_address(hrp: str, name: str, problem: str) -> str | UnsetType:
+    """Returns why a text that was meant as an address has found nothing. `problem` is the error from decoding it."""
+    start = f"{hrp}1"
+    beginning = _GAP.split(name)[0]
+    if beginning.startswith(hrp) and len(beginning) < len(start) + MIN_ADDRESS_CHARACTERS:
+        return f"an address needs at least {MIN_ADDRESS_CHARACTERS} characters after '{start}'"
+    if len(beginning) >= MIN_WHOLE_ADDRESS_CHARACTERS and not _HEX.fullmatch(beginning):
+        return problem
+    return UNSET
 
 
 def _block_at_height(context: Context, digits: str) -> Entry | None:

@@ -18,7 +18,7 @@ export function search(page) {
     const route = ROUTES[found.kind];
     if (route) location.replace(route(found));
     else if (found.kind === "several") page.show("Several found", heading("Several found", h("p", { class: "sub" }, "Type a few more characters to narrow the search")), several(found.matches));
-    else page.show("Nothing found", heading("Nothing found"), nothing(text));
+    else page.show("Nothing found", heading("Nothing found"), nothing(text, found.reason));
   }, 1_000);
   page.on("tip tx", refresh);
 }
@@ -32,13 +32,14 @@ function several(matches) {
   return card("Matches", null, h("ol", { class: "feed" }, rows));
 }
 
-function nothing(text) {
+function nothing(text, reason) {
   return card(
     "Searched for",
     quiet("repeats after every block and transfer"),
     h("div", { class: "empty" },
       h("p", { class: "memo hex" }, text || "nothing entered"),
-      h("p", { class: "hint" }, "A search finds a block by its height or hash, a transaction by its id, and an account by its address. The first four characters are enough if they are unique."),
+      reason && h("p", null, `${reason[0].toUpperCase()}${reason.slice(1)}.`),
+      h("p", { class: "hint" }, "A search finds a block by its height or hash, a transaction by its id, and an account by its address. The first four or the last six digits of a hash are enough if they are unique. An address needs its network's prefix and four more characters."),
       h("p", { class: "hint" }, "Transactions older than 1,000 blocks need their whole id. Account labels are stored in wallets, so the explorer cannot find them."),
     ),
   );
