@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from selenium.webdriver.common.keys import Keys
 
-from pychain.wallet.keys import dev_key
+from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.node import SPEC, ApiNode, address
 from tests.integration.explorer.browser import Browser
@@ -55,6 +55,71 @@ def test_stale_block_is_marked_as_inactive(node: ApiNode, browser: Browser) -> N
     node.generate(2, dev_key(8))
     browser.visit(f"/block/{stale}")
     browser.wait_for_text("not in the active chain")
+
+
+def test_search_finds_the_end_of_a_hash_and_explains_a_mistyped_address(node: ApiNode, browser: Browser) -> None:
+    (mined,) = node.generate(1)
+    browser.visit("/")
+    search_for(browser, mined[-8:])
+    browser.until(lambda: mined in browser.texts(".facts dd .long"))
+    search_for(browser, address(dev_key(1))[:-1] + "b")
+    browser.wait_for_text("The address is mistyped")
+
+
+@pytest.mark.parametrize("view", ["block", "tx"])
+def test_route_with_a_malformed_name_becomes_a_search(browser: Browser, view: str) -> None:
+    browser.visit(f"/{view}/abc")
+    browser.until(lambda: browser.texts("h1") == ["Nothing found"] and browser.texts(".memo") == ["abc"])
+
+
+def test_transactions_of_a_stale_block_are_called_stale(node: ApiNode, chromium: Browser) -> None:
+    """This does not use the fixture `browser`, because the 404 responses appear as console errors."""
+    (stale,) = node.generate(1, dev_key(9))
+    (coinbase,) = node.call("getblock", stale)["tx"]
+    chromium.base = node.base
+    chromium.open(f"/tx/{coinbase}")
+    chromium.wait_for_text("1 confirmation")
+    node.call("dev_reorg", 1)
+    chromium.wait_for_text("in a stale block")
+
+    # The link names the block, so it works however many stale blocks are newer.
+    node.generate(20)
+    node.call("dev_reorg", 20)
+    chromium.go(f"/block/{stale}")
+    chromium.one("tbody td.key a").click()
+    chromium.wait_for_text("in a stale block")
+    assert chromium.find(f".facts a[href='#/block/{stale}']")
+
+
+def test_pending_transfer_has_an_expected_time_only_while_blocks_come(node: ApiNode, browser: Browser) -> None:
+    txid = node.call("sendrawtransaction", node.transfer(dev_key(2), dev_key(1), 5))
+    for route, text in (f"/tx/{txid}", "when one is mined"), ("/mempool", "the next block"):
+        browser.visit(route)
+        browser.wait_for_text(text)
+        assert "in about" not in browser.text
+        node.call("dev_automine", 1_000)
+        browser.wait_for_text("in about")
+        node.call("dev_automine", "off")
+    node.generate(1)
+
+
+def test_account_with_one_full_page_offers_no_older_one(node: ApiNode, browser: Browser) -> None:
+    key = PrivateKey(bytes(range(32)))
+    node.generate(25, key)
+    browser.visit(f"/account/{address(key)}")
+    browser.until(lambda: len(browser.find("tbody tr")) == 25)
+    assert not browser.find(".pager")
+
+
+def test_newer_blocks_adjoin_the_page_although_the_chain_has_grown(node: ApiNode, browser: Browser) -> None:
+    node.generate(50)
+    top = node.call("getblockcount")
+    browser.visit(f"/blocks?before={top - 24}")
+    browser.until(lambda: browser.texts("td.key")[:1] == [f"{top - 25:,}"])
+
+    node.generate(30)
+    browser.one(".pager a[rel=prev]").click()
+    browser.until(lambda: browser.texts("td.key") == [f"{height:,}" for height in range(top, top - 25, -1)])
 
 
 def test_account_history_is_paged(node: ApiNode, browser: Browser) -> None:

@@ -220,7 +220,8 @@ export class ActionItem extends Item {
   }
 
   #mineButton() {
-    const mine = () => call("generatetoaddress", 1, this.#status.development.payee).catch((error) => this.report(problem(`No block was mined: ${error.message}`)));
+    const mineOne = async () => call("generatetoaddress", 1, (await this.page.get("status")).development.payee);
+    const mine = () => mineOne().catch((error) => this.report(problem(`No block was mined: ${error.message}`)));
     return h("div", { "data-key": "mine" }, button("Mine a block", mine));
   }
 }

@@ -24,6 +24,9 @@ export async function agreeing(read, agree) {
   }
 }
 
+/** Returns true for the error of a read that may succeed if it is repeated. */
+export const mayPass = (error) => !error.status || error.status === 429 || error.status >= 500;
+
 export class Page {
   #ended = new AbortController();
   #kinds = new Set();
@@ -64,6 +67,11 @@ export class Page {
   /** Show in the corner the height that the page has, which may be a moment behind the last event. */
   at(height) {
     this.live.dispatchEvent(new CustomEvent("shown", { detail: { height } }));
+  }
+
+  /** Replaces this page with a search for its name, which is no whole hash. It may be the beginning of one. */
+  searchInstead() {
+    location.replace(`#/search?${new URLSearchParams({ q: this.name })}`);
   }
 
   /** Reads a REST resource. The request is cancelled when the page ends. */
@@ -154,9 +162,8 @@ export class Page {
       } catch (error) {
         // A refusal of the previous key means nothing, and the new key has already asked for another run.
         if (!this.isEnded && node === identity.node) this.#fail(error);
-        const mayPass = !error.status || error.status === 429 || error.status >= 500;
         clearTimeout(retry);
-        if (mayPass) retry = setTimeout(() => this.isEnded || this.live.state !== "live" || run(), RETRY_MS);
+        if (mayPass(error)) retry = setTimeout(() => this.isEnded || this.live.state !== "live" || run(), RETRY_MS);
       }
       setTimeout(() => {
         running = false;

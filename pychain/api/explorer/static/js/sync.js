@@ -1,4 +1,4 @@
-/** The banner for a node that may lack the newest blocks. It follows the verdict of `pychain status`. */
+/** Whether blocks are coming, and the banner for a node that may lack the newest ones. It follows the verdict of `pychain status`. */
 
 import { get } from "./api.js";
 import { number } from "./format.js";
@@ -8,6 +8,14 @@ const POLL_MS = 5_000;
 const CROWDED_POLL_MS = 60_000;
 /** The warnings of a node that refuses a heavier chain. It has nothing to download, so it has no `sync.problem`. */
 const REFUSED_CHAINS = ["needs-update", "branch-too-deep", "suspect-block"];
+
+/** Returns true if there is a reason to expect blocks at the chain's recent rate. */
+export function expectsBlocks({ mining, mining_paused: paused, development, peers, coded_warnings: warnings }) {
+  if (development?.clock_lag > 0 || warnings.some((each) => each.code === "transfers-waiting")) return false;
+  if (mining && !paused) return true;
+  // On a development network, nobody mines by default.
+  return development ? development.automine.mode !== "off" : peers.inbound + peers.outbound > 0;
+}
 
 /** Returns why the node's chain may be out of date, or null if it is current. */
 function findDoubt({ sync, peers, coded_warnings: warnings, peer_outage: outage }) {

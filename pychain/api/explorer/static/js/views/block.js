@@ -3,12 +3,12 @@
 import { h, quiet } from "../dom.js";
 import { bytes, coins, count, date, duration, number, quantity } from "../format.js";
 import { MEMO_COLUMN } from "../memos.js";
-import { accountLink, badge, blockLink, card, empty, facts, fullness, heading, long, pager, since, sources, sum, table, tile, tiles, transactionLink } from "../parts.js";
+import { accountLink, badge, blockLink, card, empty, facts, fullness, heading, long, pager, since, sources, sum, table, tile, tiles } from "../parts.js";
 
 const LIMIT = 50;
 
 const COLUMNS = [
-  { title: "Transaction", kind: "short key", cell: (tx) => transactionLink(tx.txid) },
+  { title: "Transaction", kind: "short key", cell: (tx) => long(tx.txid, { href: tx.href }) },
   { title: "From", kind: "short", cell: (tx) => (tx.type === "coinbase" ? badge("coinbase", "good") : accountLink(tx.sender)) },
   { title: "To", kind: "short", cell: (tx) => accountLink(tx.recipient) },
   MEMO_COLUMN,
@@ -18,6 +18,7 @@ const COLUMNS = [
 ];
 
 export function block(page) {
+  if (!/^(\d{1,10}|[0-9a-fA-F]{64}|tip)$/.test(page.name)) return page.searchInstead();
   const offset = Number(page.parameters.get("offset") ?? 0);
   let content = null; // size, transactions, tx and next: they never change
   let name = page.name;
@@ -32,6 +33,7 @@ export function block(page) {
     page.show(`Block ${number(header.height)}`, top(header), content ? figures(header, content) : missing(), content && transactions(header, content, offset), details(header, content));
   });
   page.on("tip reorg", refresh);
+  page.poll(() => content === null && refresh()); // A body can arrive without a new tip.
 }
 
 /** Header and content; the content is null if the block's body is not stored. */
@@ -101,11 +103,14 @@ function details(header, content) {
 function transactions(header, content, offset) {
   const at = (start) => `#/block/${header.hash}${start > 0 ? `?offset=${start}` : ""}`;
   const shown = `${number(offset + 1)} to ${number(offset + content.tx.length)} of ${number(content.transactions)}`;
+  // The node finds a txid only in the active chain, so the link from a stale block says where the transaction is.
+  const hrefOf = (tx, index) => `#/tx/${tx.txid}${header.confirmations < 0 ? `?block=${header.hash}&position=${offset + index}` : ""}`;
+  const rows = content.tx.map((tx, index) => ({ ...tx, confirmations: header.confirmations, href: hrefOf(tx, index) }));
   return [
     card(
       "Transactions",
       quiet(content.tx.length ? shown : "none here"),
-      table("Transactions", COLUMNS, content.tx.map((tx) => ({ ...tx, confirmations: header.confirmations })), (tx) => tx.txid),
+      table("Transactions", COLUMNS, rows, (tx) => tx.txid),
     ),
     pager(offset > 0 ? at(Math.max(0, offset - LIMIT)) : null, content.next === null ? null : at(content.next), ["Previous", "Next"]),
   ];

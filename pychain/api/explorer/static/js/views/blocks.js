@@ -21,7 +21,9 @@ export function blocks(page) {
   const refresh = page.refresher(async () => {
     const { blocks: list, next } = await page.get("blocks", { before, limit: LIMIT });
     if (before === null) page.at(list[0].height);
-    const newer = before && (Number(before) + LIMIT > (await page.get("status")).height ? "#/blocks" : `#/blocks?before=${Number(before) + LIMIT}`);
+    // The page that begins at the tip follows it. This is decided on arrival, because a link is older than its click.
+    else if (Number(before) > (await page.get("status")).height) return location.replace("#/blocks");
+    const newer = before && `#/blocks?before=${Number(before) + LIMIT}`;
     page.show(
       "Blocks",
       heading("Blocks"),

@@ -34,7 +34,7 @@ export function overview(page) {
   }, 500);
   page.on("tip peer tx", read);
   page.onResize(read);
-  page.every(POLL_S, () => (status?.mining || status?.mining_paused || status?.sync.behind || status?.development) && read());
+  page.every(POLL_S, () => page.live.state === "live" && (status?.mining || status?.mining_paused || status?.sync.behind || status?.development) && read());
   // A node that is stuck has no events, so its warnings would never appear or disappear.
   page.every(IDLE_POLL_S, async () => {
     const latest = await page.get("status").catch(() => status);
