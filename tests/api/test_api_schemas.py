@@ -233,7 +233,7 @@ def test_docs_page_has_no_external_or_inline_content(node: ApiNode, path: str) -
     assert policy["script-src"] == policy["style-src"] == policy["connect-src"] == "'self'"
     text = page.body.decode()
     assert not re.search(r"<script(?![^>]*\ssrc=)|<style|\sstyle=|\son\w+=|javascript:|//", text)
-    loaded = re.findall(r'(?:href|src)="(/[^"]*)"', text)
+    loaded = re.findall(r'(?:href|src)="\.\.(/[^"]*)"', text)
     assert len(loaded) >= 4
     for target in loaded:
         assert get(node.base, target).status == 200

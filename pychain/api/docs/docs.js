@@ -1,9 +1,13 @@
-/** The page about the API, from /openapi.json and /openrpc.json. All text is set as text, never as markup. */
+/** The page about the API, from openapi.json and openrpc.json. All text is set as text, never as markup. */
 
-import { request } from "/js/requests.js";
-import { theme } from "/js/theming.js";
+import { request } from "../js/requests.js";
+import { theme } from "../js/theming.js";
 
 const MAX_DEPTH = 8; // of nested schemas; none of ours is deeper
+const RETRY_MS = 3_000;
+
+/** Returns the URL of one of the node's paths. A proxy may serve the node below a prefix. */
+const urlOf = (path) => new URL(`..${path}`, import.meta.url);
 
 function element(tag, className, ...children) {
   const made = document.createElement(tag);
@@ -121,7 +125,7 @@ function showRest(api) {
     const [content] = Object.values(get.responses["200"].content);
     const needed = get.parameters.some((parameter) => parameter.required);
     const link = element("a", "", needed ? "" : `Open ${path}`);
-    link.href = path;
+    link.href = urlOf(path);
     const made = item(
       `GET ${path}`,
       get.summary,
@@ -169,25 +173,39 @@ function filter(text) {
 }
 
 async function load(path) {
-  const response = await request(path);
-  if (!response.ok) throw new Error(`${path}: status ${response.status}`);
+  const response = await request(urlOf(path));
+  if (!response.ok) throw Object.assign(new Error(`${path}: status ${response.status}`), { status: response.status });
   return JSON.parse(response.text);
+}
+
+/** Returns both descriptions. It shows a failure, and tries again unless the node has refused. */
+async function loadDescriptions() {
+  const fault = document.getElementById("fault");
+  for (;;) {
+    try {
+      const descriptions = await Promise.all([load("/openapi.json"), load("/openrpc.json")]);
+      fault.hidden = true;
+      return descriptions;
+    } catch (error) {
+      fault.textContent = `The description could not be loaded: ${error.message}`;
+      fault.hidden = false;
+      if (error.status < 500) return null;
+    }
+    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+  }
 }
 
 async function main() {
   theme(document.getElementById("theme"), document.getElementById("theme-icon"));
   const field = document.getElementById("filter");
   field.addEventListener("input", () => filter(field.value));
-  try {
-    const [rest, rpc] = await Promise.all([load("/openapi.json"), load("/openrpc.json")]);
-    showRest(rest);
-    showRpc(rpc);
-    if (location.hash) document.querySelector(location.hash)?.scrollIntoView();
-  } catch (error) {
-    const fault = document.getElementById("fault");
-    fault.textContent = `The description could not be loaded: ${error.message}`;
-    fault.hidden = false;
-  }
+  const descriptions = await loadDescriptions();
+  if (descriptions === null) return;
+  const [rest, rpc] = descriptions;
+  showRest(rest);
+  showRpc(rpc);
+  filter(field.value);
+  document.getElementById(location.hash.slice(1))?.scrollIntoView();
 }
 
 main();

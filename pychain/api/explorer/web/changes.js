@@ -1,6 +1,7 @@
 /** Calls subscribers when the chain may have changed. All of them share one event stream. */
 
-import { HIDDEN_MS, streamOrPoll } from "../js/requests.js";
+import { followEvents } from "../js/api.js";
+import { HIDDEN_MS } from "../js/requests.js";
 
 const RETRY_MS = 1_000;
 /** The wait after the node has refused the stream, which only a new name or setting changes. */
@@ -47,7 +48,7 @@ export class Changes {
     }
   }
 
-  /** Reads one stream until it ends, and polls the tip while the stream does not open. */
+  /** Reads one stream until it ends, and polls the tip while the stream does not open or other tabs have the streams. */
   async #listen(ended) {
     if (ended.aborted) return;
     const connection = new AbortController();
@@ -69,7 +70,7 @@ export class Changes {
     const readStream = (options) => this.#session.open("api/v1/events?types=tip", options);
     try {
       // A block that came before the stream was open has no event.
-      await streamOrPoll(readStream, poll, { signal: connection.signal, onOpen: () => this.#notifyAll(), onEvents });
+      await followEvents(readStream, poll, { signal: connection.signal, onOpen: () => this.#notifyAll(), onEvents });
     } finally {
       abort();
     }

@@ -1,7 +1,12 @@
-/** The node's REST resources. */
+/** The node's REST resources, and its event streams, with which the tabs of a browser take turns. */
 
 import { parseJson } from "./json.js";
-import { request } from "./requests.js";
+import { request, streamOrPoll } from "./requests.js";
+
+/** A browser has six connections per host for all of its tabs, and each stream holds one. The rest is for requests. */
+const MAX_STREAMS = 3;
+/** A tab without a stream polls at this interval, and this often before it takes another turn. */
+const POLL_MS = 3_000, POLLS_PER_TURN = 30;
 
 /** The node answered with an error. `status` is HTTP's. */
 export class ApiError extends Error {
@@ -39,4 +44,49 @@ function messageOf(text) {
   } catch {
     return text.trim() || "no answer";
   }
+}
+
+/**
+ * Works like `streamOrPoll`, but leaves the stream to newer tabs if there are too many, and polls meanwhile. No tab
+ * depends on another, so it does not matter if one is closed or frozen.
+ */
+export async function followEvents(readStream, poll, { signal, onOpen, onEvents }) {
+  while (!signal.aborted) {
+    const turn = takeTurn(signal);
+    try {
+      await streamOrPoll(readStream, poll, { signal: turn.signal, onOpen, onEvents });
+      if (!turn.signal.aborted) return;
+    } catch (error) {
+      if (!turn.signal.aborted) throw error;
+    } finally {
+      turn.abort();
+    }
+    for (let left = POLLS_PER_TURN; left > 0 && !signal.aborted; left -= 1) {
+      await poll();
+      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    }
+  }
+}
+
+/**
+ * Announces a stream to all tabs. Returns a controller that is aborted with `signal`, or when `MAX_STREAMS` newer streams
+ * are open. Web Locks would be simpler, but a page that is served over plain HTTP does not have them.
+ */
+function takeTurn(signal) {
+  const turn = new AbortController();
+  const channel = new BroadcastChannel("pychain.streams");
+  const id = Math.random();
+  const newer = new Set();
+  channel.addEventListener("message", ({ data }) => {
+    if (data.isOpen) newer.add(data.id);
+    else newer.delete(data.id);
+    if (newer.size >= MAX_STREAMS) turn.abort();
+  });
+  channel.postMessage({ id, isOpen: true });
+  turn.signal.addEventListener("abort", () => {
+    channel.postMessage({ id, isOpen: false });
+    channel.close();
+  });
+  signal.addEventListener("abort", () => turn.abort(), { signal: turn.signal });
+  return turn;
 }

@@ -8,14 +8,14 @@
  * - `resync` if events may have been missed, so that pages must reload their data.
  * - `state` when it changes.
  *
- * Behind a proxy that buffers the stream, the status is polled. A change then causes a `resync`, and a `tip` with only
- * `height` if the tip is new.
+ * Behind a proxy that buffers the stream, or while other tabs have the streams, the status is polled. A change then
+ * causes a `resync`, and a `tip` with only `height` if the tip is new.
  */
 
-import { get, read } from "./api.js";
+import { followEvents, get, read } from "./api.js";
 import { identity } from "./identity.js";
 import { parseJson } from "./json.js";
-import { HIDDEN_MS, streamOrPoll } from "./requests.js";
+import { HIDDEN_MS } from "./requests.js";
 
 const RETRY_MS = 3_000;
 /** The kinds that every page gets. The others are so frequent that only a page that shows them asks for them. */
@@ -24,7 +24,7 @@ const BASIC_KINDS = ["tip", "reorg"], FREQUENT_KINDS = ["tx", "peer"];
 export class Live extends EventTarget {
   /** `connecting`, `live`, `away`, or `locked` if this browser has no login that allows reading. */
   state = "connecting";
-  /** The node's status when the stream was opened or at the latest poll, or null before that. */
+  /** The node's status when the stream was opened or at the latest poll, or null before that. Only its tip follows the events. */
   status = null;
   /** Counts the events after which an application may have other data. */
   changes = 0;
@@ -119,7 +119,7 @@ export class Live extends EventTarget {
       this.#onOpen(status);
     };
     const onEvents = (events) => events.forEach((event) => this.#onEvent(event));
-    await streamOrPoll((options) => read(`events?types=${this.#types}`, options), poll, { signal, onOpen, onEvents });
+    await followEvents((options) => read(`events?types=${this.#types}`, options), poll, { signal, onOpen, onEvents });
   }
 
   #onPoll(status) {
@@ -163,6 +163,7 @@ export class Live extends EventTarget {
     const hasNewManifest = serial !== this.#manifestSerial;
     const mayHaveChanged = !tip.empty || hasNewManifest;
     this.#manifestSerial = serial;
+    this.status = { ...this.status, tip: tip.hash, height: tip.height, time: tip.time };
     this.tipMs = Date.now();
     if (mayHaveChanged) this.changes += 1;
     this.#dispatch("tip", tip);
