@@ -170,7 +170,7 @@ def queue_first_turn(client: PayingClient, seconds: float) -> None:
 
     @asynccontextmanager
     async def take_turn(key: int, timeout_s: float) -> AsyncIterator[None]:
-        if waits_s:
+        if waits_s and key >= 0:  # the turns of accounts
             client.node.network.sleep(waits_s.pop())
         yield
 

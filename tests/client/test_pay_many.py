@@ -42,7 +42,7 @@ def node() -> Iterator[Node]:
 def start_program(node: Node, *faults: Callable[[Callable[[], Any]], Any]) -> BlockingClient:
     """Returns a new client that pays through a simulated node, without a socket. `faults` is as in `PayingClient`."""
     client = BlockingClient(Mock())
-    client._client._shared_payer = PayingClient(node, *faults).payer
+    client._client._payers = [PayingClient(node, *faults).payer]
     return client
 
 
