@@ -27,6 +27,7 @@ from pychain.testing.closed import Administrator
 from pychain.wallet.keys import dev_key
 from tests.cli.run import EXIT_FAILURE, Shell
 from tests.cli.stopped_node import copy_stopped_node, flip_bit
+from tests.client.recording import Requests
 from tests.daemon.process import Daemon
 from tests.support.kills import read_tree, states_after_each_write
 from tests.support.vocabulary import Blocks
@@ -337,6 +338,17 @@ def test_damaged_block_that_a_backup_finds_becomes_a_warning_of_the_running_node
 
         shell.fails(EXIT_FAILURE, "backup", "b.tar", "--datadir", "node", "--network", "dev")
         node.wait_until(lambda: "block 2 is damaged" in node.rpc("getblockchaininfo")["warnings"])
+
+
+@pytest.mark.wide
+def test_backup_reports_its_damaged_blocks_in_one_request(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    answers = copy_stopped_node(Path("node"))
+    for block in answers["blocks"][1:3]:
+        flip_bit(Path("node", FIRST), bytes.fromhex(block))
+    with Daemon(Path("node").absolute(), network="dev").wait_ready():
+        requests = Requests(monkeypatch)
+        shell.fails(EXIT_FAILURE, "backup", "b.tar", "--datadir", "node", "--network", "dev")
+    assert ["getblockstats"] * 2 in requests.methods
 
 
 def test_wrong_network_is_not_blamed_on_the_earlier_backup(shell: Shell) -> None:
