@@ -1,16 +1,17 @@
-"""The wall time and CPU time of common commands, and of the start of a node and of a devnet.
+"""The wall time and CPU time of common commands, of the start of a node and of a devnet, and of the client's jobs.
 
-    python bench/commands.py [--rounds N] [--against PYTHON] [--only commands node devnet]
+    python bench/commands.py [--rounds N] [--against PYTHON] [--only commands node devnet client]
 
 The commands run on a new development network, and are compared with `python -c pass`. A command is measured until it
 exits, and a node until its API answers. The CPU time includes all descendants, also those that keep running. A devnet's
 memory is the sum of its processes' PSS, which counts a shared page once. --against adds the pychain of another
-interpreter, in alternating rounds.
+interpreter, in alternating rounds. Each client then uses the node of its own installation.
 """
 
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import shutil
 import subprocess
@@ -22,7 +23,7 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from support.daemons import cache_bytecode, run_node, wait_for_exit
+from support.daemons import cache_bytecode, pychain_command, run_node, wait_for_exit
 from support.processes import adopt_orphans, children, process_clock_seconds, proportional_bytes
 from support.rounds import Results, compare
 
@@ -35,6 +36,7 @@ COMMANDS = {
     "pychain wallet balance": ["-m", "pychain", "wallet", "balance"],
     "a first test with pychain_node": ["-m", "pytest", "-q", "-p", "no:cacheprovider", "test_first.py"],
 }
+BALLOT = Path(__file__).absolute().parents[1] / "examples" / "ballot" / "ballot.py"
 PRINT_DIRECTORIES = "import pychain, site; print(*pychain.__path__, *site.getsitepackages(), sep='\\n')"
 
 
@@ -123,6 +125,33 @@ def measure_devnet(count: int, side: Installation, directory: Path, *, has_bytec
     return name_times(took, cpu_s) | {"memory (PSS), MB": memory / 1e6}
 
 
+def run_client_job(side: Installation, datadir: Path, *arguments: object) -> Results:
+    program = [side.python, "-Pc", "from support.client_jobs import main; main()", str(datadir), *map(str, arguments)]
+    environment = side.environment | {"PYTHONPATH": str(Path(__file__).absolute().parent)}
+    results: Results = json.loads(subprocess.check_output(program, env=environment))
+    return results
+
+
+def measure_calls(side: Installation, datadir: Path) -> Results:
+    with run_node(datadir, "dev", python=side.python):
+        return run_client_job(side, datadir, "calls")
+
+
+def measure_follow(blocks: int, transfers: int, side: Installation, datadir: Path) -> Results:
+    with run_node(datadir, "dev", python=side.python) as node:
+        return run_client_job(side, datadir, "follow", node.process.pid, blocks, transfers)
+
+
+def measure_receipts(payments: int, side: Installation, datadir: Path) -> Results:
+    with run_node(datadir, "dev", f"--app={BALLOT}", python=side.python) as node:
+        run_client_job(side, datadir, "fill", payments)
+        processes = [node.process.pid, *children(node.process.pid)]
+        earlier_s = sum(map(process_clock_seconds, processes))
+        command = [*pychain_command(side.python, "dev", datadir), "app", "receipts", "ballot", "--status=pending"]
+        took, cpu_s = side.run(command)
+        return name_times(took, cpu_s + sum(map(process_clock_seconds, processes)) - earlier_s)
+
+
 PARTS: dict[str, dict[str, Measure]] = {
     "commands": {name: partial(measure_command, arguments) for name, arguments in COMMANDS.items()},
     "node": {"pychain node": measure_node},
@@ -130,6 +159,12 @@ PARTS: dict[str, dict[str, Measure]] = {
         "pychain devnet up -n 3 --detach": partial(measure_devnet, 3),
         "pychain devnet up -n 3 --detach, without bytecode": partial(measure_devnet, 3, has_bytecode=False),
         "pychain devnet up -n 20 --detach": partial(measure_devnet, 20),
+    },
+    "client": {
+        "getblockcount": measure_calls,
+        "follow, 5,000 empty blocks": partial(measure_follow, 5_000, 0),
+        "follow, 400 blocks of 50 transfers": partial(measure_follow, 400, 50),
+        "pychain app receipts --status pending, behind 3,000 payments": partial(measure_receipts, 3_000),
     },
 }
 
