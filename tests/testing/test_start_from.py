@@ -1,4 +1,4 @@
-"""`Network.start_from` loads a chain file in batches, and names the block that the node refuses."""
+"""`Network.start_from` loads a chain file in batches, and names a refused block. `Network.save` writes one."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from pychain.chain.hashes import hash_hex
+from pychain.client import Call, Client, RefusedError
 from pychain.daemon.chain_files.format import write_chain
 from pychain.testing import Network, Node, chain_loading
 from pychain.testing.conformance.forge import Forged, forge, genesis
@@ -140,3 +141,23 @@ def test_second_branch_is_refused(net: Network, tmp_path: Path) -> None:
 @pytest.mark.parametrize("fault", ["high reward", "short body"])
 def test_earlier_release_gets_the_blocks_singly(net: Network, tmp_path: Path, fault: str) -> None:
     check_refusal(net, tmp_path, fault, at=4, length=6)
+
+
+@pytest.mark.parametrize("skipped", [0, 3])
+def test_save_reads_in_batches(net: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, skipped: int) -> None:
+    """A node skips the last calls of a batch if the answers have become too large."""
+    loaded = write(tmp_path, [block.raw for block in forge_chain(250)])
+    net.start_from(loaded)
+    requests, batch = [], Client.batch
+
+    async def skip_last_calls(client: Client, calls: list[Call], **options: Any) -> list[Any]:
+        requests.append(calls)
+        answers = await batch(client, calls, **options)
+        count = skipped if len(calls) > 1 else 0
+        return answers[: len(calls) - count] + [RefusedError(-1, "not executed")] * count
+
+    monkeypatch.setattr(Client, "batch", skip_last_calls)
+    net.save(tmp_path / "saved")
+
+    assert (tmp_path / "saved").read_bytes() == loaded.read_bytes()
+    assert len(requests) < 25
