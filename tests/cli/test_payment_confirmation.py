@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pychain.chain.address import encode_address
+from pychain.client import Client
 from pychain.wallet.keys import PrivateKey, dev_key
 from tests.cli.payer import PASSWORD, PAYEE, SPEC, create_funded_wallet, mine
 from tests.cli.run import EXIT_FAILURE, Shell
@@ -70,6 +71,18 @@ def test_zero_amount_is_sent_with_a_warning(online: Shell, node: Daemon) -> None
     result = online("wallet", "send", PAYEE, "0", "--wallet", "odd")
     assert (result.code, result.err) == (0, "warning: the amount is zero, so only the fee is spent\n")
     mine(node)
+
+
+def test_balance_asks_for_all_accounts_at_once(online: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    create_funded_wallet(online, node, "several")
+    online.ok("wallet", "address", "--new", "rent", "--wallet", "several")
+    batches, batch = [], Client.batch
+    monkeypatch.setattr(Client, "batch", lambda client, calls, **more: batches.append(calls) or batch(client, calls))
+
+    rows = online.ok("wallet", "balance", "--wallet", "several", "--json").json
+
+    assert [(row["label"], row["balance"] > 0) for row in rows] == [("main", True), ("rent", False)]
+    assert ["getaccount"] * 2 in [[call.method for call in calls] for calls in batches]
 
 
 def test_recipient_sees_a_payment_before_it_is_mined(online: Shell, node: Daemon) -> None:
