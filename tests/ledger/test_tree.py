@@ -113,7 +113,7 @@ def test_ancestor_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, t
     assert most_steps <= MAX_STEPS
 
 
-def test_ancestor_within_a_branch_that_arrived_in_one_piece_takes_no_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_length_of_a_branch_that_arrived_in_one_piece_adds_no_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tree_module, "PackedHeaders", CountedHeaders)
     tree = BlockTree(rulebook("most-work"))
     grow(tree, on=tree.genesis, length=5)
@@ -122,6 +122,11 @@ def test_ancestor_within_a_branch_that_arrived_in_one_piece_takes_no_steps(monke
     CountedHeaders.steps = 0
     assert [branch[-1].ancestor(entry.height) for entry in branch] == branch
     assert CountedHeaders.steps == 0
+
+    rival = grow(tree, on=branch[2], length=297, nonce=2)
+    CountedHeaders.steps = 0
+    assert tree.fork_point(branch[-1], rival[-1]) is branch[2]
+    assert CountedHeaders.steps <= 2
 
 
 @pytest.mark.parametrize("run", [1, 7, 100])
@@ -138,6 +143,7 @@ def test_ancestor_lookup_among_interleaved_branches_takes_few_steps(monkeypatch:
         CountedHeaders.steps = 0
         assert chain[-1].ancestor(entry.height) is entry
         assert CountedHeaders.steps <= MAX_STEPS
+    assert tree.fork_point(chain[-1], rival) is tree.genesis
 
 
 def test_fork_point_lookup_on_a_long_chain_takes_few_steps(long_tree: BlockTree, trunk: list[Entry]) -> None:
