@@ -7,12 +7,13 @@ import os
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from pychain.chain.block import Block
 from pychain.chain.header import new_header
-from pychain.daemon.store import LmdbStore
+from pychain.daemon.store import LmdbStore, quick_reads
 from pychain.daemon.store.block_files import RECORD
 from pychain.daemon.store.block_rows import MARK_EVERY
 from pychain.ledger.store import Batch, TransactionPlace
@@ -23,7 +24,15 @@ ANY_SIZE = 10**9
 
 
 @pytest.fixture
-def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LmdbStore]:
+def usage(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    """Stands in for the system's count of the process's page faults."""
+    counts = SimpleNamespace(ru_majflt=0)
+    monkeypatch.setattr(quick_reads, "getrusage", lambda _: counts)
+    return counts
+
+
+@pytest.fixture
+def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, usage: SimpleNamespace) -> Iterator[LmdbStore]:
     """A store in which every block has its own file, and all files count as cached, on any system."""
     monkeypatch.setattr("pychain.daemon.store.block_files._NO_WAIT", 0)
     with closing(LmdbStore(tmp_path, GENESIS, roll_bytes=1)) as opened:
@@ -97,6 +106,19 @@ def test_read_that_could_wait_for_the_disk_is_declined(
     monkeypatch.setattr(os, "preadv", refuse)
 
     assert (store.quick_reads.body(block.hash, ANY_SIZE), read_each(store, block)) == (None, [None, None])
+
+
+def test_reads_are_declined_for_a_while_after_a_page_fault(store: LmdbStore, usage: SimpleNamespace) -> None:
+    block = make_block(quick_reads.DECLINED_AFTER_FAULT)
+    connect(store, block)
+
+    usage.ru_majflt += 1
+
+    assert (store.quick_reads.transaction_count(block.hash), store.quick_reads.body(block.hash, ANY_SIZE)) == (
+        None,
+        None,
+    )
+    assert read_each(store, block) == [None] * (block.count - 2) + [each.raw for each in block.transactions[-2:]]
 
 
 def test_repaired_block_keeps_its_marks(store: LmdbStore, tmp_path: Path) -> None:
