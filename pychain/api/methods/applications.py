@@ -76,11 +76,8 @@ async def _execute_reads(context: Context, calls: Sequence[Callable[[Context], A
             reads.append(make_read(context))
         except RpcError as error:
             reads.append(error)
-    if not context.apps:  # every call has failed
-        return reads
-    from pychain.api.apps.reads import read_together
-
-    return await read_together(reads)
+    # Without an application, every call has failed.
+    return await context.apps[0].read_together(reads) if context.apps else reads
 
 
 def _batching(make_read: Callable[..., AppRead[Any]]) -> Batching:
