@@ -35,7 +35,8 @@ node.onChange(async () => (window.tip = (await node.get("status")).tip));
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
+def web_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
+    """A node that also serves the wallet and the JavaScript client."""
     directory = tmp_path_factory.mktemp("connections")
     site = empty_site(directory / "site")
     with ApiNode(directory / "node", web_dir=site, api_allowed_hosts=["lan.test"]) as started:
@@ -88,8 +89,8 @@ def test_button_mines_with_many_tabs_and_each_tab_shows_the_block(node: ApiNode,
         assert tabs.find("#away[hidden]")
 
 
-def test_explorer_and_client_tabs_stay_live_over_plain_http(node: ApiNode, tabs: Browser) -> None:
-    base = f"http://lan.test:{urlsplit(node.base).port}"
+def test_explorer_and_client_tabs_stay_live_over_plain_http(web_node: ApiNode, tabs: Browser) -> None:
+    base = f"http://lan.test:{urlsplit(web_node.base).port}"
     clients, explorers = [], []
     for index in range(TABS // 2):
         clients.append(open_tab(tabs, f"{base}/site/"))
@@ -101,14 +102,14 @@ def test_explorer_and_client_tabs_stay_live_over_plain_http(node: ApiNode, tabs:
     # The tab with the newest stream is closed, and no other tab may depend on it.
     tabs.driver.close()
     explorers.pop()
-    (mined,) = node.generate(1)
+    (mined,) = web_node.generate(1)
 
     for handle in clients:
         tabs.driver.switch_to.window(handle)
         tabs.until(lambda: tabs.js("return window.tip") == mined)
     for handle in explorers:
         tabs.driver.switch_to.window(handle)
-        tabs.until(lambda: tabs.texts("#pulse-text") == [str(node.call("getblockcount"))])
+        tabs.until(lambda: tabs.texts("#pulse-text") == [str(web_node.call("getblockcount"))])
 
 
 # --- failed requests
@@ -227,8 +228,8 @@ class _Forwarder(StreamRequestHandler):
 
 
 @pytest.fixture
-def proxy(node: ApiNode, tabs: Browser) -> Iterator[PrefixProxy]:
-    with PrefixProxy(node.base) as started:
+def proxy(web_node: ApiNode, tabs: Browser) -> Iterator[PrefixProxy]:
+    with PrefixProxy(web_node.base) as started:
         thread = threading.Thread(target=started.serve_forever, args=(0.01,))
         thread.start()
         tabs.base = started.base
@@ -236,7 +237,7 @@ def proxy(node: ApiNode, tabs: Browser) -> Iterator[PrefixProxy]:
             yield started
         finally:
             tabs.driver.get("about:blank")
-            tabs.base = node.base
+            tabs.base = web_node.base
             started.shutdown()
             thread.join()
             for each in started.sockets:
@@ -260,11 +261,11 @@ def test_api_page_works_below_a_path(tabs: Browser, proxy: PrefixProxy) -> None:
     assert links_outside(tabs) == []
 
 
-def test_explorer_works_below_a_path(node: ApiNode, tabs: Browser, proxy: PrefixProxy) -> None:
+def test_explorer_works_below_a_path(web_node: ApiNode, tabs: Browser, proxy: PrefixProxy) -> None:
     tabs.open()
-    (mined,) = node.generate(1)
+    (mined,) = web_node.generate(1)
     tabs.one(f"#latest-blocks li[data-key='{mined}']")
-    (coinbase,) = node.call("getblock", mined)["tx"]
+    (coinbase,) = web_node.call("getblock", mined)["tx"]
     pages = {
         f"/block/{mined}": "Merkle root",
         f"/tx/{coinbase}": "Transaction id",
