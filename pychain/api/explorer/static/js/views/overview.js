@@ -48,10 +48,11 @@ function content({ status, blocks: latest, tree, transfers }, width, changed) {
   return [
     heading("Overview", h("p", { class: "sub" }, tipLine(status))),
     ...status.warnings.map((line) => h("p", { class: "card warning" }, line)),
-    status.development && clockWarning(status.development),
     status.sync.behind && sync(status),
     figures(status, latest),
     status.development && controls(changed),
+    // The clock buttons raise and end this warning, so it must not move them.
+    status.development && clockWarning(status.development),
     card("Chain", [h("span", { class: "quiet method" }, "transfers in each block"), h("a", { href: "#/forks" }, "Forks")], h("div", { class: "canvas" }, drawTree(tree, width).drawing)),
     h("div", { class: "columns" }, blocks(latest, status), transactions(transfers)),
   ];
