@@ -174,14 +174,15 @@ def test_clock_shift_starts_from_zero_after_a_restart(tabs: Browser, tmp_path: P
     ("path", "request_part", "text"),
     [
         (f"/#/account/{address(dev_key(0))}", b"/history", "genesis allocation"),
-        ("/#/block/0", b"/block/0", "Merkle root"),
+        ("/#/mempool", b"/mempool", "The mempool is empty"),
         ("/docs/", b"/openrpc.json", "getblockcount"),
     ],
-    ids=["account", "block", "docs"],
+    ids=["account", "mempool", "docs"],
 )
 def test_page_repeats_a_failed_read(tabs: Browser, link: BadLink, path: str, request_part: bytes, text: str) -> None:
     """The page is live before the read fails, and no event follows, so only the page itself can repeat the read."""
-    tabs.open("/mining")
+    # The overview needs the same kinds of event, so the stream is not opened again, which would also repeat the read.
+    tabs.open("/")
     link.fail(Fault.CUT_REQUEST, request_part)
     tabs.js("location.href = arguments[0]", link.base + path)
     tabs.until(lambda: "not reachable" in tabs.text or "could not be loaded" in tabs.text)
