@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Sequence
+from operator import sub
 
 from msgspec import UNSET, Struct, UnsetType
 
-from pychain.api.services.fees import sorted_offers
 from pychain.api.types import Amount, Bytes, Count, FeeRate, HashHex, Height, UnixTime
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
@@ -49,9 +50,13 @@ class BlockStats(Struct, kw_only=True):
 def block_stats(spec: ChainSpec, raw: bytes, height: int, median_time: int) -> BlockStats:
     """Compute all statistics of a valid serialised block."""
     block = decode_block(raw)
-    fees = sorted(fee for _, _, _, _, fee in block.moves)
-    rates = sorted_offers(block)
-    sizes = sorted(size for _, size in rates)
+    # Each record has four words, and ends with the amount and the fee.
+    words = array("Q", block.columns.transfers)
+    amounts, fees = words[2::4], words[3::4].tolist()
+    sizes = list(map(sub, block.offsets[2:], block.offsets[1:]))
+    rates = sorted([(fee * 1000 // size, size) for fee, size in zip(fees, sizes, strict=True)])
+    fees.sort()
+    sizes.sort()
     total_size = sum(sizes)
     return BlockStats(
         blockhash=hash_hex(block.hash),
@@ -69,7 +74,7 @@ def block_stats(spec: ChainSpec, raw: bytes, height: int, median_time: int) -> B
         minfeerate=rates[0][0] if rates else 0,
         maxfeerate=rates[-1][0] if rates else 0,
         feerate_percentiles=_percentiles(rates, total_size),
-        total_out=sum(amount for _, _, _, amount, _ in block.moves),
+        total_out=sum(amounts),
         total_size=total_size,
         avgtxsize=total_size // max(1, len(sizes)),
         mediantxsize=_median(sizes),
