@@ -223,9 +223,8 @@ def test_openapi_has_no_object_as_a_default(openapi: Any) -> None:
     assert [each for each in objects_in(openapi) if isinstance(each.get("default"), dict)] == []
 
 
-@pytest.mark.parametrize("path", ["/docs", "/docs/"])
-def test_docs_page_has_no_external_or_inline_content(node: ApiNode, path: str) -> None:
-    page = get(node.base, path)
+def test_docs_page_has_no_external_or_inline_content(node: ApiNode) -> None:
+    page = get(node.base, "/docs/")
     assert page.status == 200
     assert page.headers["content-type"] == "text/html; charset=utf-8"
     policy = dict(part.strip().split(" ", 1) for part in page.headers["content-security-policy"].split(";"))

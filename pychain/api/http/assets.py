@@ -101,8 +101,8 @@ def _extension(name: str) -> str:
 def load_assets(directory: ResourcePath, at: str) -> Iterator[RouteDef]:
     """Read all files below `directory` and yield a route for each.
 
-    at: the URL path of the directory, ending in a slash. `index.html` is also served at this path, with and without the
-        slash.
+    at: the URL path of the directory, ending in a slash. `index.html` is also served at this path, and the path without
+        the slash redirects to it.
     """
     if not directory.is_dir():
         return
@@ -113,8 +113,18 @@ def load_assets(directory: ResourcePath, at: str) -> Iterator[RouteDef]:
             serve = Asset(entry.name, entry.read_bytes()).serve
             yield RouteDef("GET", at + entry.name, serve)
             if entry.name == INDEX:
-                for path in dict.fromkeys((at, at.rstrip("/") or at)):
-                    yield RouteDef("GET", path, serve)
+                yield RouteDef("GET", at, serve)
+                if at != "/":
+                    yield RouteDef("GET", at.removesuffix("/"), _redirect_to(at))
+
+
+def _redirect_to(directory: str) -> Callable[[Request], Response]:
+    """Returns a handler that adds the slash to a directory's path, because its page's relative links depend on it.
+
+    The target is relative, so that it stays below a prefix that a proxy has removed.
+    """
+    target = f"{directory.split('/')[-2]}/".encode()
+    return lambda _: Response(HTTPStatus.MOVED_PERMANENTLY, b"", ((b"location", target),))
 
 
 def load_files(every: Iterable[Files], find: Callable[[str], ResourcePath]) -> Iterator[RouteDef]:

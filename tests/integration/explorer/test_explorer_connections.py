@@ -255,8 +255,9 @@ def links_outside(browser: Browser) -> list[str]:
     return [url for url in urls if isinstance(url, str) and url and not url.startswith(f"{browser.base}/")]
 
 
-def test_api_page_works_below_a_path(tabs: Browser, proxy: PrefixProxy) -> None:
-    tabs.driver.get(f"{proxy.base}/docs/")
+@pytest.mark.parametrize("path", ["/docs", "/docs/"])
+def test_api_page_works_below_a_path(tabs: Browser, proxy: PrefixProxy, path: str) -> None:
+    tabs.driver.get(proxy.base + path)
     assert links_outside(tabs) == []
     tabs.wait_for_text("getblockcount")
     assert links_outside(tabs) == []
