@@ -104,6 +104,29 @@ def test_sheet_explains_the_browser_warning_for_a_self_signed_certificate(shell:
     assert CERTIFICATE_ADVICE in Path("cards.html").read_text()
 
 
+def test_revoke_fails_if_all_names_are_revoked_already(shell: Shell, node: Daemon) -> None:
+    shell("network", "link", "kim", "kim2", *URL)
+    assert shell("network", "revoke", "kim").code == 0
+    serial = read_manifest(node.datadir).serial
+
+    # The second card is lost too, and the organiser types the name of the first.
+    assert "revoked already (did you mean 'kim2'?)" in shell.fails(1, "network", "revoke", "kim")
+    assert read_manifest(node.datadir).serial == serial
+    assert "'Kim' is revoked" in shell.fails(2, "faucet", "Kim", "1")
+
+    assert shell("network", "revoke", "kim", "kim2").code == 0
+    assert "kim2" not in named_addresses(node)
+
+
+def test_revoke_needs_all_names_of_a_key(shell: Shell, node: Daemon) -> None:
+    change = Change(accounts=dict.fromkeys(("twin1", "twin2"), account_key(bytes(64), 0).public_key))
+    signed = sign_change(read_network_key(node.datadir), read_manifest(node.datadir), 0, change)
+    node.rpc("submitmanifest", signed.message.body.hex(), signed.message.signature.hex())
+
+    assert "'twin2'" in shell.fails(1, "network", "revoke", "twin1")
+    assert shell("network", "revoke", "twin1", "twin2").code == 0
+
+
 def test_refused_link_or_name_changes_nothing(shell: Shell, node: Daemon) -> None:
     shell.ok("network", "name", "taken", address(1))
     shell.ok("network", "name", "gone", address(2))

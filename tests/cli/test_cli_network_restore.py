@@ -97,9 +97,25 @@ def test_restore_needs_only_the_backup_and_a_member(shell: Shell, original: Daem
         assert "never invited" in shell.fails(
             EXIT_FAILURE, "network", "revoke", "zoe", "--datadir", str(original.datadir)
         )
+        # The restored directory knows a member that has never connected only after a new invitation.
+        assert "invite it here too" in shell.fails(EXIT_FAILURE, "network", "revoke", "zoe", "--network", "office")
+        shell.ok("network", "invite", "zoe", "--network", "office", "--host", original.p2p)
         revoked = shell("network", "revoke", "zoe", "--network", "office", "--json")
-    assert (revoked.code, revoked.json["reached"], "'zoe'" in revoked.err) == (0, 1, True)
+    assert (revoked.code, revoked.json["reached"]) == (0, 1)
     assert "zoe" in read_manifest(original.datadir).revoked
+
+
+def test_revoke_in_a_restored_directory_refuses_a_part_of_a_cards_name(shell: Shell, tmp_path: Path) -> None:
+    shell.ok("network", "close", "--network", "./office.toml", "--datadir", "a")
+    shutil.copytree("a", "restored")
+    revoke = ("network", "revoke", "--datadir", "restored")
+    with Daemon(tmp_path / "restored").wait_ready():
+        shell.ok("network", "name", "ben-okafor", ADDRESS, "--datadir", "restored")
+
+        assert "'ben-okafor'" in shell.fails(EXIT_FAILURE, *revoke, "ben")
+        assert "'ben'" in shell.fails(EXIT_FAILURE, *revoke, "ben-okafor", "ben")
+
+    assert not read_manifest(tmp_path / "restored").revoked
 
 
 def test_restore_lists_the_node_before_the_wallet(shell: Shell, original: Daemon) -> None:
@@ -183,6 +199,7 @@ def test_resolve_merges_what_an_old_backup_has_published(shell: Shell, tmp_path:
         shell.ok("network", "name", "carl", ADDRESS, "--datadir", "a")
         shell.ok("network", "join", invite(shell, "a", admin.p2p), "--datadir", "anna")
     with Daemon(tmp_path / "backup").wait_ready() as admin, Daemon(tmp_path / "anna").wait_ready() as anna:
+        shell.ok("network", "invite", "dora", "--datadir", "backup", "--host", admin.p2p)
         assert publish("backup", 200) == shell("network", "revoke", "dora", "--datadir", "backup").code == 0
         admin.rpc("addnode", anna.p2p, "add")
         for node in (admin, anna):
@@ -244,7 +261,7 @@ def test_revoke_accepts_a_member_that_another_copy_has_invited(shell: Shell, tmp
     with Daemon(tmp_path / "a").wait_ready() as admin:
         shell.ok("network", "join", invite(shell, "backup", admin.p2p), "--datadir", "anna")
         revoked = shell("network", "revoke", "anna", "--datadir", "a", "--json")
-    assert (revoked.code, revoked.json["revoked"], "spelling" in revoked.err) == (0, ["anna"], False)
+    assert (revoked.code, revoked.json["revoked"]) == (0, ["anna"])
 
 
 @pytest.mark.wide
