@@ -85,10 +85,10 @@ async def serve_view(recording: Recording) -> AsyncIterator[str]:
 @asynccontextmanager
 async def serve_devnet_view(directory: Path, spec: ChainSpec) -> AsyncIterator[tuple[str, str]]:
     """Record a running devnet and serve its live view. Yields a label and the URL, to show to the user."""
-    from pychain.testing.netview.devnet import DevnetRecorder
+    from pychain.testing.netview.devnet import record_devnets
 
     recording = Recording(f"devnet {spec.name}", live=True)
-    following = asyncio.create_task(DevnetRecorder(directory, spec, recording).run())
+    following = asyncio.create_task(record_devnets(directory, spec, recording))
     try:
         async with serve_view(recording) as url:
             yield "see the network", url

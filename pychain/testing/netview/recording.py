@@ -102,12 +102,14 @@ class Traffic(RecordedEvent, tag="bytes", frozen=True, gc=False):
 class _Update(msgspec.Struct):
     """A response to the page's poll.
 
+    run: how often the recording has been cleared.
     count: the number of events recorded so far.
     whole: `happenings` holds all retained events, not only the new ones.
     """
 
     title: str
     live: bool
+    run: int
     now: float
     count: int
     whole: bool
@@ -122,6 +124,7 @@ class Recording:
         self.title = title
         self.live = live
         self.now_s = 0.0
+        self._run = 0
         self.count = 0
         """The number of events recorded so far, including those that compaction has dropped."""
         self._events: list[RecordedEvent] = []
@@ -144,6 +147,14 @@ class Recording:
         self.now_s = max(self.now_s, happening.at)
         if len(self._events) >= self._compact_at:
             self._compact()
+
+    def clear(self) -> None:
+        """Forget all events, because another network is recorded from now on. Open pages start again."""
+        self._run += 1
+        self.now_s = 0.0
+        self._whole_from = self.count
+        for kept in (self._events, self._blocks, self.links, self._states):
+            kept.clear()
 
     def update_link(self, at_s: float, pair: tuple[int, int], state: LinkState) -> None:
         """Record the state of the link between a pair of nodes, if it has changed."""
@@ -176,7 +187,8 @@ class Recording:
         """
         whole = not self._whole_from <= count <= self.count
         fresh = self._events if whole else self._events[len(self._events) - (self.count - count) :]
-        return msgspec.json.encode(_Update(self.title, self.live, self.now_s, self.count, whole or count == 0, fresh))
+        update = _Update(self.title, self.live, self._run, self.now_s, self.count, whole or count == 0, fresh)
+        return msgspec.json.encode(update)
 
     def rows(self, kind: str) -> list[dict[str, Any]]:
         """Returns the events of one kind (`tip`, `block`, `hop`, `link`, `state` or `bytes`) as dictionaries, in order.

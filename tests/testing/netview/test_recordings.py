@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from typing import Any
+from urllib.request import urlopen
 
 import msgspec
 import pytest
 
-from pychain.devnet.network import Devnet
+from pychain.cli.netview import serve_devnet_view
+from pychain.devnet.network import Devnet, Plan
 from pychain.sim.play import play
 from pychain.sim.scenarios import SCENARIOS
 from pychain.testing.netview import recording as recordings
@@ -22,6 +25,7 @@ from pychain.testing.netview.recording import (
     Recording,
     TipChanged,
 )
+from tests.daemon.process import TIMEOUT_S
 from tests.devnet.test_devnet_faults import DEV, generate, on_devnet
 from tests.support.waiting import async_wait_until
 from tests.testing.netview.recorded import recorded
@@ -124,3 +128,66 @@ def test_devnet_recorder_follows_links_tips_and_kills(tmp_path: Path) -> None:
         await asyncio.gather(recorder_task, return_exceptions=True)
 
     on_devnet(tmp_path, 2, record_devnet)
+
+
+@pytest.mark.wide
+def test_devnet_recorder_has_a_hop_for_each_block_that_wins_after_a_partition(tmp_path: Path) -> None:
+    async def record_devnet(devnet: Devnet) -> None:
+        recording = Recording("devnet", live=True)
+        recorder_task = asyncio.create_task(DevnetRecorder(devnet.plan.directory, DEV, recording).run())
+
+        def heights() -> dict[str, int]:
+            return {row["node"]: row["height"] for row in recording.rows("tip")}
+
+        await async_wait_until(lambda: len(heights()) == 3)
+        await devnet.partition([[0], [1], [2]])
+        await generate(devnet, index=1, blocks=1)
+        await generate(devnet, index=0, blocks=60)
+        await async_wait_until(lambda: heights()["node0"] == 60 and heights()["node1"] == 1)
+
+        # The blocks reach node2 only through node1.
+        await devnet.link(1, 2)
+        await devnet.link(0, 1)
+        await async_wait_until(lambda: set(heights().values()) == {60})
+
+        hops = {(row["source"], row["target"], row.get("height")) for row in recording.rows("hop")}
+        assert hops >= {(*pair, height) for pair in [("node0", "node1"), ("node1", "node2")] for height in range(1, 61)}
+        recorder_task.cancel()
+        await asyncio.gather(recorder_task, return_exceptions=True)
+
+    on_devnet(tmp_path, 3, record_devnet)
+
+
+@pytest.mark.wide
+def test_devnet_view_shows_stopped_nodes_as_down_and_follows_the_next_devnet(tmp_path: Path) -> None:
+    def read_events(url: str, kind: str) -> list[Any]:
+        """Returns the fields after the time of each event of a kind."""
+        with urlopen(f"{url}recording", timeout=TIMEOUT_S) as response:
+            return [fields for tag, _, *fields in msgspec.json.decode(response.read())["happenings"] if tag == kind]
+
+    async def wait_for_events(url: str, kind: str, wanted: list[Any]) -> None:
+        async def is_recorded() -> bool:
+            return sorted(await asyncio.to_thread(read_events, url, kind)) == wanted
+
+        await async_wait_until(is_recorded)
+
+    async def run() -> None:
+        first, second = (Devnet(Plan(tmp_path / "devnet", "dev", DEV, count)) for count in (2, 1))
+        await first.start()
+        async with serve_devnet_view(tmp_path / "devnet", DEV) as (_, url):
+            try:
+                await wait_for_events(url, "tip", [[0, 0, 0], [1, 0, 0]])
+            finally:
+                await first.stop()
+            await wait_for_events(url, "state", [[0, "down"], [1, "down"]])
+            await wait_for_events(url, "link", [[0, 1, "closed"], [0, 1, "open"]])
+
+            await second.start(fresh=True)
+            try:
+                await wait_for_events(url, "node", [["node0", second.nodes[0].api]])
+                await wait_for_events(url, "tip", [[0, 0, 0]])
+                await wait_for_events(url, "state", [])
+            finally:
+                await second.stop()
+
+    asyncio.run(run())

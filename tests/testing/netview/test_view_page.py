@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from urllib.request import url2pathname
 
 import pytest
+from selenium.webdriver.common.keys import Keys
 
 from pychain.testing.loop import LoopThread
 from pychain.testing.netview import document as document_module
 from pychain.testing.netview.document import document
-from pychain.testing.netview.recording import LinkChanged, NodeAdded, Recording, TipChanged
+from pychain.testing.netview.recording import LinkChanged, NodeAdded, Recording, TipChanged, Traffic
 from pychain.testing.netview.site import ViewSite
 from tests.integration.explorer.browser import DESKTOP, PHONE, Browser
 from tests.testing.netview.recorded import Recorded, recorded
@@ -69,6 +71,33 @@ def pause_at(browser: Browser, position: float) -> None:
     browser.driver.execute_async_script(PAUSE_AT, position)
 
 
+@contextmanager
+def showing(browser: Browser, recording: Recording) -> Iterator[None]:
+    """Serve a recording, and open its page."""
+    loop, site = LoopThread(), ViewSite(recording)
+    loop.run(site.start())
+    try:
+        browser.driver.get(site.url)
+        yield
+    finally:
+        browser.driver.get("about:blank")
+        loop.run(site.close())
+        loop.close()
+
+
+def leader_and_follower() -> Recording:
+    """Returns a live recording in which node0 has reached height 3, and node1 only height 1."""
+    recording = Recording("live", live=True)
+    for node in range(2):
+        recording.add(NodeAdded(0, f"node{node}", ""))
+    for height in range(4):
+        block = recording.block(20 * height, f"a{height}", height, f"a{height - 1}")
+        for node in range(2 if height < 2 else 1):
+            recording.add(TipChanged(20 * height, node, block, 0))
+    recording.add(Traffic(100, 0))
+    return recording
+
+
 def test_single_file_shows_a_whole_run(browser: Browser, page: str) -> None:
     browser.driver.get(page)
     pause_at(browser, 0.5)
@@ -123,10 +152,7 @@ def test_page_follows_a_live_network(browser: Browser) -> None:
     for number in range(3):
         recording.add(NodeAdded(0, f"node{number}", "http://127.0.0.1:1/"))
     recording.add(LinkChanged(0, 0, 1, "open"))
-    loop, site = LoopThread(), ViewSite(recording)
-    loop.run(site.start())
-    try:
-        browser.driver.get(site.url)
+    with showing(browser, recording):
         browser.wait_for_text("No blocks yet")
 
         # The page survives requests that are never answered.
@@ -141,10 +167,62 @@ def test_page_follows_a_live_network(browser: Browser) -> None:
         browser.wait_for_text("All nodes agree")
         browser.wait_for_text("node0, node1, node2")
         assert browser.texts("#title") == ["live"]
-        browser.driver.get("about:blank")
-    finally:
-        loop.run(site.close())
-        loop.close()
+
+
+def test_live_page_shows_nodes_that_are_down_and_a_lost_server(browser: Browser) -> None:
+    recording = leader_and_follower()
+    with showing(browser, recording):
+        browser.wait_for_text("Nodes by tip")
+        recording.update_node(200, 0, "down")
+        recording.add(Traffic(300, 0))
+        browser.wait_for_text("The running nodes agree")
+        assert browser.texts(".branches li")[-1] == "1 node downnode0"
+
+        browser.js(FREEZE)
+        browser.wait_for_text("Last known tips")
+        assert not browser.one("#live").is_displayed()
+        browser.js("thaw()")
+
+        recording.update_node(400, 1, "down")
+        recording.add(Traffic(500, 0))
+        browser.wait_for_text("All nodes are down")
+        assert browser.texts("#figures dd")[0] == "3"
+
+        recording.clear()
+        recording.add(NodeAdded(0, "next", ""))
+        recording.add(TipChanged(0, 0, recording.block(0, "bb", 0, ""), 0))
+        browser.wait_for_text("height 0 · bb · next")
+
+
+def test_blocks_of_a_killed_leader_are_not_stale(browser: Browser) -> None:
+    recording = leader_and_follower()
+    recording.update_node(200, 0, "down")
+    recording.add(Traffic(300, 0))
+    with showing(browser, recording):
+        browser.wait_for_text("height 1")
+        assert "stale blocks0" in browser.texts("#figures div")
+
+
+def test_file_that_is_saved_from_a_live_network_is_a_replay(browser: Browser, tmp_path: Path) -> None:
+    (tmp_path / "saved.html").write_bytes(document(leader_and_follower().since(0)))
+    browser.driver.get((tmp_path / "saved.html").as_uri())
+    browser.one("#details h2")
+    assert not browser.one("#live").is_displayed()
+    assert browser.one("#speed").get_property("value") == "10", "a live network is followed at its own speed"
+
+
+@pytest.mark.parametrize("control", ["#time", "#speed"])
+def test_keys_work_while_a_control_has_the_focus(browser: Browser, page: str, control: str) -> None:
+    browser.driver.get(page)
+    pause_at(browser, 0)
+    browser.one(control).send_keys(Keys.SPACE)
+    assert browser.one("#play").get_attribute("aria-label") == "Pause"
+
+
+def test_side_cards_have_the_text_size_of_the_page(browser: Browser, page: str) -> None:
+    browser.driver.get(page)
+    sizes = [browser.one(each).value_of_css_property("font-size") for each in ("#details", "body")]
+    assert sizes[0] == sizes[1]
 
 
 def test_single_file_is_the_same_if_the_static_files_have_crlf(monkeypatch: pytest.MonkeyPatch) -> None:

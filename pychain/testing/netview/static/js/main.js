@@ -32,6 +32,8 @@ const strip = new Strip(part("strip"), model);
 const darkScheme = matchMedia("(prefers-color-scheme: dark)");
 /** The playback state. `time` is the network's time in seconds, and `following` keeps it at the present of a live network. */
 const shown = { time: 0, speed: 1, playing: false, following: false, chosen: null };
+/** True while the server does not answer. */
+let isEnded = false;
 let colours = null;
 /** Keys of what is displayed, so that each part is redrawn only when it changes. */
 let listed = "";
@@ -97,7 +99,7 @@ function showFigures(state) {
 }
 
 function showDetails(state) {
-  const key = [shown.chosen?.number, shown.chosen && countUntil(shown.chosen.hops, state.time), ...[...state.on].flatMap(([tip, nodes]) => [tip.number, ...nodes]), colours.text].join();
+  const key = [shown.chosen?.number, shown.chosen && countUntil(shown.chosen.hops, state.time), ...[...state.on].flatMap(([tip, nodes]) => [tip.number, ...nodes]), state.states, isEnded && shown.following, colours.text].join();
   if (key === listed) return;
   listed = key;
   patch(part("details"), shown.chosen ? spread(shown.chosen, state.time) : branches(state));
@@ -108,15 +110,26 @@ function showDetails(state) {
 function branches(state) {
   const tips = [...state.on].sort(([one, a], [other, b]) => other.height - one.height || b.length - a.length);
   const rows = tips.map(([tip, nodes]) => {
-    const names = nodes.slice(0, NAMES).map((each) => model.nodes[each].name).join(", ");
-    const more = nodes.length > NAMES ? ` and ${nodes.length - NAMES} more` : "";
     return h("li", null,
       h("canvas", { "data-lane": tip.lane, "data-behind": model.isBehind(tip, state.best), "aria-hidden": "true" }),
       h("strong", null, count(nodes.length, "node")),
-      h("span", { class: "names" }, `height ${number(tip.height)} · ${tip.hash.slice(-8)} · ${names}${more}`));
+      h("span", { class: "names" }, `height ${number(tip.height)} · ${tip.hash.slice(-8)} · ${namesOf(nodes)}`));
   });
-  const agree = state.on.size === 1 ? "All nodes agree" : state.on.size ? "Nodes by tip" : "No blocks yet";
-  return [h("header", null, h("h2", null, agree)), h("ol", { class: "branches" }, rows)];
+  const down = [...state.states.keys()].filter((node) => state.states[node] === "down");
+  const downRow = down.length > 0 && h("li", null, h("strong", null, `${count(down.length, "node")} down`), h("span", { class: "names" }, namesOf(down)));
+  return [h("header", null, h("h2", null, verdict(state, down))), h("ol", { class: "branches" }, rows, downRow)];
+}
+
+function namesOf(nodes) {
+  const names = nodes.slice(0, NAMES).map((each) => model.nodes[each].name).join(", ");
+  return nodes.length > NAMES ? `${names} and ${nodes.length - NAMES} more` : names;
+}
+
+function verdict(state, down) {
+  if (isEnded && shown.following) return "Last known tips";
+  if (down.length > 0 && down.length === state.states.length) return "All nodes are down";
+  if (state.on.size !== 1) return state.on.size ? "Nodes by tip" : "No blocks yet";
+  return down.length > 0 ? "The running nodes agree" : "All nodes agree";
 }
 
 function drawMark(canvas) {
@@ -176,7 +189,7 @@ function frame(now) {
 
 /** Draws the frame, unless nothing has changed. */
 function draw() {
-  const key = [shown.time, shown.speed, shown.chosen?.number, model.count, innerWidth, innerHeight].join();
+  const key = [shown.time, shown.speed, shown.chosen?.number, model.count, isEnded, innerWidth, innerHeight].join();
   if (colours && key === drawn) return;
   drawn = key;
   colours ??= readColours();
@@ -204,15 +217,24 @@ function begin() {
   else play(true);
 }
 
+function setEnded(hasEnded) {
+  isEnded = hasEnded;
+  part("title").textContent = (model.title || "network") + (isEnded ? ENDED : "");
+  part("live").hidden = isEnded || !model.live;
+}
+
 async function poll() {
   try {
     const response = await fetch(`recording?after=${model.count}`, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+    const news = await response.json();
+    // Another network has other nodes and blocks, so nothing that is drawn or chosen may stay.
+    if (model.run !== null && news.run !== model.run) return location.reload();
     const first = model.count === 0;
-    model.append(await response.json());
+    model.append(news);
     if (first && model.count) begin();
-    else if (part("title").textContent.endsWith(ENDED)) part("title").textContent = model.title;
+    if (isEnded) setEnded(false);
   } catch {
-    part("title").textContent = (model.title || "network") + ENDED;
+    setEnded(true);
   }
   if (model.live || !model.count) setTimeout(poll, POLL_MS);
 }
@@ -243,7 +265,7 @@ part("moving").addEventListener("click", (event) => {
   if (url) open(url, "_blank", "noopener");
 });
 document.addEventListener("keydown", (event) => {
-  if (event.target.closest("select, input") || event.ctrlKey || event.metaKey || event.altKey) return;
+  if (event.ctrlKey || event.metaKey || event.altKey) return;
   const pressed = { " ": "play", ArrowLeft: "back", ArrowRight: "step", f: "fork", l: "live" }[event.key];
   if (!pressed || part(pressed).hidden) return;
   event.preventDefault();
@@ -258,7 +280,8 @@ darkScheme.addEventListener("change", repaint);
 
 const inside = part("recording");
 if (inside) {
-  model.append(JSON.parse(inside.textContent));
+  // A file gets no further events, even if it was saved from a live network.
+  model.append({ ...JSON.parse(inside.textContent), live: false });
   begin();
 } else {
   part("save").hidden = false;

@@ -30,6 +30,7 @@ export class Model {
   #clear() {
     this.title = "";
     this.live = false;
+    this.run = null;
     this.now = 0;
     this.count = 0;
     /** {number, name, url, tips: [{at, block}], states: [{at, state}]} */
@@ -58,6 +59,7 @@ export class Model {
     const known = this.blocks.length;
     this.title = news.title;
     this.live = news.live;
+    this.run = news.run;
     this.now = news.now;
     this.count = news.count;
     for (const [kind, ...fields] of news.happenings) this[`_${kind}`](...fields);
@@ -134,7 +136,7 @@ export class Model {
     return each === ancestor;
   }
 
-  /** The network at a moment. `on` maps each tip to its nodes; `best` is the highest one. */
+  /** The network at a moment. `on` maps each tip to its nodes that are not down, and `best` is the highest of these tips. */
   at(time) {
     const on = new Map();
     const tips = this.nodes.map((node) => lastUntil(node.tips, time)?.block ?? null);
@@ -146,6 +148,9 @@ export class Model {
       on.get(tip).push(number);
       if (!best || tip.height > best.height || (tip.height === best.height && tip.lane < best.lane)) best = tip;
     });
+    // A node that is down still has its chain, which wins after a restart if it is the longest.
+    const height = Math.max(0, ...tips.map((tip) => tip?.height ?? 0));
+    best ??= tips.find((tip) => tip?.height === height) ?? null;
     const known = countUntil(this.blocks, time);
     const lowest = this.blocks[0]?.height ?? 0;
     return {
@@ -155,7 +160,7 @@ export class Model {
       on,
       best,
       known,
-      stale: best ? Math.max(0, known - (best.height - lowest + 1)) : 0,
+      stale: best ? Math.max(0, known - (height - lowest + 1)) : 0,
       reorganisations: countUntil(this.reorganisations, time),
       bytes: lastUntil(this.traffic, time)?.total ?? 0,
       /** Changes whenever the drawing of the nodes and links changes. */
