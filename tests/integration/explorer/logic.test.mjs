@@ -49,7 +49,11 @@ test("an amount has either separator, unless that may group thousands", () => {
 });
 
 test("empty fields, groups and rows", () => {
-  assert.equal(read(STR, ""), "");
+  for (const blank of ["", " "]) assert.throws(() => read(STR, blank), /My field needs a text/);
+  assert.throws(() => read(BAG, { content: "", net_kilos: "1" }), /Content needs a text/);
+  assert.throws(() => read(rows(STR), [""]), /My field needs an entry/);
+  assert.deepEqual([read(STR, null), read({ ...STR, default: "x" }, ""), read(rows(STR), []), read({ ...rows(STR), default: [] }, [""])], ["", "", [], []]);
+  assert.deepEqual(read({ ...pair(STR, STR), default: ["a", ""] }, ["a", ""]), ["a", ""]);
   assert.equal(read(optional(STR), ""), null);
   assert.equal(read(optional(STR), ' "null" '), ' "null" ');
   assert.equal(read(optional(BOOL), ""), null);

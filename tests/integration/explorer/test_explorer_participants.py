@@ -72,6 +72,8 @@ def test_form_sends_each_type_without_json(phone: Browser, node: ClosedNetworkNo
     phone.wait_for_text("Not sent: Bags, row 2, Kilos must be a whole number")
     phone.driver.switch_to.active_element.send_keys(Keys.BACKSPACE * 4, Keys.TAB, Keys.SPACE)
     type_into(phone, "[data-parameter=room_with]", "Ben\n")
+    phone.wait_for_text("Not sent: Contact, Person needs a text")
+    phone.driver.switch_to.active_element.send_keys(Keys.TAB, Keys.SPACE, Keys.ENTER)  # "Leave empty"
     phone.wait_for_text("has not booked yet")
     assert phone.texts("[data-key=book] .problem a") == ["ben"]
     type_into(phone, "[data-parameter=room_with]", "\n")
@@ -329,6 +331,7 @@ def test_form_that_is_changed_after_sending_does_not_look_saved(phone: Browser, 
     scan_card(phone, "/app/ballot/open?poll=tea&poll=supper")
     phone.until(lambda: phone.find(".choice"))
     phone.find(".choice")[0].click()
+    type_into(phone, "[data-parameter=options]", "soup")
     tap(phone, "Send")
     phone.wait_for_text("pending")
     node.generate(1)

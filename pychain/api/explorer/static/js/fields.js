@@ -39,11 +39,24 @@ function inputField(kind, draft, place) {
   const id = newId();
   const special = { int: { inputmode: "numeric", placeholder: "Whole number" }, Address: { list: "names", placeholder: "Name or account address" } };
   const input = textField({ id, "data-parameter": place.parameter, ...special[kind] });
-  input.value = draft;
+  input.value = draft ?? "";
   // An input drops line breaks, which a default may have.
   const shown = input.value;
-  const element = h("div", { class: "field" }, caption("label", place, { for: id }), h("div", { class: "entry" }, input, kind === "int" && signButton(input, place)));
-  return { element, draft: () => (input.value === shown ? draft : input.value), find: () => input };
+  // A phone's keyboard adds a blank after each word that it completes.
+  const text = () => (input.value === shown ? (draft ?? "") : input.value.trim());
+  const leaveEmpty = kind === "str" ? leaveEmptyBox(input, draft === null, place) : null;
+  const entry = h("div", { class: "entry" }, input, kind === "int" && signButton(input, place), leaveEmpty && h("label", { class: "leave-empty" }, leaveEmpty, "Leave empty"));
+  const element = h("div", { class: "field" }, caption("label", place, { for: id }), entry);
+  return { element, draft: () => (leaveEmpty?.checked ? null : text()), find: () => input };
+}
+
+/** Returns the checkbox with which a person sends an empty text. The style sheet shows it once the field was refused. */
+function leaveEmptyBox(input, isChecked, { label }) {
+  const box = h("input", { type: "checkbox", "aria-label": `Leave empty: ${label}` });
+  box.checked = isChecked;
+  box.addEventListener("input", () => (input.value = ""));
+  input.addEventListener("input", () => (box.checked = false));
+  return box;
 }
 
 /** Some number pads have no minus. */
@@ -113,6 +126,8 @@ function rowsField(itemSchema, drafts, place) {
     list.replaceChildren(...rows.map((row, index) => h("div", { class: `row ${kindOf(itemSchema)}-row` }, row.element, remove(index))));
     if (focused !== null) (rows[focused]?.element.querySelector("input, button") ?? add).focus();
   };
+  // A list that is refused as a whole has only empty rows.
+  const find = ([index, ...rest]) => (index === undefined ? list.querySelector("input, button") : rows[index].find(rest));
   draw(drafts);
-  return { element: h("fieldset", { class: "field" }, caption("legend", place), list, add), draft, find: ([index, ...rest]) => rows[index].find(rest) };
+  return { element: h("fieldset", { class: "field" }, caption("legend", place), list, add), draft, find };
 }

@@ -1,13 +1,24 @@
-/** The named accounts of a closed network, including the revoked ones. */
+/**
+ * The named accounts of a closed network, including the revoked ones.
+ *
+ * The list may lack a newer name. So a text stands only for the name that it spells, and never for the most similar one.
+ */
 
-import { get } from "./api.js";
-import { h } from "./dom.js";
+import { ApiError, get } from "./api.js";
 import { matchName } from "./format.js";
 
+const REVOKED = " (revoked)";
+const MAX_SUGGESTIONS = 5;
+
+/** The shown name of each address, and the address of each shown name. */
 let names = new Map();
 let addresses = new Map();
-let revoked = new Set();
-let currentNames = [];
+/** The accounts by their plain names. */
+let accounts = new Map();
+/** The numbers of the last read that has begun, and of the newest that has succeeded. */
+let lastRead = 0, shownRead = 0;
+/** True after a read has failed, because a card may have been revoked meanwhile. */
+let isUnread = false;
 
 /** Dispatches `change` when the names have changed. */
 export const nameEvents = new EventTarget();
@@ -15,26 +26,65 @@ export const nameEvents = new EventTarget();
 /** Returns the name of an address, such as `ben` or `anna (revoked)`, or null if it has none. */
 export const nameOf = (address) => names.get(address) ?? null;
 
-export const isRevoked = (address) => revoked.has(address);
+export const isRevoked = (address) => nameOf(address)?.endsWith(REVOKED) ?? false;
 
-/** Returns the address of the account with this name, and any other text without its surrounding blanks. */
-export const addressOf = (text) => addresses.get(text.trim().toLowerCase()) ?? addresses.get(matchName(text, currentNames).match) ?? text.trim();
+/**
+ * Returns the address of the account with this name, and any other text without its surrounding blanks. No text is a
+ * name while the list cannot be read. Throws if the name is revoked, unless it is typed as shown, as `anna (revoked)`.
+ */
+export function addressOf(typed) {
+  const text = typed.trim();
+  const name = accounts.has(text.toLowerCase()) ? text.toLowerCase() : spelledName(text);
+  if (accounts.get(name)?.revoked) throw new ApiError(404, `the card of ${name} is revoked`);
+  return (!isUnread && addresses.get(name ?? text.toLowerCase())) || text;
+}
 
-/** Returns the names that a person may have meant by this text. */
-export const similarNames = (text) => matchName(text, currentNames).similar;
+/** Returns the name for a text such as "Kim Lee". Returns null if its words also fit a namesake who has or had a card. */
+function spelledName(text) {
+  // This may be the exact name of an account that the list lacks, such as `kim_lee` next to `kim-lee`.
+  if (/^[\w-]*$/.test(text)) return null;
+  const wordsOf = (written) => written.split(/[\s,._-]+/).filter(Boolean);
+  const typed = wordsOf(text);
+  const isSpelled = (name) => wordsOf(name).length === typed.length && wordsOf(name).every((word, index) => matchName(typed[index], [word]).match);
+  const { similar } = matchName(text, [...accounts.keys()]);
+  const name = similar.find(isSpelled) ?? null;
+  return similar.length === 1 || accounts.get(name)?.revoked ? name : null;
+}
+
+/** Returns the names that a person may have meant by this text, without the revoked ones. */
+export const similarNames = (text) => matchName(text, [...accounts.keys()]).similar.filter((name) => !accounts.get(name).revoked);
+
+/** Returns why `addressOf` has found no account for a text. */
+export function explainUnknownName(text) {
+  if (isUnread) return "the names could not be read. Check your connection, and try again";
+  const similar = similarNames(text);
+  const advice = similar.length > MAX_SUGGESTIONS ? "Type the whole name" : similar.length > 0 && `Similar names are: ${similar.join(", ")}`;
+  return [`no account is called exactly "${text.trim()}"`, advice].filter(Boolean).join(". ");
+}
 
 /** Reads the names, and offers those that are not revoked in fields with `list="names"`. */
 export async function loadNames() {
-  setNames(await get("names", { revoked: true }));
+  const read = (lastRead += 1);
+  try {
+    const list = await get("names", { revoked: true });
+    // A late answer must not bring back a card that a newer answer has revoked.
+    if (read < shownRead) return;
+    shownRead = read;
+    setNames(list);
+  } catch (error) {
+    if (read > shownRead) isUnread = true;
+    throw error;
+  }
 }
 
 export function setNames(list) {
-  const pairs = list.map((account) => [account.address, account.revoked ? `${account.name} (revoked)` : account.name]);
-  if (pairs.length === names.size && pairs.every(([address, name]) => names.get(address) === name)) return;
+  const pairs = list.map((account) => [account.address, account.revoked ? account.name + REVOKED : account.name]);
+  const isSame = !isUnread && pairs.length === names.size && pairs.every(([address, name]) => names.get(address) === name);
+  if (isSame) return;
+  isUnread = false;
   names = new Map(pairs);
   addresses = new Map(pairs.map(([address, name]) => [name, address]));
-  revoked = new Set(list.filter((account) => account.revoked).map((account) => account.address));
-  currentNames = list.filter((account) => !account.revoked).map(({ name }) => name);
-  document.getElementById("names").replaceChildren(...currentNames.map((name) => h("option", { value: name })));
+  accounts = new Map(list.map((account) => [account.name, account]));
+  document.getElementById("names").replaceChildren(...list.filter((account) => !account.revoked).map(({ name }) => new Option("", name)));
   nameEvents.dispatchEvent(new Event("change"));
 }

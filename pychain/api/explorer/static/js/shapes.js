@@ -33,7 +33,7 @@ export function shape(value, { schema = null, isExact = false } = {}) {
   if (Object.keys(value).length === 0) return nothing("empty");
   const inside = (each, key) => shape(each, { schema: partType(type, key), isExact });
   const showKey = (key, owner) => (owner?.properties && partType(owner, key) ? labelOf(key) : shape(key));
-  if (isObject(value)) return pairs(value, (key) => showKey(key, type), inside, isExact);
+  if (isObject(value)) return pairs(value, (key) => showKey(key, type), inside, !isExact && !type);
   const keys = sharedKeys(value);
   if (keys === null) return h("ul", { class: "shape" }, value.map((each, index) => h("li", null, inside(each, index))));
   const part = (row, key, index) => shape(row[key], { schema: partType(partType(type, index), key), isExact });
@@ -71,10 +71,14 @@ function textShape(text, type, isExact) {
   return text === "" ? nothing("empty text") : h("span", { class: "text", dir: "auto" }, pieces);
 }
 
-/** Returns an object as a table of two columns, with bars if all values are numbers and none is negative. */
-function pairs(object, showKey, showValue, isExact) {
+/**
+ * Returns an object as a table of two columns. If it `mayHaveBars`, and all values are numbers of which none is
+ * negative, it has bars, the longest first.
+ */
+function pairs(object, showKey, showValue, mayHaveBars) {
   const entries = entriesOf(object);
-  const hasBars = !isExact && entries.every(([, value]) => isNumber(value) && value >= 0);
+  const hasBars = mayHaveBars && entries.every(([, value]) => isNumber(value) && value >= 0);
+  if (hasBars) entries.sort(([, one], [, other]) => (other > one) - (other < one));
   const most = hasBars ? entries.reduce((found, [, value]) => Math.max(found, Number(value)), 0) : 0;
   // Every number is as wide as the longest, so that all bars have the same scale.
   const width = hasBars ? entries.reduce((found, [, value]) => Math.max(found, String(value).length), 0) : 0;
@@ -91,8 +95,8 @@ function bar(share) {
   return s("svg", { class: "bar", "aria-hidden": "true" }, s("rect", { width: `${100 * share}%`, height: "100%", rx: 5 }));
 }
 
-/** Returns a table of elements. A title may be null, and without any title the table has no header. */
-export function grid(titles, rows, { label = null, keys = [] } = {}) {
+/** Returns a table of elements. A title may be null, and without any title the table has no header. `classes` are the rows'. */
+export function grid(titles, rows, { label = null, keys = [], classes = [] } = {}) {
   const isNumeric = (column) => rows.some((row) => row[column]?.className === "figure") && rows.every((row) => ["figure", "nothing", undefined].includes(row[column]?.className));
   const kinds = (rows[0] ?? []).map((_, column) => (isNumeric(column) ? "number" : null));
   const title = (text, column) => (text === null || text.textContent === "" ? h("td") : h("th", { scope: "col", class: kinds[column] }, text));
@@ -100,7 +104,7 @@ export function grid(titles, rows, { label = null, keys = [] } = {}) {
     "table",
     { class: "shape", "aria-label": label },
     titles.some((text) => text !== null) && h("thead", null, h("tr", null, titles.map(title))),
-    h("tbody", null, rows.map((row, index) => h("tr", { "data-key": keys[index] }, row.map((cell, column) => h("td", { class: kinds[column] }, cell))))),
+    h("tbody", null, rows.map((row, index) => h("tr", { "data-key": keys[index], class: classes[index] }, row.map((cell, column) => h("td", { class: kinds[column] }, cell))))),
   );
 }
 

@@ -1,11 +1,13 @@
 /**
- * The values of an application's parameters, given their JSON Schemas. Pure functions.
+ * The values of an application's parameters, given their JSON Schemas.
  *
  * A *draft* is what a form holds: a text for a `str`, an `int`, an `Address` or a `bool` ("true", "false" or empty), a
- * list of drafts for a tuple, and an object of drafts for a record.
+ * list of drafts for a tuple, and an object of drafts for a record. A `str` that a person has chosen to leave empty
+ * has the draft null.
  */
 
 import { isObject } from "./json.js";
+import { explainUnknownName } from "./names.js";
 
 const MAX_INT = 2n ** 63n - 1n;
 const MIN_INT = -(2n ** 63n);
@@ -88,6 +90,7 @@ function draftOf(schema, value, nameOf) {
 /** Returns as much of a draft as fits the type that a new version gives its parameter. */
 export function fitDraft(schema, draft) {
   const kind = kindOf(schema);
+  if (draft === null) return kind === "str" ? null : emptyDraft(schema);
   if (kind === "rows") return (Array.isArray(draft) ? draft : [draft]).map((item) => fitDraft(innerOf(schema).items, item));
   if (kind === "group") {
     const old = typeof draft === "string" ? { [partsOf(schema)[0]?.key]: draft } : draft;
@@ -97,41 +100,59 @@ export function fitDraft(schema, draft) {
   return kind === "bool" && draft !== "true" && draft !== "false" ? "" : draft;
 }
 
-/** Returns true if nothing is filled in. Blanks count as text only in a `str`. */
+/** Returns true if nothing is filled in. */
 export function isEmpty(schema, draft) {
   const kind = kindOf(schema);
   if (kind === "group") return partsOf(schema).every((part) => isEmpty(part.schema, draft[part.key]));
   if (kind === "rows") return draft.every((row) => isEmpty(innerOf(schema).items, row));
-  return (kind === "str" ? draft : draft.trim()) === "";
+  return draft !== null && (kind === "str" ? draft : draft.trim()) === "";
 }
 
 /**
  * Returns the value of a parameter's draft. Throws a FieldError that names the first wrong field by its label.
  *
- * `findAddress` gets a schema and a typed name or address, and returns the address, or null if there is none.
+ * A text or a list without a default is empty only by a person's choice, because a call may replace an earlier answer.
+ *
+ * `findAddress` gets a schema and a typed name or address. It returns the address, or null if there is none, and it may
+ * throw an Error with the reason why a name cannot be used.
  */
 export function readDraft(name, schema, draft, findAddress) {
-  const read = (type, each, place) => {
+  const read = (type, each, outer) => {
     if (isOptional(type) && isEmpty(type, each)) return null;
-    const inside = (key, label) => ({ path: [...place.path, key], labels: [...place.labels, label] });
+    const place = { ...outer, hasDefault: outer.hasDefault || "default" in type };
+    const inside = (key, label) => ({ ...place, path: [...place.path, key], labels: [...place.labels, label] });
     const kind = kindOf(type);
     if (kind === "group") return mapParts(type, (part) => read(part.schema, each[part.key], inside(part.key, part.label)));
     if (kind !== "rows") return readScalar(innerOf(type), each, place, findAddress);
+    if (each.length > 0 && isEmpty(type, each) && !place.hasDefault) throw new FieldError(place, "needs an entry. To send none, remove the empty row");
     const { items } = innerOf(type);
     return each.flatMap((row, index) => (isEmpty(items, row) ? [] : [read(items, row, inside(index, `row ${index + 1}`))]));
   };
   return read(schema, draft, { path: [name], labels: [labelOf(name)] });
 }
 
+function readAddress(schema, text, place, findAddress) {
+  let address;
+  try {
+    address = findAddress(schema, text);
+  } catch (error) {
+    throw new FieldError(place, `needs another name, because ${error.message}`);
+  }
+  if (address === null) throw new FieldError(place, `needs a name or an address, but ${explainUnknownName(text)}`, { isUnknownName: true });
+  return address;
+}
+
 function readScalar(schema, text, place, findAddress) {
   const kind = kindOf(schema);
-  const refuse = (problem, options) => {
-    throw new FieldError(place, problem, options);
+  const refuse = (problem) => {
+    throw new FieldError(place, problem);
   };
+  if (text === null) return "";
+  if (kind === "str" && text.trim() === "" && !place.hasDefault) return refuse("needs a text");
   if (kind === "str") return isText(text) ? text : refuse("has a character that cannot be sent. Type it again");
   if (kind === "bool") return text === "" ? refuse("needs Yes or No") : text === "true";
   if (text.trim() === "") return refuse(kind === "int" ? "needs a number" : "needs a name");
-  if (kind === "Address") return findAddress(schema, text) ?? refuse(`needs a name or an address, but nobody is called "${text.trim()}"`, { isUnknownName: true });
+  if (kind === "Address") return readAddress(schema, text, place, findAddress);
   const digits = text.trim().replace(/^[\u2212\u2013]/, "-");
   if (!/^[-+]?\d+$/.test(digits)) return refuse(`must be a whole number, with only digits and no point or comma, not "${text.trim()}"`);
   return fitsInt(BigInt(digits)) ? BigInt(digits) : refuse(`must be between ${MIN_INT} and ${MAX_INT}`);

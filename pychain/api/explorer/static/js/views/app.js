@@ -1,5 +1,6 @@
 /**
  * One application: a form for each action if the browser can sign, its views, its tables and its latest calls.
+ * The calls and the rows of the browser's own key come first.
  *
  * With `?table=NAME` the page shows only that table, and with `?receipts` only the receipts, in larger pages.
  *
@@ -7,7 +8,7 @@
  * application's digest or version has changed.
  */
 
-import { blockDates, receiptOutcome, statusBadge } from "../calls.js";
+import { blockDates, decodeCall, receiptOutcome, statusBadge } from "../calls.js";
 import { sendingObstacle } from "../card.js";
 import { h, quiet } from "../dom.js";
 import { count, number, visible } from "../format.js";
@@ -21,6 +22,8 @@ import { stateBadge } from "./apps.js";
 
 const PREVIEW = 10;
 const LIMIT = 100;
+/** The most calls of the browser's own key that are shown, and the entries of its history that are searched for them. */
+const OWN_CALLS = 3, OWN_HISTORY = 25;
 /** An application that is further behind the tip is being rebuilt, and a read would only wait for its timeout. */
 const MAX_LAG = 10;
 const VERSION_POLL_S = 3;
@@ -37,10 +40,19 @@ export function app(page) {
 
   const read = async (resource, parameters, state) => {
     if (answers.get(resource)?.state === state) return answers.get(resource).answer;
-    const answer = await page.getOrError(`${path}/${resource}`, parameters);
+    const answer = await page.getOrError(resource, parameters);
     if (answer.error) hasFailed = true;
     else answers.set(resource, { state, answer });
     return answer;
+  };
+
+  /** Returns the receipts of the latest calls that the browser's key has sent. A pruned node may have lost them. */
+  const readOwnReceipts = async (changes) => {
+    if (identity.node === null) return [];
+    const { transactions = [] } = await read(`account/${identity.node.address}/history`, { limit: OWN_HISTORY }, changes);
+    const calls = transactions.filter((tx) => tx.height <= details.height && decodeCall(tx)?.app === details.name).slice(0, OWN_CALLS);
+    const receipts = await Promise.all(calls.map((tx) => read(`${path}/receipts/${tx.txid}`, {}, `${tx.blockhash} ${details.file_sha256}`)));
+    return receipts.filter((receipt) => !receipt.error);
   };
 
   const readCards = async (changes) => {
@@ -48,8 +60,8 @@ export function app(page) {
     const state = writeJson([details.digest, details.file_sha256, details.state === "ready" || changes]);
     const limit = isWhole ? PREVIEW : LIMIT;
     const cursor = (name) => (isWhole ? null : page.parameters.get(name));
-    const table = async (name) => tableCard(details, name, await read(`tables/${name}`, { after: cursor("after"), limit }, state), isWhole, cursor("after"));
-    const readReceipts = () => read("receipts", { before: cursor("before"), limit }, `${changes} ${details.file_sha256}`);
+    const table = async (name) => tableCard(details, name, await read(`${path}/tables/${name}`, { after: cursor("after"), limit: mayHaveOwnRows(details.tables[name]) ? LIMIT : limit }, state), isWhole, cursor("after"));
+    const readReceipts = () => read(`${path}/receipts`, { before: cursor("before"), limit }, `${changes} ${details.file_sha256}`);
     // This card is drawn after all other reads, because a date that arrived between drawing and showing would be lost.
     const drawReceipts = (answer) => receiptsCard(details, answer, isWhole, cursor("before"), dateOf);
     if (only !== null) return Object.hasOwn(details.tables, only) ? table(only) : empty("This application has no such table.");
@@ -59,8 +71,8 @@ export function app(page) {
       if ((await Promise.all(Object.keys(details.views).map((name) => views.get(name).refresh()))).every(Boolean)) viewsState = state;
       else hasFailed = true;
     };
-    const [tables, receipts] = await Promise.all([Promise.all(Object.keys(details.tables).map(table)), readReceipts(), refreshViews()]);
-    return [...tables, drawReceipts(receipts)];
+    const [tables, receipts, own] = await Promise.all([Promise.all(Object.keys(details.tables).map(table)), readReceipts(), readOwnReceipts(changes), refreshViews()]);
+    return [ownCallsCard(details, own, dateOf), ...tables, drawReceipts(receipts)];
   };
 
   const refresh = page.refresher(async () => {
@@ -165,13 +177,27 @@ function detailsCard(details) {
 
 const jsonLink = (details, resource) => h("a", { class: "json", href: `api/v1/apps/${details.name}/${resource}` }, "Data for programs");
 
-function tableCard(details, name, { rows, next, error }, isPreview, after) {
+/** Returns true if a table's key has an address, and the browser has a key. Its preview then searches a larger page. */
+function mayHaveOwnRows({ properties: { key } }) {
+  const hasAddress = (schema) => kindOf(schema) === "Address" || (kindOf(schema) === "group" && partsOf(schema).some((part) => hasAddress(part.schema)));
+  return identity.node !== null && hasAddress(key);
+}
+
+/** Returns true if a value is the address of the browser's key, or contains it. */
+function isOwn(value) {
+  return typeof value === "object" && value !== null ? Object.values(value).some(isOwn) : value === identity.node?.address;
+}
+
+function tableCard(details, name, { rows: all = [], next, error }, isPreview, after) {
   const { key, value } = details.tables[name].properties;
   const route = `#/app/${details.name}?table=${name}`;
   const columns = [...columnsOf("key", key), ...columnsOf("value", value)];
-  const draw = () => grid(columns.map((column) => column.title), rows.map((row) => columns.map((column) => column.cell(row))), { label: name, keys: rows.map((row) => writeJson(row.key)) });
+  const isOwnRow = (row) => mayHaveOwnRows(details.tables[name]) && isOwn(row.key);
+  const rows = isPreview ? [...all.filter(isOwnRow), ...all.filter((row) => !isOwnRow(row))].slice(0, PREVIEW) : all;
+  const options = { label: name, keys: rows.map((row) => writeJson(row.key)), classes: rows.map((row) => isOwnRow(row) && "own") };
+  const draw = () => grid(columns.map((column) => column.title), rows.map((row) => columns.map((column) => column.cell(row))), options);
   const content = error ? empty(visible(error.message)) : rows.length ? framed(draw()) : empty("Nothing yet.");
-  const more = isPreview && next && h("p", { class: "more-rows" }, h("a", { href: route }, `First ${PREVIEW} rows; show all`));
+  const more = isPreview && (next || all.length > PREVIEW) && h("p", { class: "more-rows" }, h("a", { href: route }, `Only ${PREVIEW} rows; show all`));
   const made = keyed(`table-${name}`, card(labelOf(name), jsonLink(details, `tables/${name}`), content, more));
   return isPreview ? made : [made, pager(after && route, next && `${route}&after=${encodeURIComponent(next)}`, ["First", "Next"])];
 }
@@ -181,6 +207,11 @@ function columnsOf(side, schema) {
   if (isOptional(schema) || kindOf(schema) !== "group") return [{ title: null, cell: (row) => shape(row[side], { schema }) }];
   // The rows of a block before a new version may lack that version's fields.
   return partsOf(schema).map((part) => ({ title: schema.properties ? part.label : null, cell: (row) => shape(row[side][part.key] ?? null, { schema: part.schema }) }));
+}
+
+function ownCallsCard(details, receipts, dateOf) {
+  const items = receipts.map((receipt) => receiptItem(receipt, details.actions, dateOf));
+  return items.length > 0 && keyed("own", card("What you sent last", null, h("ol", { class: "receipts" }, items)));
 }
 
 function receiptsCard(details, { receipts, next, error }, isPreview, before, dateOf) {
