@@ -25,6 +25,7 @@ def office(
         assert office.admin.ready is not None
         chromium.base = office.admin.ready["api"].rstrip("/")
         chromium.view(DESKTOP)
+        chromium.log_in(*Path("admin/.reader").read_text("utf-8").split(":"))
         chromium.open()
         with same_document(chromium):
             yield office
