@@ -8,7 +8,7 @@ from collections import Counter, deque
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import islice
-from math import ceil
+from math import ceil, inf
 from typing import NamedTuple
 
 import msgspec
@@ -76,6 +76,8 @@ class Sender:
         self._terms = terms
         self._numbers = numbers
         self._signed: deque[_Signed] = deque()
+        self._failed_at = -inf
+        """When a request last ended without an answer."""
 
     async def sign_ahead(self, count: int) -> None:
         """Sign up to `count` transfers before the load begins, so that signing takes no CPU time from the nodes."""
@@ -112,6 +114,8 @@ class Sender:
             now = time.monotonic()
             if give_up_at is None and now >= schedule.end:
                 give_up_at = now + CATCH_UP_S
+            if self._failed_at >= schedule.end + CATCH_UP_S:
+                return  # the node is still silent, so another request would only delay the report
             if give_up_at is not None and now >= give_up_at:
                 return
             last_due = int((now - schedule.begin) * schedule.rate)
@@ -126,6 +130,7 @@ class Sender:
                 await self._sign(min(max(len(numbers), LEAST_SIGNED), MAX_BATCH))
             client = self._node.client
         except ClientError:
+            self._failed_at = time.monotonic()
             await sleep(RETRY_S)
             return
         batch = list(islice(self._signed, min(len(numbers), MAX_BATCH)))
@@ -163,6 +168,7 @@ class Sender:
             raise
 
     def _on_no_answer(self, txids: Sequence[str], due: Sequence[float]) -> None:
+        self._failed_at = time.monotonic()
         self.submitted += len(txids)
         self._tally.on_unanswered(txids, due)
         self._signed.clear()  # only the accounts can show which of these sequences are taken

@@ -77,6 +77,7 @@ class Tally:
         """The last block that was searched for transfers."""
         self.accepted_s: Counter[float] = Counter()
         self.confirmed_s: Counter[float] = Counter()
+        self.last_accepted_at = 0.0
         self.last_confirmed_at = 0.0
         self.unanswered = 0
         self._pending: dict[str, float] = {}
@@ -98,7 +99,9 @@ class Tally:
 
     def on_accepted(self, due: Iterable[float]) -> None:
         now = time.monotonic()
-        self.accepted_s.update([_rounded(now - each) for each in due])
+        if durations := [_rounded(now - each) for each in due]:
+            self.accepted_s.update(durations)
+            self.last_accepted_at = now
 
     def on_not_accepted(self, txids: Iterable[str]) -> None:
         for txid in txids:

@@ -16,12 +16,12 @@ import msgspec
 import pytest
 
 from pychain.chain.spec import packaged_spec
-from pychain.client import Client, RefusedError
+from pychain.client import Client, RefusedError, UnreachableError
 from pychain.devnet import load, load_sender, load_tally
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.keys import node_address, node_key
 from pychain.devnet.load import Latency, Load, Report
-from pychain.devnet.load_keys import Terms, load_payers
+from pychain.devnet.load_keys import ANSWER_TIMEOUT_S, Terms, load_payers
 from pychain.devnet.load_sender import Schedule, Sender
 from pychain.devnet.load_tally import Tally
 from pychain.devnet.network import Devnet, Plan
@@ -109,6 +109,20 @@ def test_latency_begins_when_the_transfer_was_due(node: Any, stall_s: int, media
     assert tally.accepted_s.total() == 100
     assert latency.p50 == pytest.approx(median_ms, rel=0.04, abs=1)
     assert latency.max == pytest.approx(stall_s * 1000, rel=0.002, abs=1)
+
+
+def test_sender_gives_up_on_a_node_that_is_silent_until_after_the_end(node: Any) -> None:
+    async def time_out(*_: Any, timeout_s: float, **__: Any) -> None:
+        node.now += timeout_s
+        raise UnreachableError("no answer")
+
+    tally = Tally("genesis")
+    sender = Sender(node, tally, load_payers(DEV, 0, 2), Terms(fee=0, max_pending=1_000), range(100))
+    node.call = time_out
+
+    asyncio.run(sender.run(Schedule(begin=0, end=10, rate=10)))
+
+    assert (node.now, tally.unanswered) == (10 + ANSWER_TIMEOUT_S, 1)
 
 
 def test_block_before_the_answer_confirms_the_transfer(node: Any) -> None:
@@ -210,6 +224,93 @@ def test_report_says_whether_the_tool_was_the_limit(
     report = test.report()
 
     assert (report.limited_by, report.accepted_per_second, report.unsent) == (side, accepted / 10, 1_000 - accepted)
+
+
+def finished_load(rate: float, seconds: float, accepted: int, took_s: float) -> Any:
+    """Returns a load on one node that has accepted and confirmed some transfers in the requested time."""
+    devnet: Any = SimpleNamespace(nodes=[SimpleNamespace(is_awake=True)])
+    test: Any = Load(devnet, rate, seconds)
+    test._tallies = {0: Tally("genesis")}
+    test._tallies[0].accepted_s[0.001] = test._tallies[0].confirmed_s[0.001] = accepted
+    test._senders = [SimpleNamespace(starved_s=0, submitted=accepted, refusals=Counter(), messages={})]
+    test._took_s = took_s
+    return test
+
+
+def test_rates_leave_out_the_wait_for_an_answer_that_never_came() -> None:
+    report = finished_load(rate=100, seconds=10, accepted=750, took_s=20).report()
+
+    assert (report.accepted_per_second, report.confirmed_per_second) == (75, 75)
+
+
+def test_rates_include_the_wait_for_a_late_answer(node: Any) -> None:
+    test = finished_load(rate=100, seconds=10, accepted=999, took_s=20)
+    node.now = 20
+    test._tallies[0].on_accepted([9])
+
+    assert test.report().accepted_per_second == 50
+
+
+def test_rates_of_a_single_transfer_do_not_exceed_the_requested_rate() -> None:
+    report = finished_load(rate=0.5, seconds=0.1, accepted=1, took_s=0.1).report()
+
+    assert (report.accepted_per_second, report.confirmed_per_second) == (0.5, 0.5)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "took_s", "side"), [(1, 1.12, None), (2, 2.2, None), (2, 3, "network"), (0.1, 0.3, "network")]
+)
+def test_time_of_the_last_request_is_no_limit(seconds: float, took_s: float, side: str | None) -> None:
+    report = finished_load(rate=1_000, seconds=seconds, accepted=round(1_000 * seconds), took_s=took_s).report()
+
+    assert report.limited_by == side
+
+
+def test_confirmations_come_from_another_node_once_their_node_is_paused(node: Any) -> None:
+    async def run() -> None:
+        is_asked = asyncio.Event()
+
+        async def hang(*_: Any, **__: Any) -> None:
+            is_asked.set()
+            await asyncio.Event().wait()
+
+        async def answer(method: str, *params: Any, **options: Any) -> Any:
+            return await (hang() if method == "waitfornewblock" else node.call(method, *params, **options))
+
+        paused = SimpleNamespace(is_awake=True, client=SimpleNamespace(call=hang))
+        other = SimpleNamespace(is_awake=True, client=SimpleNamespace(call=answer))
+        devnet: Any = SimpleNamespace(nodes=[paused, other])
+        test: Any = Load(devnet, rate=1, seconds=1)
+        tally = Tally("genesis")
+        tally.on_sending(["a"], [0])
+        following = asyncio.create_task(test._follow(paused, tally))
+        await is_asked.wait()
+
+        paused.is_awake = False
+        node.mine("1", "genesis", "a")
+
+        await async_wait_until(lambda: tally.is_settled, "the load still waits for the paused node")
+        following.cancel()
+
+    asyncio.run(run())
+
+
+def test_report_names_a_node_that_was_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(load, "LONG_STALL_S", TIMEOUT_S)
+
+    async def test(devnet: Devnet) -> None:
+        sign_ahead = Sender.sign_ahead
+
+        async def sign_and_kill(sender: Sender, count: int) -> None:
+            await sign_ahead(sender, count)
+            await devnet.kill(0)
+
+        monkeypatch.setattr(Sender, "sign_ahead", sign_and_kill)
+        report = await run_load(devnet, 20, 0.2)
+
+        assert (report.limited_by, report.limit) == ("network", "node0, which was down or paused during the load")
+
+    on_devnet(tmp_path, 1, test)
 
 
 @pytest.mark.usefixtures("patient")
