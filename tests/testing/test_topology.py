@@ -263,3 +263,13 @@ def test_too_many_pending_transfers_advise_mining() -> None:
 
         with pytest.raises(RpcError, match=r"too-many-pending: .*mine\(\)"):
             wallet.send(wallet, 1)
+
+
+def test_start_from_names_a_truncated_file(tmp_path: Path) -> None:
+    with network(1, world="virtual") as net:
+        net[0].mine()
+        net.save(tmp_path / "chain")
+    (tmp_path / "cut").write_bytes((tmp_path / "chain").read_bytes()[:-1])
+
+    with network(1, world="virtual") as net, pytest.raises(Exception, match="cut: the file ends within record 1"):
+        net.start_from(tmp_path / "cut")
