@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from pychain.api import jsonrpc
-from pychain.api.apps import reads
-from pychain.apps.jobs import Failure, Found, Read
+from pychain.api.apps import follower, reads
+from pychain.apps.jobs import Failure, Found, Read, RunView, WorkerEndedError
 from pychain.sim import apps as simulated_apps
 from pychain.testing import Network, Node
 from tests.api.test_api_applications import send_note, simulated_api
@@ -69,3 +69,32 @@ def test_batch_of_reads_stops_at_its_size_limit(
 
     assert messages == [2, 2]
     assert [(each["id"], "result" in each) for each in answers] == [(at, at < 4) for at in range(6)]
+
+
+def test_malformed_txid_fails_only_its_own_call(node: Node) -> None:
+    # The parameter's pattern accepts a final line break, so this call fails only when its read is made.
+    answers = send_batch(node, [("listappreceipts", "ballot"), ("getappreceipt", "ballot", "00" * 32 + "\n")])
+
+    assert answers[0]["result"] == node.call("listappreceipts", "ballot")
+    assert answers[1]["error"]["message"] == "a hash has 64 hex digits, not 65"
+
+
+def test_view_that_never_answers_fails_only_its_own_call(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    endings = 0
+
+    async def read(host: Any, jobs: list[Read]) -> list[Found | Failure]:
+        nonlocal endings
+        if any(isinstance(job, RunView) for job in jobs):
+            await host._clock.sleep(follower.READ_WAIT_S + 1)
+            endings += 1
+            raise WorkerEndedError("it did not answer", is_timeout=True)
+        return [host._worker.read(job) for job in jobs]
+
+    monkeypatch.setattr(simulated_apps._DirectHost, "read", read)
+    pages = [("getapprows", "trouble", "notes", None, limit) for limit in range(1, 5)]
+
+    answers = send_batch(node, [*pages[:3], ("viewapp", "trouble", "show", {"how": "block"}), pages[3]])
+
+    errors = [each["error"]["message"] if "error" in each else None for each in answers]
+    assert errors == [None, None, None, "it did not answer", None]
+    assert endings == 2

@@ -189,6 +189,7 @@ class Follower:
         """Execute the first read like `read`, and as many of the next ones as the worker does in the same message.
 
         Returns their results, and whether the worker has ended meanwhile, which one of the next reads may have caused.
+        If that has used up the time of the first read, there are no results, and the caller repeats it alone.
         """
         job = jobs[0]
         if self.code_error is not None:  # the worker may still be starting again after its time limit
@@ -209,6 +210,8 @@ class Follower:
             await read.done.wait()
         assert read.result is not None
         if isinstance(read.result, RpcError):
+            if read.is_retry and read.ahead:
+                return [], True
             raise read.result
         return [read.result, *read.results_ahead], read.is_retry
 

@@ -41,14 +41,16 @@ class AppRead(Generic[T]):
 async def read_together(reads: Sequence[AppRead[Any] | RpcError]) -> list[Raw | RpcError]:
     """Returns the result or the error of the first reads, and of all unless the results are large."""
     results: dict[int, Raw | RpcError] = {}
-    size, ahead = 0, READ_AHEAD
-    for index, read in enumerate(reads):
+    index, size, ahead = 0, 0, READ_AHEAD
+    while index < len(reads):
+        read = reads[index]
         if isinstance(read, RpcError):
             results[index] = read
         if isinstance(read, RpcError) or index in results:
+            index += 1
             continue
         if size >= MAX_RESULT_BYTES:
-            return [results[done] for done in range(index)]
+            break
         later = (
             (at, each.job)
             for at, each in enumerate(reads[index:], index)
@@ -64,7 +66,7 @@ async def read_together(reads: Sequence[AppRead[Any] | RpcError]) -> list[Raw | 
         size += sum([len(each.json) for each in found if isinstance(each, Found)])
         if has_ended:  # a later read may be the cause, and would end the worker again with each read before it
             ahead = 0
-    return [results[done] for done in range(len(reads))]
+    return [results[done] for done in range(index)]
 
 
 def _convert(result: Found | Failure) -> Raw | RpcError:

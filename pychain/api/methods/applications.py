@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 from msgspec import Meta
 
 from pychain.api.context import Context
-from pychain.api.errors import Code, RpcError, not_found
+from pychain.api.errors import Code, RpcError, not_found, to_rpc_error
 from pychain.api.lookups import key_of
 from pychain.api.method import Batching, Group
 from pychain.api.types import Address, HashHex
@@ -74,8 +74,8 @@ async def _execute_reads(context: Context, calls: Sequence[Callable[[Context], A
     for make_read in calls:
         try:
             reads.append(make_read(context))
-        except RpcError as error:
-            reads.append(error)
+        except Exception as error:
+            reads.append(to_rpc_error("a read of an application", error))
     # Without an application, every call has failed.
     return await context.apps[0].read_together(reads) if context.apps else reads
 
