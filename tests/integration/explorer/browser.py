@@ -16,10 +16,15 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, NamedTuple, TypeVar
 
-from selenium.common.exceptions import NoSuchElementException, StaleElementReferenceException
+from selenium.common.exceptions import (
+    ElementClickInterceptedException,
+    NoSuchElementException,
+    StaleElementReferenceException,
+)
 from selenium.webdriver import Chrome, ChromeOptions
 from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.by import By
+from selenium.webdriver.remote.command import Command
 from selenium.webdriver.remote.webelement import WebElement
 
 from tests.daemon.process import TIMEOUT_S
@@ -120,6 +125,36 @@ class Browser:
         """Follow a link to a route, without reloading."""
         self.js("location.hash = arguments[0]", f"#{route}")
 
+    def get(self, url: str) -> None:
+        self.driver.get(url)
+
+    def reload(self) -> None:
+        self.driver.refresh()
+
+    def open_tab(self) -> str:
+        """Open an empty tab in front of the present one. Returns the handle of the tab that was left."""
+        left = self.driver.current_window_handle
+        self.driver.switch_to.new_window("tab")
+        return left
+
+    def switch_to(self, tab: str) -> str:
+        """Bring a tab to the front. Returns the handle of the tab that was left."""
+        left = self.driver.current_window_handle
+        self.driver.switch_to.window(tab)
+        return left
+
+    def close_other_tabs(self) -> None:
+        kept = self.driver.current_window_handle
+        for tab in set(self.driver.window_handles) - {kept}:
+            self.driver.switch_to.window(tab)
+            self.driver.close()
+        self.driver.switch_to.window(kept)
+
+    def perform(self, actions: list[dict[str, Any]]) -> None:
+        """Perform WebDriver's pointer actions with a finger."""
+        finger = {"type": "pointer", "id": "finger", "parameters": {"pointerType": "touch"}, "actions": actions}
+        self.driver.execute(Command.W3C_ACTIONS, {"actions": [finger]})
+
     def view(self, screen: Screen, scheme: str = "light") -> None:
         """Emulate a screen of this size, with a light or dark colour scheme."""
         metrics = {"width": screen.width, "height": screen.height, "deviceScaleFactor": 1, "mobile": screen.mobile}
@@ -151,17 +186,17 @@ class Browser:
 
     @property
     def text(self) -> str:
-        """The text of the page's main part."""
-        text: str = self.js("return document.getElementById('main')?.innerText ?? ''")
+        """The text of the page's main part, and of its tray of orders."""
+        text: str = self.js("return [...document.querySelectorAll('#main, #orders')].map(e => e.innerText).join('')")
         return text
 
     def until(self, condition: Callable[[], Result]) -> Result:
-        """Wait until a condition holds, retrying if an element is replaced meanwhile."""
+        """Wait until a condition holds, retrying if an element is replaced or covered meanwhile."""
 
         def check() -> Result | None:
             try:
                 return condition()
-            except (NoSuchElementException, StaleElementReferenceException):
+            except (ElementClickInterceptedException, NoSuchElementException, StaleElementReferenceException):
                 return None
 
         def describe() -> str:
@@ -190,11 +225,11 @@ class Browser:
     # --- activity
 
     def clear_site_data(self) -> None:
-        """Clear the site's local storage, and the recorded console messages and requests."""
+        """Clear the site's stored key and orders, and the recorded console messages and requests."""
         if not self.driver.current_url.startswith(f"{self.base}/"):
             self.driver.get("about:blank")
         self.driver.execute_cdp_cmd(
-            "Storage.clearDataForOrigin", {"origin": self.base, "storageTypes": "local_storage"}
+            "Storage.clearDataForOrigin", {"origin": self.base, "storageTypes": "local_storage,indexeddb"}
         )
         self.console_messages()
         self.requests()

@@ -34,7 +34,7 @@ class MarionetteError(Exception):
 
 
 class Firefox:
-    """One window of Firefox, which accepts a node's own certificate."""
+    """Firefox, which accepts a node's own certificate."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
@@ -45,14 +45,38 @@ class Firefox:
     def get(self, url: str) -> None:
         self._command("WebDriver:Navigate", url=url)
 
+    def reload(self) -> None:
+        self._command("WebDriver:Refresh")
+
+    def open_tab(self) -> str:
+        """Open an empty tab in front of the present one. Returns the handle of the tab that was left."""
+        return self.switch_to(self._command("WebDriver:NewWindow", type="tab")["handle"])
+
+    def switch_to(self, tab: str) -> str:
+        """Bring a tab to the front. Returns the handle of the tab that was left."""
+        left = str(self._command("WebDriver:GetWindowHandle")["value"])
+        self._command("WebDriver:SwitchToWindow", handle=tab)
+        return left
+
+    def close_other_tabs(self) -> None:
+        kept = self._command("WebDriver:GetWindowHandle")["value"]
+        for tab in set(self._command("WebDriver:GetWindowHandles")) - {kept}:
+            self._command("WebDriver:SwitchToWindow", handle=tab)
+            self._command("WebDriver:CloseWindow")
+        self._command("WebDriver:SwitchToWindow", handle=kept)
+
+    def perform(self, actions: list[dict[str, Any]]) -> None:
+        """Perform WebDriver's pointer actions with a mouse."""
+        self._command("WebDriver:PerformActions", actions=[{"type": "pointer", "id": "mouse", "actions": actions}])
+
     def click(self, selector: str) -> None:
         self._command("WebDriver:ElementClick", id=self._find(selector))
 
     def type_into(self, selector: str, text: str) -> None:
         self._command("WebDriver:ElementSendKeys", id=self._find(selector), text=text)
 
-    def js(self, script: str) -> Any:
-        return self._command("WebDriver:ExecuteScript", script=script, args=[])["value"]
+    def js(self, script: str, *arguments: Any) -> Any:
+        return self._command("WebDriver:ExecuteScript", script=script, args=arguments)["value"]
 
     def wait_for_text(self, text: str) -> None:
         def shown() -> str:

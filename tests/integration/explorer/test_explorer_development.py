@@ -32,7 +32,7 @@ def test_buttons_mine_fund_and_move_the_clock(node: ApiNode, browser: Browser) -
         browser.one(".controls input[name=coins]").clear()
         browser.one(".controls input[name=coins]").send_keys("2.5")
         click_control(browser, "Fund")
-        browser.wait_for_text("Sent 2.5 coins.")
+        browser.wait_for_text("Sent 2.5 coins to")
         assert node.call("getaccount", customer)["balance"] == 250_000_000
         click_control(browser, "+1 h")
         browser.wait_for_text("The node's clock is 1 h ahead.")

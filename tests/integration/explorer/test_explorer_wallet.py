@@ -162,10 +162,10 @@ def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(
     assert [each.text for each in phone.find("main .primary") if each.is_displayed()] == ["Confirm and send"]
     tap(phone, "Confirm and send")
     phone.wait_for_text("Sent 1.5 coins to")
-    assert phone.texts(".outcome .badge") == ["pending"]
+    assert phone.texts("#orders .badge") == ["pending"]
     node.generate(1)
     assert node.call("getaccount", payee["address"])["balance"] == 150_000_000
-    phone.until(lambda: phone.texts(".tile .value")[:1] == ["3.5"] and phone.texts(".outcome .badge") == ["done"])
+    phone.until(lambda: phone.texts(".tile .value")[:1] == ["3.5"] and phone.texts("#orders .badge") == ["done"])
     type_into(phone, "[name=amount]", "4")
     type_into(phone, "[name=to]", "ben-okafor\n")
     tap(phone, "Confirm and send")
@@ -181,11 +181,11 @@ def test_dropped_payment_links_to_its_cause(phone: Browser, node: ClosedNetworkN
     type_into(phone, "[name=amount]", "1")
     type_into(phone, "[name=to]", "tenant\n")
     tap(phone, "Confirm and send")
-    phone.wait_for_text("on their way")
+    phone.wait_for_text("on its way")
 
     node.call("droptransaction", *node.call("getrawmempool"))
-    phone.wait_for_text("see what happened to this payment")
-    phone.one(".receipt > p > a[href^='#/tx/']").click()
+    phone.wait_for_text("The node does not have it any more")
+    phone.one("#orders a[href^='#/tx/']").click()
     phone.wait_for_text("operator removed it")
 
 
@@ -200,7 +200,7 @@ def test_dropped_call_warns_of_a_repetition_and_can_still_arrive(
     held_by_a_peer = node.call("getrawtransaction", txid)
 
     node.call("droptransaction", txid)
-    phone.until(lambda: node.generate(1) and "Not recorded" in phone.text)
+    phone.until(lambda: node.generate(1) and "does not have it any more" in phone.text)
     assert "twice" in phone.text
 
     node.call("sendrawtransaction", held_by_a_peer)
@@ -367,7 +367,7 @@ def test_reload_completes_a_link_after_a_failed_request(phone: Browser, shell: S
     phone.until(lambda: phone.texts("#wallet") == [link["name"]])
 
 
-def test_application_page_explains_why_a_stored_key_is_unusable(phone: Browser, tmp_path: Path) -> None:
+def test_application_page_explains_a_failed_login_and_recovers(phone: Browser, tmp_path: Path) -> None:
     spec = tmp_path / "quick.toml"  # on a development network, the forms work without a key
     spec.write_text(QUICK_NETWORK.toml())
     with Daemon(tmp_path / "node", network=str(spec), web=True, apps=[BALLOT]).wait_ready() as node:
@@ -376,8 +376,7 @@ def test_application_page_explains_why_a_stored_key_is_unusable(phone: Browser, 
         wait_for_route(phone, "/app/ballot")
         with phone.blocking("*/web/words.txt"):
             phone.driver.refresh()
-            phone.wait_for_text("The stored key cannot be used. The node does not answer.")
-        phone.driver.refresh()
+            phone.wait_for_text("This browser has your key, but the node has not answered.")
         phone.wait_for_text("What you can do")
 
 

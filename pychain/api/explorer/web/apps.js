@@ -24,13 +24,23 @@ export class App {
 
   /** Sends a call after a dry run, and returns its txid. Rejects with a CallError if the dry run refuses the call. */
   async send(action, args = {}) {
+    return this.#payer.pay(...this.#prepare(action, args));
+  }
+
+  /** Signs a call after a dry run, for `sendPayment`. Only the explorer uses it. */
+  async signNext(action, args) {
+    return this.#payer.signNext(...this.#prepare(action, args));
+  }
+
+  /** Returns the payment that makes a call, and a function for its dry run. */
+  #prepare(action, args) {
     const { address, key } = this.#session;
     if (!key) throw new TypeError("sending needs a key, and this browser has none");
     const memo = encodeCall(this.name, action, args);
     // The caller may change its object while the call waits for its turn.
     const params = { name: this.name, sender: address, action, arguments: structuredClone(args) };
     const dryRun = async () => succeeded(await new Deadline().repeat(() => this.#session.call("testappcall", params)));
-    return this.#payer.pay({ recipient: key.publicKey, amount: 0n, memo }, dryRun);
+    return [{ recipient: key.publicKey, amount: 0n, memo }, dryRun];
   }
 
   /** Waits until a call has this many confirmations, and returns its receipt. Rejects with a CallError if it has failed. */

@@ -81,6 +81,19 @@ export class Payer {
     return { ...(await this.#sign(payment, sequence, fee, status.genesis)), sequence, fee };
   }
 
+  /**
+   * Signs a payment with the account's next sequence, and sends nothing. The result also has the `genesis` of its chain.
+   *
+   * check: as in `pay`.
+   */
+  async signNext(payment, check = () => {}) {
+    const status = await this.#waitForSync(await this.#session.get("status"), new Deadline());
+    await check();
+    const { pending_sequence: sequence } = await this.#session.get(`account/${this.#session.address}`);
+    const fee = feeFor(payment.memo.length, status);
+    return { ...(await this.#sign(payment, sequence, fee, status.genesis)), sequence, fee, genesis: status.genesis };
+  }
+
   /** Sends a signed payment unless the node has it, and returns the txid of the transfer that makes the payment. */
   async sendPayment(hex) {
     const txid = await txidOf(fromHex(hex));

@@ -87,6 +87,11 @@ class Node {
     return this.#payer.signPayment(this.#payment(to, amount, memo), number);
   }
 
+  /** Like `signPayment`, with the account's next sequence. Only the explorer uses it. */
+  async signNext(to, amount, { memo = "" } = {}) {
+    return this.#payer.signNext(this.#payment(to, amount, memo));
+  }
+
   /** Sends the `hex` of a signed payment, unless it is pending or mined already, and returns the txid. */
   async sendPayment(hex) {
     if (typeof hex !== "string" || !/^([0-9a-f]{2})+$/i.test(hex)) throw new TypeError("sendPayment takes the `hex` of a signed payment");

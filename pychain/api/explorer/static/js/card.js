@@ -87,6 +87,11 @@ export function revokedCard(name) {
   return stableCard(`revoked-${name}`, "Your card was revoked", h("p", null, text));
 }
 
+/** Returns the card for a key whose login has failed for a reason that may pass. */
+export function waitingCard() {
+  return stableCard("waiting", "Logging in", h("p", null, "This browser has your key, but the node has not answered. Check your connection. This page keeps trying."));
+}
+
 /** Returns the name that the browser's key had if it is revoked, and null otherwise. */
 export function ownRevokedName() {
   const { address, revokedName } = identity.node ?? {};
@@ -99,6 +104,7 @@ export function ownRevokedName() {
 export function sendingObstacle(onKey) {
   if (!identity.isOn) return null;
   const toWallet = h("p", null, h("a", { href: `#/wallet?${new URLSearchParams({ next: location.hash.slice(2) })}` }, "I have no card"));
+  if (identity.isWaiting) return waitingCard();
   if (identity.problem) return stableCard(`problem-${identity.problem.message}`, "Your key", h("p", null, `The stored key cannot be used. ${sentence(identity.problem)}`), h("a", { href: "#/wallet" }, "To the wallet"));
   if (identity.node === null) return cardPrompt(onKey, toWallet);
   return ownRevokedName() === null ? null : revokedCard(ownRevokedName());

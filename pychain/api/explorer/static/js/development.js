@@ -1,40 +1,17 @@
 /** The tiles and buttons that only development networks have, for mining, funding and shifting the clock. */
 
 import { get } from "./api.js";
+import { call } from "./buttons.js";
 import { h } from "./dom.js";
-import { coins, count, date, duration, units } from "./format.js";
-import { parseJson, writeJson } from "./json.js";
+import { count, date, duration, units } from "./format.js";
+import { whileBusy } from "./forms.js";
 import { addressOf } from "./names.js";
 import { button, tile } from "./parts.js";
-import { request } from "./requests.js";
+import { sendOrder } from "./tray.js";
 
 const MODES = { off: "off", transaction: "for each transfer", 1: "every second", 10: "every 10 s" };
 /** Seconds by which the clock can be moved at once. */
 const STEPS = [600, 3_600, 86_400];
-const FORBIDDEN = 403;
-let key = null;
-
-/** Calls an RPC method with the key that only the explorer's own page can get. Throws an Error with the node's message. */
-export async function call(method, ...params) {
-  const isFresh = key === null;
-  key ??= await fetchKey();
-  const body = writeJson({ jsonrpc: "2.0", id: 1, method, params });
-  const response = await request("dev/rpc", { method: "POST", headers: { "content-type": "application/json", "x-pychain-page": key }, body });
-  if (response.status === FORBIDDEN) {
-    key = null;
-    if (!isFresh) return call(method, ...params); // The node was restarted, and has a new key.
-    throw new Error("the node refuses this page");
-  }
-  const { result, error } = parseJson(response.text);
-  if (error) throw new Error(error.message);
-  return result;
-}
-
-async function fetchKey() {
-  const { ok, text } = await request("dev/key");
-  if (!ok) throw new Error(text.trim());
-  return JSON.parse(text).key;
-}
 
 /** A button that calls the node; the result is written into `outcome`. */
 const control = (text, outcome, act) => button(text, () => perform(outcome, act));
@@ -127,14 +104,15 @@ export function controls(changed) {
 function funding(outcome) {
   const to = h("input", { name: "address", required: true, list: "names", placeholder: "Address", "aria-label": "Address to fund", autocomplete: "off", spellcheck: "false" });
   const amount = h("input", { name: "coins", required: true, inputmode: "decimal", value: "100", "aria-label": "Coins" });
-  const form = h("form", null, to, amount, h("button", { class: "button" }, "Fund"));
+  const send = h("button", { class: "button" }, "Fund");
+  const form = h("form", null, to, amount, send);
+  const fund = async () => {
+    await sendOrder({ kind: "funding", to: addressOf(to.value), amount: units(amount.value) });
+    return ""; // The tray shows the outcome.
+  };
   form.addEventListener("submit", (event) => {
     event.preventDefault();
-    perform(outcome, async () => {
-      const sum = units(amount.value);
-      const { mined } = await call("dev_fund", addressOf(to.value), sum);
-      return `Sent ${coins(sum)} coins${mined ? "" : "; the next block confirms them"}.`;
-    });
+    whileBusy(send, () => perform(outcome, fund));
   });
   return form;
 }

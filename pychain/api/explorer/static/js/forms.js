@@ -6,6 +6,7 @@ import { identity } from "./identity.js";
 import { writeJson } from "./json.js";
 import { addressOf, nameOf } from "./names.js";
 import { framed, shape } from "./shapes.js";
+import { coverLastTap } from "./taps.js";
 import { FieldError, firstDraft, fitDraft, isEmpty, labelOf, readDraft } from "./values.js";
 
 /** Returns the address that a typed name or address stands for, or null. */
@@ -132,6 +133,7 @@ export async function whileBusy(button, work) {
     await work();
   } finally {
     button.disabled = false;
+    coverLastTap();
     if (document.activeElement === document.body) button.focus({ preventScroll: true });
   }
 }

@@ -5,6 +5,7 @@ import { access } from "./api.js";
 const PASSWORD_CHOICE = "pychain.password";
 /** A request waits while a person types the password. */
 const PASSWORD_TIMEOUT_MS = 120_000;
+const RETRY_MS = 3_000;
 const { web, needsPassword } = document.documentElement.dataset;
 
 /** Dispatches `change` when the key, or the way to log in, has changed. */
@@ -24,6 +25,12 @@ class Identity extends EventTarget {
   usesPassword = false;
   /** The phrase of the latest change. `phrase` follows when its login has ended. */
   #wanted = null;
+  #retry = 0;
+
+  /** True if the key is fine, but its login has failed and is being repeated. */
+  get isWaiting() {
+    return this.problem?.name === "NodeError";
+  }
 
   async load() {
     const modules = await Promise.all(["pychain", "keys", "address"].map((name) => import(`../web/${name}.js`)));
@@ -62,11 +69,6 @@ class Identity extends EventTarget {
     await this.#use(() => this.phrase);
   }
 
-  /** Tries the key again if the node was unreachable when it was loaded. */
-  retry() {
-    if (this.problem?.isTransient) this.#use(() => this.phrase);
-  }
-
   #choosePassword(wanted) {
     this.usesPassword = wanted;
     attempt(() => sessionStorage.setItem(PASSWORD_CHOICE, wanted ? "yes" : "no"));
@@ -88,6 +90,7 @@ class Identity extends EventTarget {
 
   async #use(readPhrase) {
     let phrase = null, node = null, problem = null;
+    clearTimeout(this.#retry);
     this.#wanted = null;
     try {
       this.#wanted = phrase = readPhrase();
@@ -99,6 +102,8 @@ class Identity extends EventTarget {
     // A login that is already signed still sets its cookie. `logIn` waits for such a login.
     if (phrase === null) this.node?.logIn().catch(() => {}).then(() => this.#wanted === null && this.client.forgetLogin());
     Object.assign(this, { phrase, node, problem });
+    clearTimeout(this.#retry);
+    if (this.isWaiting) this.#retry = setTimeout(() => this.#use(() => phrase), RETRY_MS);
     // With this header, a 401 does not make the browser ask for a password.
     access.headers = this.usesPassword ? {} : { Authorization: "Pychain" };
     access.timeoutMs = this.usesPassword ? PASSWORD_TIMEOUT_MS : undefined;

@@ -11,7 +11,9 @@ import { loadNames, nameEvents, nameOf, setNames } from "./names.js";
 import { Page } from "./page.js";
 import { empty, listenForClicks, tick } from "./parts.js";
 import { followSync } from "./sync.js";
+import { ignoreSecondTaps } from "./taps.js";
 import { theme } from "./theming.js";
+import { showOrders } from "./tray.js";
 import { account } from "./views/account.js";
 import { accounts } from "./views/accounts.js";
 import { app } from "./views/app.js";
@@ -112,7 +114,7 @@ function showNode() {
   chip.hidden = false;
   document.getElementById("version").textContent = `pychain ${status.version} · node ${status.node_id.slice(0, 12)}`;
   showTip(status);
-  document.getElementById("invitation").hidden = !(identity.isOn && status.closed && identity.node === null && !identity.usesPassword);
+  document.getElementById("invitation").hidden = !(identity.isOn && status.closed && identity.node === null && !identity.isWaiting && !identity.usesPassword);
   showAppsTab();
   showNames();
 }
@@ -161,7 +163,6 @@ function showState() {
   }
   if (state === "live" || state === "locked") {
     banner.hidden = true;
-    identity.retry();
   } else {
     awayTimer = setTimeout(() => {
       // A page cannot see that the browser's exception for a certificate has ended.
@@ -196,6 +197,8 @@ document.getElementById("skip").addEventListener("click", (event) => {
 theme(document.getElementById("theme"), document.getElementById("theme-icon"));
 followSync(document.getElementById("stale"), live);
 listenForClicks();
+ignoreSecondTaps();
+showOrders(live);
 setInterval(tick, 1_000);
 setInterval(() => document.hidden || live.isCrowded || showAppsTab(), APPS_POLL_S * 1_000);
 setInterval(() => document.hidden || live.state !== "live" || pollNames(), NAMES_POLL_S * 1_000);

@@ -3,37 +3,28 @@
  * as long as its page, so that neither an update nor a new version of the application erases what was typed.
  */
 
-import { statusBadge } from "./calls.js";
-import { call } from "./development.js";
+import { call } from "./buttons.js";
 import { h, patch } from "./dom.js";
 import { ParameterForm, whileBusy } from "./forms.js";
 import { identity } from "./identity.js";
-import { writeJson } from "./json.js";
+import { parseJson, writeJson } from "./json.js";
 import { linkTo, queryOf } from "./links.js";
 import { loadNames } from "./names.js";
+import { isUnderWay, orders, reasonOf } from "./orders.js";
 import { button, details, heightLink, transactionLink } from "./parts.js";
 import { docstring, framed, shape, withNames } from "./shapes.js";
 import { share } from "./share.js";
+import { noteOf, sendOrder, stateBadge } from "./tray.js";
 import { FieldError, labelOf } from "./values.js";
 
 const DEVELOPMENT_KEYS = 10;
 const OWN_KEY = "own";
-/** The node warns when a transfer has waited for this many block times. There is no event for that. */
-const OVERDUE_BLOCKS = 10;
-const OVERDUE_POLL_S = 5;
-const TRANSFERS_WAITING = "transfers-waiting";
 /** The bytes of a memo that remain for the arguments of a call with the longest names. */
 const ARGUMENT_BYTES = 440;
 const STATUS_WORDS = { pending: "Sent, and waiting to be saved. Please wait a moment.", done: "It has arrived and is saved. You do not need to send it again." };
 const EDITED_WORDS = { pending: "What you sent before is waiting to be saved. Your changes are not sent yet.", done: "What you sent before is saved. Your changes are not sent yet." };
 
 const problem = (...parts) => h("p", { class: "problem" }, parts);
-
-/** Returns the warning that transfers are not mined, or null if the node's status has none. */
-export function miningWarning(status) {
-  const line = status.coded_warnings.find((each) => each.code === TRANSFERS_WAITING)?.text;
-  return line ? `Nothing is being saved at the moment. Tell the organiser: ${line}` : null;
-}
 
 class Item {
   element;
@@ -96,9 +87,8 @@ export class ActionItem extends Item {
   #send;
   #sender;
   #status = null;
-  /** The last call that may have been sent: its `txid`, its `receipt`, and `isUnread` if the last read of that has failed. */
-  #call = null;
-  #warning = null;
+  /** The id of the order that this form has placed last, or null. */
+  #orderId = null;
   /** The snapshot of the form when it was last sent. */
   #sentFields = null;
 
@@ -109,16 +99,7 @@ export class ActionItem extends Item {
     this.#send = send;
     this.#sender = sender;
     this.form.onEdit(() => this.#showCall());
-    // A mined call changes only in a reorganisation.
-    page.on("change", () => this.#isWaiting && this.#readReceipt());
-    page.on("resync reorg", () => this.#readReceipt());
-    page.on("tip", () => this.#onTip());
-    page.on("reload", () => this.#showCall());
-    page.every(OVERDUE_POLL_S, () => this.#poll());
-  }
-
-  get #isWaiting() {
-    return this.#call !== null && this.#call.receipt.height === null;
+    page.on("reload orders", () => this.#showCall());
   }
 
   /** Offers the keys that can sign: the browser's own if it `isUsable`, and those of a development network. */
@@ -141,24 +122,19 @@ export class ActionItem extends Item {
   }
 
   async #sendCall() {
-    const { name: app, live } = this.page;
-    const changes = live.changes;
-    this.#call = this.#warning = null;
-    this.#markSent(false);
-    this.report(h("p", null, "Sending …"));
     try {
-      const values = this.#shorten(await this.readValues());
-      this.#sentFields = this.form.snapshot();
-      const sender = this.#sender.value;
-      const txid = await (sender === OWN_KEY ? identity.node.app(app).send(this.name, values) : call("dev_callapp", app, this.name, values, Number(sender)));
-      this.#call = { txid, receipt: { status: "pending", height: null } };
-      this.#showCall();
-      // The call's block may have arrived before the answer.
-      if (live.changes !== changes) this.#readReceipt();
+      const json = writeJson(this.#shorten(await this.readValues()));
+      const fields = this.form.snapshot();
+      const signer = this.#sender.value === OWN_KEY ? {} : { developmentKey: Number(this.#sender.value) };
+      await sendOrder({ kind: "call", app: this.page.name, action: this.name, json, ...signer }, (id) => {
+        this.#orderId = id;
+        this.#sentFields = fields;
+        this.#showCall();
+      });
     } catch (error) {
-      if (!error.txid) return this.report(problem("Not sent: ", withNames(reasonOf(error))));
-      this.#call = { txid: error.txid, receipt: { height: null, doubt: "Possibly sent: the node has not answered. Wait here before you send it again." } };
-      this.#showCall();
+      this.#orderId = null;
+      this.#markSent(false);
+      this.report(problem("Not sent: ", withNames(reasonOf(error))));
     }
   }
 
@@ -168,53 +144,22 @@ export class ActionItem extends Item {
     return Object.fromEntries(Object.entries(values).filter(([name, value]) => writeJson(value) !== writeJson(this.schema.properties[name].default)));
   }
 
-  #onTip() {
-    const hadWarning = this.#warning !== null;
-    this.#warning = null;
-    if (hadWarning) this.#showCall();
-    // A call that an empty block has passed over may have been dropped. The first such block may only have been too early.
-    if (this.#isWaiting && (this.#call.tips = (this.#call.tips ?? 0) + 1) % 3 === 0) this.#readReceipt();
-  }
-
-  /** Repeats a read that has failed, and looks for the node's warning while no block comes. */
-  async #poll() {
-    const { live } = this.page;
-    if (!this.#isWaiting || live.state !== "live") return;
-    const isOverdue = !this.#status.dev && Date.now() - live.tipMs >= 1_000 * OVERDUE_BLOCKS * this.#status.spacing;
-    if (isOverdue || this.#call.isUnread || this.#call.receipt.doubt) this.#readReceipt();
-    if (!isOverdue) return;
-    const status = await this.page.get("status").catch(() => null);
-    if (status !== null) this.#warning = miningWarning(status);
-    this.#showCall();
-  }
-
-  async #readReceipt() {
-    const sent = this.#call;
-    if (sent === null) return;
-    const attempt = (sent.attempt = (sent.attempt ?? 0) + 1);
-    const receipt = await this.page.get(`${this.path}/receipts/${sent.txid}`).catch((error) => ({ error }));
-    if (attempt !== sent.attempt) return;
-    const { error } = receipt;
-    sent.isUnread = error !== undefined;
-    if (!error) sent.receipt = receipt;
-    else if (error.status === 404) sent.receipt = { height: null, doubt: "Not recorded: the node does not have what you sent. Another node may still have it, so if you send it again, it could count twice." };
-    else if (error.status && error.status !== 429 && sent.receipt.height === null) sent.receipt = { height: null, doubt: `Sent, but the outcome is not known yet: ${error.message}` };
-    this.#showCall();
-  }
-
+  /** Shows how the form's fields relate to its last order. The tray shows that order too, and outlasts the page. */
   #showCall() {
-    if (this.#call === null) return;
-    const { txid, receipt } = this.#call;
-    const { status, reason, result, height, blockhash, doubt } = receipt;
+    if (this.#orderId === null) return;
+    const order = orders.find(this.#orderId);
     const isEdited = this.form.snapshot() !== this.#sentFields;
-    const words = isEdited ? EDITED_WORDS : STATUS_WORDS;
-    const isPending = status === "pending";
-    this.#markSent(!isEdited && (isPending || status === "done"));
+    this.#markSent(!isEdited && (order?.state === "pending" || order?.state === "done"));
+    if (order === null) return this.report();
+    if (isUnderWay(order)) return this.report(h("p", null, "Sending …"));
+    const { state, txid, receipt } = order;
+    if (state === "unsent" || state === "unclear") return this.report(problem(noteOf(order)));
+    const { result = null, height = null, blockhash } = receipt ? parseJson(receipt) : {};
+    const words = noteOf(order) ?? (isEdited ? EDITED_WORDS : STATUS_WORDS)[state];
     this.report(
-      doubt ? problem(withNames(doubt)) : h("p", { class: `verdict ${status}${isEdited ? " earlier" : ""}` }, statusBadge(status), " ", h("span", null, reason ? withNames(reason) : words[status])),
-      isPending && this.#warning && h("p", { class: "warning" }, this.#warning),
-      status === "done" && result !== null && framed(shape(result)),
-      isPending && this.#status.development && this.#mineButton(),
+      h("p", { class: `verdict ${state}${isEdited ? " earlier" : ""}` }, stateBadge(order), " ", h("span", null, words)),
+      state === "done" && result !== null && framed(shape(result)),
+      state === "pending" && this.#status.development && this.#mineButton(),
       details(h("p", null, transactionLink(txid), height !== null && [" in block ", heightLink(height, blockhash)], " ", h("a", { href: `api/v1/${this.path}/receipts/${txid}` }, "JSON"))),
     );
   }
@@ -224,16 +169,6 @@ export class ActionItem extends Item {
     const mine = () => mineOne().catch((error) => this.report(problem(`No block was mined: ${error.message}`)));
     return h("div", { "data-key": "mine" }, button("Mine a block", mine));
   }
-}
-
-/** Returns why a form was not sent, in words for a participant. */
-export function reasonOf(error) {
-  if (error instanceof FieldError) return `${error.message}.`;
-  if (error.name === "CallError") return error.reason;
-  if (error.reason === "bad-tx-balance") return "you do not have enough coins.";
-  // The error's own advice is to reload the page, which would erase the form.
-  if (error.isTransient && !error.code) return "the node does not answer. Check your connection, and try again.";
-  return /^unknown-sender: .* was revoked/.test(error.message) ? "your card was revoked. Ask the organiser for a new one." : error.message;
 }
 
 export class ViewItem extends Item {

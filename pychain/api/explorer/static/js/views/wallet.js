@@ -1,15 +1,15 @@
 /** `#/wallet`: the key of this browser, with its balance and a payment form, or the ways to get a key. */
 
-import { statusBadge } from "../calls.js";
-import { cardPrompt, homeOf, ownRevokedName, revokedCard, sentence, stableCard, takeActionLink } from "../card.js";
+import { cardPrompt, homeOf, ownRevokedName, revokedCard, sentence, stableCard, takeActionLink, waitingCard } from "../card.js";
 import { h, patch } from "../dom.js";
 import { textField } from "../fields.js";
-import { coins, units, visible } from "../format.js";
+import { units, visible } from "../format.js";
 import { whileBusy } from "../forms.js";
 import { identity } from "../identity.js";
-import { miningWarning, reasonOf } from "../methods.js";
 import { addressOf, loadNames, nameOf, similarNames } from "../names.js";
-import { accountLink, button, copyButton, details, facts, heading, question, transactionLink } from "../parts.js";
+import { coinsText, isFinished, orders, reasonOf } from "../orders.js";
+import { button, copyButton, facts, heading, question } from "../parts.js";
+import { sendOrder } from "../tray.js";
 import { addressCard, balanceTiles } from "./account.js";
 import { findObstacle } from "./key.js";
 
@@ -20,7 +20,6 @@ const KEY_ADVICE = "Your key is a list of secret words, also called the recovery
 const REVOKED_KEY_ADVICE = "This browser still has the words of the old card (its “recovery phrase”). You do not need them for a new card, but keep them if the old account has coins.";
 const ADDRESS_ADVICE = "This is your account address, as a QR code and as text. It is not secret: others use it to send you coins.";
 const MAX_SUGGESTIONS = 5;
-const PAYMENT_WORDS = { pending: "They are on their way.", done: "They have arrived.", unclear: "They may not have arrived." };
 
 export function wallet(page) {
   /** The page that needed a login, if one has led here. It is empty for the first page, and null if none has. */
@@ -30,7 +29,7 @@ export function wallet(page) {
     const [obstacle, status] = await Promise.all([findObstacle(), page.live.readStatus().catch(nullIfLocked)]);
     const parts = obstacle ?? (node ? await withKey(page, node, status, () => refresh()) : withoutKey(() => leadOn(page, wanted)));
     const name = node && (nameOf(node.address) ?? node.name);
-    page.show("Wallet", heading("Wallet", h("p", { class: "sub" }, name ?? "Who you are on these pages")), parts, status === null && ownRevokedName() === null && passwordCard(wanted ?? ""));
+    page.show("Wallet", heading("Wallet", h("p", { class: "sub" }, name ?? "Who you are on these pages")), parts, status === null && ownRevokedName() === null && !identity.isWaiting && passwordCard(wanted ?? ""));
   });
   page.on("change", refresh);
   page.poll(refresh);
@@ -63,6 +62,7 @@ function passwordCard(wanted) {
 // --- without a key
 
 function withoutKey(onKey) {
+  if (identity.isWaiting) return waitingCard();
   // A stored key that cannot be read may be valid for another version, so only its owner's choice deletes it.
   if (identity.problem) return [notice("problem", "The stored key cannot be used. ", sentence(identity.problem)), keyCard("unusable")];
   const outcome = h("p", { role: "status" });
@@ -92,7 +92,7 @@ async function withKey(page, node, status, onSent) {
     addressCard(address),
     balanceTiles(account, { isBrief: true }),
     h("p", { class: "sources" }, h("a", { href: `#/account/${address}` }, "History"), site || h("a", { href: "#/apps" }, "Applications")),
-    mayPay && paymentCard(page, node, status.closed, onSent),
+    mayPay && paymentCard(node, status.closed, onSent),
     keyCard(address),
   ];
 }
@@ -110,7 +110,7 @@ function unnamedCard(address) {
   return stableCard(`unnamed-${address}`, "This key has no name", h("p", null, text), h("p", { class: "hex" }, command), h("div", null, copyButton(command, "Copy the command")));
 }
 
-function paymentCard(page, node, isClosed, onSent) {
+function paymentCard(node, isClosed, onSent) {
   const to = textField({ name: "to", required: true, list: "names" });
   const amount = textField({ name: "amount", required: true, inputmode: "decimal" });
   const memo = h("input", { name: "memo", autocomplete: "off" });
@@ -119,16 +119,34 @@ function paymentCard(page, node, isClosed, onSent) {
     ["Amount in coins", amount],
     ["Message (optional, everyone here can read it)", memo],
   ];
-  const form = h("form", null, labels.map((parts) => h("label", null, parts)), h("button", { class: "button primary" }, "Pay"));
+  const pay = h("button", { class: "button primary" }, "Pay");
+  const form = h("form", null, labels.map((parts) => h("label", null, parts)), pay);
   const outcome = h("div", { class: "outcome", role: "status" });
+  const texts = () => [to.value, amount.value, memo.value];
+  const hasTexts = (expected) => texts().every((text, index) => text === expected[index]);
+  const attempt = (work) => whileBusy(pay, () => work().catch((error) => outcome.replaceChildren(problem(`Not sent: ${reasonOf(error)}`))));
+  const send = async ({ fee, ...payment }, typed) => {
+    const order = await sendOrder({ kind: "payment", ...payment });
+    if (order === null || order.state === "unsent") return;
+    if (hasTexts(typed)) form.reset();
+    onSent();
+  };
+  const ask = async () => {
+    const typed = texts();
+    outcome.replaceChildren();
+    const payment = await preparePayment(node, ...typed);
+    if (!hasTexts(typed)) return;
+    outcome.replaceChildren(...confirmation(payment, (isWanted) => {
+      outcome.replaceChildren();
+      if (isWanted) attempt(() => send(payment, typed));
+      else to.focus();
+    }));
+  };
   // The question shows the values that were read, so it must not outlast a change of the fields.
   form.addEventListener("input", () => outcome.querySelector(".question") && outcome.replaceChildren());
   form.addEventListener("submit", (event) => {
     event.preventDefault();
-    preparePayment(node, to.value, amount.value, memo.value).then(
-      (payment) => confirmPayment(page, node, payment, form, outcome, onSent),
-      (error) => outcome.replaceChildren(problem(`Not sent: ${reasonOf(error)}`)),
-    );
+    attempt(ask);
   });
   return stableCard(`pay-${node.address}`, "Payment", form, outcome);
 }
@@ -151,56 +169,13 @@ function explainUnknown(recipient) {
   return `do you mean ${similar.join(" or ")}? Type the name as it is written here.`;
 }
 
-function confirmPayment(page, node, { to, amount, memo, fee }, form, outcome, onSent) {
-  const send = async () => {
-    outcome.replaceChildren("Sending …");
-    try {
-      const txid = await node.pay(to, amount, { memo });
-      form.reset();
-      onSent();
-      followPayment(page, outcome, { txid, to, amount });
-    } catch (error) {
-      const aboutFee = error.reason === "bad-tx-balance" && fee > 0 ? ` The fee of ${coins(fee)} coins is added to the amount.` : "";
-      if (error.txid) outcome.replaceChildren(problem("The node has not answered, so this payment may have been sent. Open this link and then reload. Pay again only if the node answers that there is no such transaction: "), transactionLink(error.txid));
-      else outcome.replaceChildren(problem(`Not sent: ${reasonOf(error)}${aboutFee}`));
-    }
-  };
+/** Returns the facts of a payment, and the question whether to send it. */
+function confirmation({ to, amount, memo, fee }, answer) {
   const recipient = [nameOf(to) && h("strong", null, `${nameOf(to)} `), h("span", { class: "hex" }, to)];
-  outcome.replaceChildren(
-    facts([["Recipient", recipient], ["Amount", `${coins(amount)} coins`], ["Fee", `${coins(fee)} coins`], memo && ["Message", visible(memo)]]),
-    question("A payment cannot be taken back.", "Confirm and send", "Cancel", (isWanted) => {
-      if (isWanted) whileBusy(form.querySelector("button"), send);
-      else (outcome.replaceChildren(), form.elements.to.focus());
-    }),
-  );
-}
-
-/** Shows a sent payment in `outcome`, and updates its state until something else is shown there. */
-function followPayment(page, outcome, { txid, to, amount }) {
-  const element = h("div", { class: "receipt" });
-  let state = "pending", attempts = 0;
-  const show = (warning = null) => {
-    const verdict = h("p", { class: `verdict ${state}` }, statusBadge(state), ` Sent ${coins(amount)} coins to `, accountLink(to), `. ${PAYMENT_WORDS[state]}`);
-    const advice = state === "unclear" && h("p", null, "Before you pay again, ", h("a", { href: `#/tx/${txid}` }, "see what happened to this payment"), ".");
-    patch(element, verdict, advice, warning && h("p", { class: "warning" }, warning), details(h("p", null, transactionLink(txid))));
-  };
-  const update = async () => {
-    if (!element.isConnected) return;
-    const attempt = (attempts += 1);
-    // The next poll repeats a read that has failed.
-    const tx = await page.get(`tx/${txid}`, { include_dropped: true }).catch((error) => ({ error }));
-    const status = tx.confirmations === 0 && (await page.get("status").catch(() => null));
-    if (attempt !== attempts || (tx.error && tx.error.status !== 404)) return;
-    state = { 0: "pending", 1: "done" }[Math.sign(tx.confirmations)] ?? "unclear";
-    show(status && miningWarning(status));
-  };
-  const updateUnlessDone = () => state === "done" || update();
-  page.on("resync reorg", update);
-  page.on("change", updateUnlessDone);
-  page.poll(updateUnlessDone);
-  outcome.replaceChildren(element);
-  show();
-  update();
+  return [
+    facts([["Recipient", recipient], ["Amount", coinsText(amount)], ["Fee", coinsText(fee)], memo && ["Message", visible(memo)]]),
+    question("A payment cannot be taken back.", "Confirm and send", "Cancel", answer),
+  ];
 }
 
 function keyCard(id, advice = KEY_ADVICE) {
@@ -211,7 +186,8 @@ function keyCard(id, advice = KEY_ADVICE) {
     else shown.replaceChildren(words, h("p", { class: "quiet" }, "Whoever has these words owns the account."));
   };
   const forget = button("Forget this key", () => {
-    const text = "Without its card or recovery phrase, the key and its coins are then lost.";
+    const isUnfinished = orders.all.some((order) => order.account !== null && !isFinished(order) && !order.isDismissed);
+    const text = `Without its card or recovery phrase, the key and its coins are then lost.${isUnfinished ? " What you have sent is not finished yet, and may still arrive." : ""}`;
     shown.replaceChildren(question(text, "Yes, forget it", "Cancel", (isWanted) => (isWanted ? identity.forget() : (shown.replaceChildren(), forget.focus()))));
   });
   return stableCard(`key-${id}`, "Your key", h("p", { class: "quiet" }, advice), h("div", null, identity.phrase && button("Show recovery phrase", showPhrase), forget), shown);

@@ -1,0 +1,51 @@
+/**
+ * The browser's database of orders, which all tabs share.
+ *
+ * It is IndexedDB, because that has transactions across tabs. With localStorage, a tab can miss what another tab has just
+ * written, even if both hold a lock.
+ */
+
+const NAME = "pychain";
+const VERSION = 1;
+const ORDERS = "orders";
+
+/**
+ * Calls `edit` with all stored orders and their object store, in one transaction. Returns all orders after its writes,
+ * the oldest first, when they are on the disk. Throws an Error if the storage is full or denied.
+ */
+export async function transact(edit) {
+  let database;
+  try {
+    // A phone's browser may close a connection in the background, so each transaction has its own.
+    database = await open();
+    return await new Promise((resolve, reject) => {
+      const transaction = database.transaction(ORDERS, "readwrite", { durability: "strict" });
+      const store = transaction.objectStore(ORDERS);
+      let after;
+      store.getAll().onsuccess = ({ target }) => {
+        try {
+          edit(target.result, store);
+          after = store.getAll();
+        } catch (error) {
+          reject(error);
+          transaction.abort();
+        }
+      };
+      transaction.oncomplete = () => resolve(after.result);
+      transaction.onabort = () => reject(transaction.error);
+    });
+  } catch (cause) {
+    throw new Error("this browser cannot keep track of what you send. Free some storage, or allow this site to store data.", { cause });
+  } finally {
+    database?.close();
+  }
+}
+
+function open() {
+  return new Promise((resolve, reject) => {
+    const request = indexedDB.open(NAME, VERSION);
+    request.onupgradeneeded = () => request.result.createObjectStore(ORDERS, { keyPath: "id", autoIncrement: true });
+    request.onsuccess = () => resolve(request.result);
+    request.onerror = () => reject(request.error);
+  });
+}

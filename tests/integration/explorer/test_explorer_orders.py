@@ -1,0 +1,496 @@
+"""One intention gives one payment or call, whatever the link, the finger and the tabs do. The chain is the judge."""
+
+from __future__ import annotations
+
+import json
+import random
+import secrets
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pychain.base.units import COIN
+from tests.api.node import ApiNode
+from tests.api.visitor import TEXT
+from tests.integration.explorer.bad_link import Fault, bad_link
+from tests.integration.explorer.browser import Browser, Screen
+from tests.integration.explorer.client_page import script_errors
+from tests.integration.explorer.firefox import Firefox, firefox
+from tests.integration.explorer.participant import DOUBLE_TAP_MS, FORM, SUBMISSION, Participant
+
+GUESTBOOK = str(Path(__file__).with_name("guestbook.py"))
+EQUAL_QUESTION = "You have sent the same already"
+CHROMIUM = pytest.param("chromium", marks=pytest.mark.needs("chromium", "chromedriver"))
+FIREFOX = pytest.param("firefox", marks=pytest.mark.needs("firefox-esr"))
+
+pytestmark = pytest.mark.foreign
+in_chromium = pytest.mark.parametrize("anna", [CHROMIUM], indirect=True)
+in_both_browsers = pytest.mark.parametrize("anna", [CHROMIUM, FIREFOX], indirect=True)
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
+    directory = tmp_path_factory.mktemp("orders") / "node"
+    with ApiNode(directory, web=True, apps=[GUESTBOOK], api_allowed_hosts=["*.test"]) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def chromium_phone() -> Iterator[Browser]:
+    with Browser() as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def firefox_phone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Firefox]:
+    with firefox(tmp_path_factory.mktemp("firefox") / "profile") as started:
+        yield started
+
+
+@pytest.fixture
+def anna(request: pytest.FixtureRequest, node: ApiNode) -> Iterator[Participant]:
+    """A participant with a new card, who looks at her wallet."""
+    browser = request.getfixturevalue(f"{request.param}_phone")
+    with bad_link(node.base) as link:
+        if isinstance(browser, Browser):
+            browser.base = link.base
+            browser.view(Screen(390, 720, mobile=True))
+            browser.clear_site_data()
+        else:  # An earlier test may have had this port.
+            browser.get(f"{link.base}/favicon.svg")
+            browser.js("localStorage.clear()")
+        person = Participant(browser, node, link, secrets.token_bytes(16))
+        person.scan_card()
+        person.open("/wallet")
+        yield person
+        browser.close_other_tabs()
+        browser.get("about:blank")
+    node.call("dev_automine", "off")
+    node.generate(1)
+    if isinstance(browser, Browser):
+        assert script_errors(browser) == []
+
+
+def sent_transfers(anna: Participant) -> set[str]:
+    """Returns the different transfers that the browser has submitted."""
+    bodies = [each.partition(b"\r\n\r\n")[2] for each in anna.link.requests if SUBMISSION in each]
+    return {json.loads(body)["params"]["hex"] for body in bodies}
+
+
+# --- other pages and reloads
+
+
+@in_both_browsers
+@pytest.mark.parametrize("leaving", ["other page", "reload"])
+def test_silent_payment_stays_in_view_and_an_equal_one_needs_a_second_confirmation(
+    anna: Participant, leaving: str
+) -> None:
+    anna.link.fail(Fault.HOLD_REQUEST, SUBMISSION)
+    anna.pay(7)
+    anna.until(lambda: anna.link.faulted)
+    if leaving == "reload":
+        anna.browser.reload()
+    else:
+        anna.tap("History")
+        anna.until(lambda: "Amount in coins" not in anna.text)
+        anna.browser.js("history.back()")
+    anna.wait_for_states("sending")
+
+    anna.pay(7)
+    anna.tap("Do not send")
+    anna.link.heal()
+    anna.wait_for_states("pending")
+
+    assert (anna.mine_payments(), len(sent_transfers(anna))) == (7, 1)
+    anna.wait_for_states("done")
+    anna.browser.reload()
+    anna.wait_for_text("Sent 7 coins to")
+    anna.tap("OK")
+    anna.wait_for_states()
+
+
+@in_both_browsers
+def test_equal_payment_is_made_after_the_second_confirmation(anna: Participant) -> None:
+    anna.link.fail(Fault.CUT_ANSWER, SUBMISSION)
+    anna.pay(1)
+    anna.wait_for_transfers(1)
+    anna.browser.reload()
+
+    anna.pay(1)
+    anna.tap("Send it twice", again_after_ms=DOUBLE_TAP_MS)
+    anna.wait_for_transfers(2)
+
+    # No submission was ever answered, but the page finds out what became of them.
+    assert anna.mine_payments() == 2
+    anna.wait_for_states("done", "done")
+    assert "Sent 1 coin to" in anna.text
+
+
+@in_chromium
+@pytest.mark.parametrize("lost", [SUBMISSION, b"testappcall"], ids=["signed", "unsigned"])
+def test_lost_call_survives_another_page_and_a_reload(anna: Participant, lost: bytes) -> None:
+    anna.open(FORM)
+    anna.link.fail(Fault.CUT_REQUEST, lost)
+    anna.send_form(5)
+    anna.until(lambda: anna.link.faulted)
+    anna.open("/wallet")
+    anna.wait_for_text("Amount in coins")
+    anna.browser.js("history.back()")
+
+    anna.send_form(5)
+    anna.tap("Do not send")
+    anna.browser.reload()
+    anna.wait_for_states("sending")
+    anna.link.heal()
+    anna.wait_for_states("pending")
+    anna.browser.reload()
+    anna.wait_for_states("pending")
+
+    assert anna.mine_calls() == [5]
+    anna.wait_for_states("done")
+
+
+# --- second taps
+
+
+@in_both_browsers
+def test_second_tap_on_a_slow_link_brings_no_second_question(anna: Participant) -> None:
+    anna.fill_payment(7)
+    anna.link.delay_s = 1
+    anna.tap("Pay", again_after_ms=1_400)
+    questions = 0
+    while "Sent 7 coins" not in anna.text:
+        anna.until(lambda: "Sent 7 coins" in anna.text or anna.find("Confirm and send"))
+        if point := anna.find("Confirm and send"):
+            anna.tap_at(point)
+            questions += 1
+
+    assert (questions, anna.mine_payments()) == (1, 7)
+
+
+@in_both_browsers
+@pytest.mark.parametrize("automine", ["off", "transaction"])
+@pytest.mark.parametrize("target", ["document.elementFromPoint(x, y)", "send"], ids=["finger", "key"])
+def test_second_tap_on_send_right_after_the_answer_makes_no_call(anna: Participant, automine: str, target: str) -> None:
+    anna.node.call("dev_automine", automine)
+    anna.open(FORM)
+    anna.fill_form(5)
+    anna.browser.js("document.querySelector('main .primary').scrollIntoView({ block: 'center', behavior: 'instant' })")
+    point = anna.until(lambda: anna.find("Send"))
+    assert point is not None
+    # A real second tap would come before the answer if the machine is busy.
+    script = f"""
+        const [x, y] = arguments, send = document.elementFromPoint(x, y);
+        const observer = new MutationObserver(() => {{
+          if (send.disabled) return;
+          observer.disconnect();
+          {target}.click();
+          window.hasTappedTwice = true;
+        }});
+        observer.observe(send, {{ attributeFilter: ["disabled"] }});
+    """
+    anna.browser.js(script, *point)
+
+    anna.tap_at(point)
+    anna.until(lambda: anna.browser.js("return window.hasTappedTwice"))
+    anna.until(lambda: anna.find("Send") or EQUAL_QUESTION in anna.text)
+
+    assert (anna.mine_calls(), EQUAL_QUESTION in anna.text) == ([5], False)
+
+
+@in_both_browsers
+def test_double_click_on_fund_pays_once(anna: Participant) -> None:
+    anna.open("/")
+    anna.fill(".controls [name=address]", anna.payee)
+    anna.tap("Fund", again_after_ms=DOUBLE_TAP_MS)
+    anna.wait_for_text("Sent 100 coins")
+    anna.until(lambda: anna.find("Fund"))
+
+    assert anna.mine_payments() == 100
+
+
+@in_chromium
+def test_funding_whose_answers_are_lost_pays_once(anna: Participant) -> None:
+    anna.open("/")
+    anna.fill(".controls [name=address]", anna.payee)
+    anna.link.fail(Fault.CUT_ANSWER, b"dev_fund")
+    anna.tap("Fund")
+    anna.until(lambda: anna.link.faulted)
+    anna.browser.reload()
+    anna.link.heal()
+
+    anna.until(lambda: anna.node.call("getaccount", anna.payee)["balance"])
+    anna.wait_for_states("done")
+    assert anna.mine_payments() == 100
+
+
+@in_both_browsers
+def test_second_tap_on_a_confirmation_lands_on_no_other_control(anna: Participant) -> None:
+    anna.fill_payment(7, "for the bus")
+    anna.tap("Pay")
+    point = anna.until(lambda: anna.find("Confirm and send"))
+    assert point is not None
+    # Whether the shrinking page moves this button under the finger depends on the screen, so the test puts it there.
+    script = """
+        const [x, y] = arguments;
+        const button = [...document.querySelectorAll("button")].find((each) => each.textContent.includes("phrase"));
+        const move = () => Object.assign(button.style, { position: "fixed", left: `${x - 20}px`, top: `${y - 20}px` });
+        addEventListener("click", move, { once: true });
+    """
+    anna.browser.js(script, *point)
+
+    anna.tap_at(point, DOUBLE_TAP_MS)
+    anna.wait_for_transfers(1)
+
+    assert ("Whoever has these words" in anna.text, anna.mine_payments()) == (False, 7)
+
+
+@in_chromium
+def test_confirmation_that_appears_late_under_the_finger_is_not_tapped(anna: Participant) -> None:
+    anna.fill_payment(7)
+    anna.link.fail(Fault.HOLD_ANSWER, b"/status")
+    point = anna.tap("Pay")
+    script = """
+        const [x, y] = arguments;
+        window.underFinger = new Promise((resolve) => new MutationObserver(() => {
+          const confirm = document.querySelector(".question .primary");
+          if (!confirm) return;
+          Object.assign(confirm.style, { position: "fixed", left: `${x - 20}px`, top: `${y - 20}px` });
+          requestAnimationFrame(() => resolve(document.elementFromPoint(x, y).textContent));
+        }).observe(document.body, { childList: true, subtree: true }));
+    """
+    anna.browser.js(script, *point)
+    anna.until(lambda: anna.browser.js("return !document.querySelector('.tap-cover')"))
+
+    anna.link.heal()
+
+    assert anna.browser.js("return underFinger") == ""
+
+
+# --- tabs
+
+
+@in_both_browsers
+def test_second_tab_shows_the_payment_and_finishes_it(anna: Participant) -> None:
+    anna.link.fail(Fault.CUT_REQUEST, SUBMISSION)
+    anna.pay(7)
+    anna.until(lambda: anna.link.faulted)
+    anna.browser.open_tab()
+    anna.open("/wallet")
+
+    anna.pay(7)
+    anna.tap("Do not send")
+    anna.browser.close_other_tabs()
+    anna.link.heal()
+    anna.wait_for_states("pending")
+
+    assert (anna.mine_payments(), len(sent_transfers(anna))) == (7, 1)
+
+
+@in_both_browsers
+@pytest.mark.parametrize(("other_coins", "paid"), [(7, 7), (8, 15)], ids=["equal", "different"])
+def test_two_tabs_confirm_at_the_same_moment(anna: Participant, other_coins: int, paid: int) -> None:
+    confirm_at_signal = """
+        window.signal = new BroadcastChannel("test");
+        signal.onmessage = () => document.querySelector(".question .primary").click();
+    """
+    for coins in (7, other_coins):
+        anna.browser.open_tab()
+        anna.open("/wallet")
+        anna.fill_payment(coins)
+        anna.tap("Pay")
+        anna.until(lambda: anna.find("Confirm and send"))
+        anna.browser.js(confirm_at_signal)
+    anna.link.delay_s = 0.2
+
+    anna.browser.js("new BroadcastChannel('test').postMessage(null)")
+
+    count = len({7, other_coins})
+    anna.wait_for_states(*["pending"] * count)
+    assert (anna.mine_payments(), len(sent_transfers(anna))) == (paid, count)
+
+
+@in_both_browsers
+@pytest.mark.parametrize("hidden_s", [0, pytest.param(130, marks=pytest.mark.long)])
+def test_hidden_tab_pays_once_and_shows_the_outcome_when_it_returns(anna: Participant, hidden_s: int) -> None:
+    """The long case outlasts the tab's event stream, and every time limit of a payment."""
+    anna.browser.js("document.addEventListener('visibilitychange', () => (window.wasHidden ||= document.hidden))")
+    anna.link.fail(Fault.CUT_REQUEST, SUBMISSION)
+    anna.pay(7)
+    anna.until(lambda: anna.link.faulted)
+
+    wallet = anna.browser.open_tab()
+    time.sleep(hidden_s)
+    anna.link.heal()
+    anna.wait_for_transfers(1)
+    anna.node.generate(1)
+    anna.browser.switch_to(wallet)
+
+    anna.wait_for_states("done")
+    assert (anna.browser.js("return window.wasHidden"), anna.mine_payments()) == (True, 7)
+
+
+# --- keys, storage and chains
+
+
+@in_chromium
+def test_wallet_recovers_from_failed_logins(anna: Participant) -> None:
+    anna.link.fail(Fault.CUT_REQUEST, b"/web/login")
+    anna.browser.reload()
+    anna.until(lambda: anna.browser.js("return document.querySelector('[data-state=live]') !== null"))
+    anna.wait_for_text("Who you are")
+    assert "Forget this key" not in anna.text
+
+    anna.link.heal()
+    anna.wait_for_text("Amount in coins")
+
+
+@in_chromium
+@pytest.mark.parametrize("method", ["IDBFactory.prototype.open", "IDBObjectStore.prototype.add"])
+def test_nothing_is_sent_if_the_storage_is_denied_or_full(anna: Participant, method: str) -> None:
+    anna.browser.js(f"{method} = () => {{ throw new DOMException('', 'QuotaExceededError') }}")
+    anna.pay(7)
+
+    anna.wait_for_text("Not sent: this browser cannot keep track of what you send.")
+    assert sent_transfers(anna) == set()
+
+
+@in_chromium
+def test_order_of_a_forgotten_card_waits_for_that_card(anna: Participant) -> None:
+    anna.link.fail(Fault.CUT_REQUEST, SUBMISSION)
+    anna.pay(7)
+    anna.until(lambda: anna.link.faulted)
+    anna.tap("Forget this key")
+    anna.wait_for_text("may still arrive")
+    anna.tap("Yes, forget it")
+    anna.wait_for_states()
+    anna.browser.get("about:blank")
+    anna.link.heal()
+
+    ben = Participant(anna.browser, anna.node, anna.link, secrets.token_bytes(16))
+    ben.scan_card()
+    ben.open("/wallet")
+    ben.pay(1)
+    ben.wait_for_states("pending")
+    assert anna.mine_payments() == 0
+
+    anna.open(f"/key/{anna.secret.hex()}")
+    anna.tap("Replace it")
+    anna.wait_for_states("pending")
+    assert anna.mine_payments() == 7
+
+
+@in_chromium
+def test_reverted_payment_is_not_sent_again_unasked(anna: Participant) -> None:
+    snapshot = anna.node.call("dev_snapshot")
+    anna.pay(7)
+    anna.wait_for_states("pending")
+    anna.node.generate(1)
+    anna.wait_for_states("done")
+
+    anna.node.call("dev_revert", snapshot)
+    anna.wait_for_states("unclear")
+    assert anna.mine_payments() == 0
+
+    anna.tap("Try again")
+    anna.wait_for_states("pending")
+    assert (anna.mine_payments(), len(sent_transfers(anna))) == (7, 1)
+
+
+@in_chromium
+def test_order_is_not_sent_to_another_chain_at_the_same_address(anna: Participant, tmp_path: Path) -> None:
+    anna.fill_payment(7)
+    anna.tap("Pay")
+    anna.until(lambda: anna.find("Confirm and send"))
+    anna.link.fail(Fault.CUT_REQUEST)
+    anna.tap("Confirm and send")
+    anna.wait_for_states("sending")
+
+    (tmp_path / "office.toml").write_text(TEXT.replace("pychain dev: blocks on demand", "another genesis"))
+    with ApiNode(tmp_path / "node", str(tmp_path / "office.toml"), web=True) as other:
+        other.call("dev_fund", anna.address, 100 * COIN)
+        anna.link.node_port = int(other.base.rpartition(":")[2])
+        anna.link.cut_all()
+        anna.link.heal()
+        anna.wait_for_text("office")
+        anna.wait_for_states()
+        anna.wait_for_text("Amount in coins")
+        assert sent_transfers(anna) == set()
+
+
+@in_chromium
+def test_page_without_a_secure_context_says_why_it_cannot_fund(anna: Participant) -> None:
+    anna.browser.get(f"{anna.link.base.replace('127.0.0.1', 'laptop.test')}/#/")
+    anna.fill(".controls [name=address]", anna.payee)
+    anna.tap("Fund")
+
+    anna.wait_for_text("Not sent: only the explorer in a browser on the node's machine")
+    assert (anna.browser.js("return isSecureContext"), anna.mine_payments()) == (False, 0)
+
+
+# --- all of it at random
+
+
+def order_at_random(anna: Participant, rng: random.Random, payments: list[int], calls: list[int]) -> None:
+    """Order a payment or a call, and add it to its list if it was confirmed. Few values make equal orders likely."""
+    value = rng.choice([1, 2])
+
+    def tap(text: str) -> None:
+        anna.tap(text, again_after_ms=rng.choice([None, 0, 50, DOUBLE_TAP_MS]))
+
+    def newest_order() -> int:
+        return int(anna.browser.js("return document.querySelector('#orders li')?.dataset.key ?? 0"))
+
+    is_payment = rng.random() < 0.5
+    anna.open("/apps")  # This ends a form that still waits for the node.
+    anna.open("/wallet" if is_payment else FORM)
+    if is_payment:
+        anna.fill_payment(value)
+        tap("Pay")
+        if rng.random() < 0.2:
+            return tap("Cancel")
+    else:
+        anna.fill_form(value)
+    before = newest_order()
+    tap("Confirm and send" if is_payment else "Send")
+    anna.until(lambda: newest_order() > before or EQUAL_QUESTION in anna.text)
+    if newest_order() == before:
+        if rng.random() < 0.5:
+            return tap("Do not send")
+        tap("Send it twice")
+        anna.until(lambda: newest_order() > before)
+    return (payments if is_payment else calls).append(value)
+
+
+@in_chromium
+@pytest.mark.parametrize("seed", [1, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 6)]])
+def test_chain_has_exactly_the_confirmed_orders_after_random_taps_reloads_and_faults(
+    anna: Participant, seed: int
+) -> None:
+    rng, link_rng = random.Random(seed), random.Random(seed)
+    payments: list[int] = []
+    calls: list[int] = []
+
+    def choose_fault(request: bytes) -> Fault | None:
+        if SUBMISSION in request:
+            return link_rng.choice([None, *Fault])
+        # The page's own files and forms must arrive, or there would be nothing to tap.
+        is_for_order = any(part in request for part in (b"testappcall", b"/tx/", b"/receipts/", b"/web/login"))
+        return link_rng.choice([None, None, Fault.CUT_REQUEST, Fault.CUT_ANSWER]) if is_for_order else None
+
+    def reload() -> None:
+        anna.browser.reload()
+        anna.until(lambda: anna.browser.js("return document.querySelector('#wallet.has-key') !== null"))
+
+    anna.link.choose_fault = choose_fault
+    for _ in range(20):
+        order_at_random(anna, rng, payments, calls)
+        rng.choice([reload, reload, anna.link.release, lambda: anna.node.generate(1), lambda: None])()
+    anna.link.heal()
+    anna.until(lambda: "sending" not in anna.states)
+
+    assert (anna.mine_payments(), anna.mine_calls()) == (sum(payments), sorted(calls))
+    assert len(sent_transfers(anna)) == len(payments) + len(calls)
+    anna.until(lambda: set(anna.states) <= {"done"})
