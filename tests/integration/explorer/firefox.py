@@ -18,6 +18,7 @@ from typing import Any
 from tests.daemon.process import TIMEOUT_S
 from tests.support.waiting import wait_until
 
+TAB = "\ue004"
 ENTER = "\ue007"
 _PREFERENCES = {
     "marionette.port": 0,

@@ -367,18 +367,21 @@ def test_order_of_a_forgotten_card_waits_for_that_card(anna: Participant) -> Non
     anna.tap("Yes, forget it")
     anna.wait_for_states()
     anna.browser.get("about:blank")
-    anna.link.heal()
+    (annas,) = sent_transfers(anna)
+    anna.link.fail(Fault.CUT_REQUEST, annas.encode())  # An attempt may still be under way.
 
     ben = Participant(anna.browser, anna.node, anna.link, secrets.token_bytes(16))
     ben.scan_card()
+    attempts = len(anna.link.faulted)
     ben.open("/wallet")
     ben.pay(1)
     ben.wait_for_states("pending")
-    assert anna.mine_payments() == 0
+    assert len(anna.link.faulted) == attempts
 
+    anna.link.heal()
     anna.open(f"/key/{anna.secret.hex()}")
     anna.tap("Replace it")
-    anna.wait_for_states("pending")
+    anna.wait_for_text("Sent 7 coins")
     assert anna.mine_payments() == 7
 
 

@@ -10,7 +10,7 @@ from pychain.wallet.derivation import account_key
 from pychain.wallet.mnemonic import mnemonic_of, seed_of
 from tests.api.node import address
 from tests.api.visitor import ClosedNetworkNode
-from tests.integration.explorer.firefox import ENTER, firefox
+from tests.integration.explorer.firefox import ENTER, TAB, firefox
 from tests.integration.explorer.phone import TRIP, secure_base
 
 SECRET = bytes(range(16))
@@ -28,6 +28,8 @@ def test_firefox_opens_a_card_sends_a_call_and_reads_its_result(tmp_path: Path) 
         browser.get(f"{base}/#/key/{SECRET.hex()}")
         browser.wait_for_text("Book your place")
         browser.click("[data-parameter=vegetarian][value=true]")
+        browser.type_into("[data-parameter=bags]", f"tent{TAB}2")
+        browser.type_into("[data-parameter=contact]", "Mother")
         browser.js("document.querySelector('[data-parameter=nights]').value = ''")
         browser.type_into("[data-parameter=nights]", f"{LARGE}{ENTER}")
         browser.wait_for_text("pending")

@@ -6,7 +6,7 @@ import { textField } from "../fields.js";
 import { units, visible } from "../format.js";
 import { whileBusy } from "../forms.js";
 import { identity } from "../identity.js";
-import { addressOf, loadNames, nameOf, similarNames } from "../names.js";
+import { addressOf, explainUnknownName, loadNames, nameOf } from "../names.js";
 import { coinsText, isFinished, orders, reasonOf } from "../orders.js";
 import { button, copyButton, facts, heading, question } from "../parts.js";
 import { sendOrder } from "../tray.js";
@@ -19,7 +19,6 @@ const PASSWORD_ADVICE = identity.needsPassword
 const KEY_ADVICE = "Your key is a list of secret words, also called the recovery phrase. If you have a card, these are the 12 words on it. This browser may forget them, so keep your card or write them down. Nothing else brings your account back.";
 const REVOKED_KEY_ADVICE = "This browser still has the words of the old card (its “recovery phrase”). You do not need them for a new card, but keep them if the old account has coins.";
 const ADDRESS_ADVICE = "This is your account address, as a QR code and as text. It is not secret: others use it to send you coins.";
-const MAX_SUGGESTIONS = 5;
 
 export function wallet(page) {
   /** The page that needed a login, if one has led here. It is empty for the first page, and null if none has. */
@@ -157,16 +156,9 @@ async function preparePayment(node, recipient, amountText, memo) {
   // A name may be newer than the page.
   if (!addressOf(recipient).toLowerCase().startsWith(`${hrp}1`)) await loadNames();
   const to = addressOf(recipient).toLowerCase();
-  if (!to.startsWith(`${hrp}1`)) throw new Error(explainUnknown(recipient));
+  if (!to.startsWith(`${hrp}1`)) throw new Error(`the recipient must be a name or an address of this network, but ${explainUnknownName(recipient)}.`);
   identity.client.decodeAddress(hrp, to);
   return { to, amount: units(amountText), memo, fee: await node.fee({ memo }) };
-}
-
-function explainUnknown(recipient) {
-  const similar = similarNames(recipient);
-  if (similar.length === 0) return `"${recipient}" is neither a name nor an address of this network`;
-  if (similar.length > MAX_SUGGESTIONS) return `"${recipient}" fits ${similar.length} names. Type the whole name.`;
-  return `do you mean ${similar.join(" or ")}? Type the name as it is written here.`;
 }
 
 /** Returns the facts of a payment, and the question whether to send it. */
