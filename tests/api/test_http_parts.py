@@ -254,9 +254,10 @@ def test_assets_are_served_under_their_relative_paths(tmp_path: Path) -> None:
     found: dict[str, Asset] = {}
     found = {each.path: each.handler for each in load_assets(tmp_path, "/x/")}
     assert sorted(found) == ["/x", "/x/", "/x/app.js", "/x/index.html", "/x/parts/style.css"]
-    page = found["/x"](request())
+    page = found["/x/"](request())
     assert isinstance(page, Response)
     assert page.body == b"index.html"
+    assert dict(found["/x"](request()).headers)[b"location"] == b"x/"
     assert list(load_assets(tmp_path / "nowhere", "/")) == []
 
 

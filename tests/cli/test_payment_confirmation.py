@@ -75,13 +75,13 @@ def test_zero_amount_is_sent_with_a_warning(online: Shell, node: Daemon) -> None
 
 def test_balance_asks_for_all_accounts_at_once(online: Shell, node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
     create_funded_wallet(online, node, "several")
-    online.ok("wallet", "address", "--new", "rent", "--wallet", "several")
+    online.ok("wallet", "address", "--new", "spare", "--wallet", "several")
     batches, batch = [], Client.batch
     monkeypatch.setattr(Client, "batch", lambda client, calls, **more: batches.append(calls) or batch(client, calls))
 
     rows = online.ok("wallet", "balance", "--wallet", "several", "--json").json
 
-    assert [(row["label"], row["balance"] > 0) for row in rows] == [("main", True), ("rent", False)]
+    assert [(row["label"], row["balance"] > 0) for row in rows] == [("main", True), ("spare", False)]
     assert ["getaccount"] * 2 in [[call.method for call in calls] for calls in batches]
 
 
