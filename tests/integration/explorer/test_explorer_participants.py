@@ -163,6 +163,19 @@ def test_link_shows_every_value_in_full_on_a_small_phone(phone: Browser) -> None
     assert (phone.js(cut_texts_js), phone.overflow) == ([], 0)
 
 
+def test_long_account_name_leaves_the_groups_name_readable(phone: Browser) -> None:
+    scan_card(phone, PAPER)
+    phone.view(SMALL_PHONE)
+    phone.until(lambda: phone.texts("#wallet span") == ["anna"])
+    hidden_pixels_js = """
+        const group = document.querySelector("#network");
+        group.textContent = "office";
+        document.querySelector("#wallet span").textContent = arguments[0];
+        return group.scrollWidth - group.clientWidth;
+    """
+    assert (phone.js(hidden_pixels_js, LONG_NAME), phone.overflow) == (0, 0)
+
+
 @pytest.mark.wide
 def test_link_is_not_taken_for_a_view_while_a_typed_card_logs_in(phone: Browser) -> None:
     phone.pass_warning(f"{phone.base}/#{PAPER}")

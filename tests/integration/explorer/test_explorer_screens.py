@@ -61,6 +61,21 @@ def test_page_fits_every_screen_and_labels_its_elements(
     assert browser.js("return document.querySelectorAll('h1').length") == 1
 
 
+def test_labels_of_the_tabs_do_not_touch_on_a_small_phone(browser: Browser) -> None:
+    browser.view(SMALL_PHONE)
+    browser.open("/blocks")
+    browser.one(".tabs [aria-current]")
+    assert min(browser.js(GAPS_BETWEEN_TAB_LABELS_JS)) >= 4
+
+
+GAPS_BETWEEN_TAB_LABELS_JS = """
+const boxes = [...document.querySelectorAll(".tabs a")].filter((tab) => tab.checkVisibility()).map((tab) => {
+  const range = document.createRange();
+  range.selectNodeContents(tab);
+  return range.getBoundingClientRect();
+});
+return boxes.slice(1).map((box, index) => box.left - boxes[index].right);
+"""
 CLIPPED_TABLES_JS = """
 return [...document.querySelectorAll("table")]
   .filter((table) => table.offsetWidth > table.parentElement.offsetWidth).length;
