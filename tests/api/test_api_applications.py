@@ -172,6 +172,20 @@ def test_invalid_calls_and_pruning_are_refused(node: Node) -> None:
 
 
 @simulated
+def test_call_is_made_once_under_its_idempotency_key(node: Node) -> None:
+    def send(number: int, key: str) -> str:
+        return str(node.call("dev_callapp", "trouble", "note", {"number": number, "text": "a"}, 0, key))
+
+    first = send(1, "first")
+    assert (send(1, "first"), node.call("getrawmempool")) == (first, [first])
+    node.mine()
+    assert send(1, "first") == first
+    assert send(1, "second") != first
+    with pytest.raises(RpcError, match="idempotency-key-"):
+        send(2, "first")
+
+
+@simulated
 def test_failed_hook_is_logged(node: Node) -> None:
     # The payment hook of `trouble` fails for the amount 13.
     txid = node.wallet(0).send(node.wallet(1), 13)
