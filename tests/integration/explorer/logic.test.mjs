@@ -45,6 +45,8 @@ test("an amount has either separator, unless that may group thousands", () => {
     assert.equal(units(text, "en"), value, text);
   }
   for (const [text, locale] of [["1,234", "en"], ["12.000", "en"], ["1.234", "de"]]) assert.throws(() => units(text, locale), /ambiguous/, text);
+  assert.equal(units("184467440737.09551615"), 2n ** 64n - 1n);
+  assert.throws(() => units("184467440737.09551616"), /is more coins than can exist/);
   for (const text of ["1,234.5", "", ".", "1e3", "-1", "0.000000001"]) assert.throws(() => units(text), (error) => error.message.startsWith(`"${text}" is not`));
 });
 
@@ -61,7 +63,7 @@ test("empty fields, groups and rows", () => {
   assert.deepEqual(read(rows(STR), ["a", "", "b"]), ["a", "b"]);
   assert.deepEqual(read(pair(ADDRESS, BOOL), ["anna", "false"]), ["net1anna", false]);
   assert.throws(() => read(BOOL, ""), /Yes or No/);
-  assert.throws(() => read(ADDRESS, "nobody"), { isUnknownName: true });
+  assert.throws(() => read(ADDRESS, "nobody"), /no account is called exactly "nobody"/);
   assert.throws(() => read(optional(pair(INT, INT)), ["1", ""]), /Answer 2 of 2 needs a number/);
 });
 
@@ -181,7 +183,10 @@ test("a browser that cannot export a key finds the same public key", async (cont
 });
 
 test("a new version is read again if the application had not reached its block yet", async () => {
-  Object.assign(globalThis, { matchMedia: () => ({}), document: { documentElement: { dataset: {} } } });
+  const makeElement = () => ({ setAttribute() {}, append() {} });
+  const document = { documentElement: { dataset: {} }, createElement: makeElement, getElementById: makeElement };
+  // A real channel would keep Node.js running.
+  Object.assign(globalThis, { matchMedia: () => ({}), document, BroadcastChannel: class {} });
   const { followVersions } = await import("./js/views/app.js");
   const page = { on: (kind, listener) => (page.onTip = listener), every: (seconds, tick) => (page.onTimer = tick) };
   const details = { height: 3, versions: [{ height: 1 }, { height: 6 }] };

@@ -17,7 +17,7 @@ from tests.api.visitor import ClosedNetworkNode
 from tests.integration.explorer.bad_link import Fault, bad_link
 from tests.integration.explorer.browser import DESKTOP, SMALL_PHONE, Browser, Screen
 from tests.integration.explorer.client_page import script_errors
-from tests.integration.explorer.phone import LARGE_PHONE, send_form, type_into, wait_for_route
+from tests.integration.explorer.phone import LARGE_PHONE, send_form, tap, type_into, wait_for_route
 
 LUNCH = str(Path(__file__).with_name("lunch.py"))
 SECRET = bytes(range(16))
@@ -168,6 +168,38 @@ def test_revoked_name_is_refused_and_stands_for_no_similar_one(phone: Browser, n
     assert "the card of kim-lee is revoked" in refusal(phone, "order", guest="kim-lee")
     assert node.call("getrawmempool") == []
     assert look_up(phone, "Kim-Lee (revoked)") == address(dev_key(1))
+
+
+@pytest.mark.parametrize("moment", ["pay", "confirm", "form"])
+def test_card_that_was_revoked_just_now_is_not_used(phone: Browser, node: ClosedNetworkNode, moment: str) -> None:
+    name = f"late-{moment}"
+    node.name(**{name: account_key(name.encode().ljust(64), 0)})
+    with bad_link(node.base) as link:
+        scan_card(phone, link.base)
+        if moment != "form":
+            phone.go("/wallet")
+            type_into(phone, "[name=amount]", "1")
+            type_into(phone, "[name=to]", name)
+        if moment == "confirm":
+            tap(phone, "Pay")
+            phone.wait_for_text("Confirm and send")
+        # The page's own reads of the names are under way, and stay so.
+        link.fail(Fault.HOLD_REQUEST, b"/names")
+        phone.until(lambda: link.faulted)
+        node.revoke(name)
+        link.choose_fault = lambda _: None
+
+        if moment == "form":
+            send_form(phone, "order", guest=name)
+        else:
+            phone.js(
+                "document.querySelector(arguments[0]).click()", f"{'form' if moment == 'pay' else '.question'} .primary"
+            )
+
+        phone.until(lambda: phone.find(".outcome .problem, .outcome .question, #orders li"))
+        assert f"the card of {name} is revoked" in "".join(phone.texts(".outcome .problem"))
+        assert node.call("getrawmempool") == []
+        phone.driver.get("about:blank")
 
 
 def test_text_stands_only_for_the_name_that_it_spells(phone: Browser) -> None:

@@ -152,6 +152,15 @@ def test_lost_call_survives_another_page_and_a_reload(anna: Participant, lost: b
     anna.wait_for_states("done")
 
 
+@in_chromium
+def test_message_stays_text_in_the_tray(anna: Participant) -> None:
+    anna.fill_payment(1, "<img src=x>")
+    anna.tap("Pay")
+    anna.tap("Confirm and send")
+    anna.wait_for_states("pending")
+    assert "<img src=x>" in anna.browser.js("return document.querySelector('#orders').textContent")
+
+
 # --- second taps
 
 
@@ -224,6 +233,28 @@ def test_funding_whose_answers_are_lost_pays_once(anna: Participant) -> None:
     anna.until(lambda: anna.node.call("getaccount", anna.payee)["balance"])
     anna.wait_for_states("done")
     assert anna.mine_payments() == 100
+
+
+@in_chromium
+def test_call_of_a_development_key_whose_answers_are_lost_is_made_once(anna: Participant) -> None:
+    anna.open(FORM)
+    anna.fill_form(5)
+    anna.fill("[data-sender]", "3")
+    anna.link.fail(Fault.CUT_ANSWER, b"dev_callapp")
+    anna.tap("Send")
+    anna.until(lambda: anna.link.faulted)
+    anna.browser.reload()
+    anna.link.heal()
+
+    anna.wait_for_states("pending")
+    assert len(anna.node.call("getrawmempool")) == 1
+
+
+@in_chromium
+def test_details_of_a_payment_say_one_coin(anna: Participant) -> None:
+    anna.pay(1)
+    anna.tap("Details")
+    assert anna.until(lambda: anna.browser.js("return document.querySelector('.amount')?.textContent")) == "1 coin"
 
 
 @in_both_browsers
@@ -330,6 +361,70 @@ def test_hidden_tab_pays_once_and_shows_the_outcome_when_it_returns(anna: Partic
 
     anna.wait_for_states("done")
     assert (anna.browser.js("return window.wasHidden"), anna.mine_payments()) == (True, 7)
+
+
+# --- phones
+
+
+@in_chromium
+@pytest.mark.parametrize("is_mined", [False, True], ids=["pending", "mined"])
+def test_equal_payment_of_another_phone_is_not_taken_for_ones_own(anna: Participant, is_mined: bool) -> None:
+    anna.link.fail(Fault.HOLD_REQUEST, SUBMISSION)
+    anna.pay(7)
+    anna.until(lambda: anna.link.faulted)
+    (same_bytes,) = sent_transfers(anna)
+    anna.node.call("sendnewtransaction", hex=same_bytes, idempotency_key=anna.address)
+    if is_mined:
+        anna.node.generate(1)
+        anna.wait_for_states("done")
+
+    anna.link.heal()
+    anna.wait_for_text("Not sent: your account has sent something else in its place")
+    assert anna.mine_payments() == 7
+    anna.browser.reload()
+    anna.pay(7)
+    anna.wait_for_states("pending")
+    assert anna.mine_payments() == 14
+
+
+@in_chromium
+@pytest.mark.parametrize(("fault", "state"), [(Fault.CUT_REQUEST, "unclear"), (Fault.CUT_ANSWER, "pending")])
+def test_signed_payment_is_not_sent_unasked_days_later(anna: Participant, fault: Fault, state: str) -> None:
+    anna.link.choose_fault = lambda request: fault if SUBMISSION in request or b"/tx/" in request else None
+    anna.pay(7)
+    anna.until(lambda: sent_transfers(anna))
+    anna.browser.get(f"{anna.link.base}/favicon.svg")
+    anna.browser.js("""
+        const age = (stored, store) => store.put({ ...stored[0], changedMs: Date.now() - 3 * 86_400_000 });
+        return import("/js/database.js").then(({ transact }) => transact(age));
+    """)
+    anna.link.heal()
+
+    anna.open("/wallet")
+    anna.until(lambda: anna.states not in ([], ["sending"]))
+    assert anna.states == [state]
+
+    if state == "unclear":
+        anna.tap("Try again")
+        anna.wait_for_states("pending")
+    assert anna.mine_payments() == 7
+
+
+@in_chromium
+def test_lost_payment_stays_unclear_if_another_attempt_is_refused(anna: Participant) -> None:
+    """Another node may still have both payments, so "not sent" would be false."""
+    anna.pay(1)
+    anna.wait_for_states("pending")
+    (first,) = anna.node.call("getrawmempool")
+    anna.pay(2)
+    anna.wait_for_states("pending", "pending")
+    anna.node.call("dev_droptransaction", first)
+    anna.wait_for_states("unclear", "unclear")
+
+    anna.tap("Try again")
+
+    anna.wait_for_text("bad-tx-sequence-gap")
+    assert anna.states == ["unclear", "unclear"]
 
 
 # --- keys, storage and chains

@@ -184,7 +184,7 @@ def test_dropped_payment_links_to_its_cause(phone: Browser, node: ClosedNetworkN
     phone.wait_for_text("on its way")
 
     node.call("droptransaction", *node.call("getrawmempool"))
-    phone.wait_for_text("The node does not have it any more")
+    phone.wait_for_text("The node does not have it")
     phone.one("#orders a[href^='#/tx/']").click()
     phone.wait_for_text("operator removed it")
 
@@ -200,7 +200,7 @@ def test_dropped_call_warns_of_a_repetition_and_can_still_arrive(
     held_by_a_peer = node.call("getrawtransaction", txid)
 
     node.call("droptransaction", txid)
-    phone.until(lambda: node.generate(1) and "does not have it any more" in phone.text)
+    phone.until(lambda: node.generate(1) and "does not have it" in phone.text)
     assert "twice" in phone.text
 
     node.call("sendrawtransaction", held_by_a_peer)

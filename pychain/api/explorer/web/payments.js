@@ -8,7 +8,7 @@
  * - A payment is signed again only after the node has answered that it does not have this key's transfer.
  * - Neither happens after the deadline, because the node forgets a key after an hour, and a phone may sleep for longer.
  *
- * A payment that the page stores needs no key, because it keeps its sequence, which a chain holds only once.
+ * A payment that the page stores is made at most once without a key, because a chain holds its sequence only once.
  */
 
 import { concat, fromHex, littleEndian, randomBytes, sha256, toHex, utf8 } from "./bytes.js";
@@ -26,7 +26,7 @@ const ATTEMPT_MS = 10_000;
 /** The wait is short and happens once for each outage, because a node that stays cut off must remain usable. */
 const OUTAGE_WAIT_S = 10;
 const ALREADY_KNOWN = "txn-already-known";
-const SEQUENCE_TAKEN = ["sequence-pending", "bad-tx-sequence-used", ALREADY_KNOWN];
+const SEQUENCE_TAKEN = ["sequence-pending", "bad-tx-sequence-used"];
 const SEQUENCE_GAP = "bad-tx-sequence-gap";
 const DROPPED = "txn-dropped";
 const NO_ROOM = ["too-many-pending", "mempool-full"];
@@ -94,15 +94,20 @@ export class Payer {
     return { ...(await this.#sign(payment, sequence, fee, status.genesis)), sequence, fee, genesis: status.genesis };
   }
 
-  /** Sends a signed payment unless the node has it, and returns the txid of the transfer that makes the payment. */
-  async sendPayment(hex) {
+  /**
+   * Sends a signed payment unless the node has it, and returns the txid of the transfer that makes the payment.
+   *
+   * key: an idempotency key, or null. With a key, the same bytes from another caller do not count as this payment.
+   */
+  async sendPayment(hex, key = null) {
     const txid = await txidOf(fromHex(hex));
     const deadline = new Deadline();
     await this.#waitForSync(await this.#session.get("status"), deadline);
     for (;;) {
       try {
-        return await deadline.repeat(() => this.#session.call("sendnewtransaction", { hex }, ATTEMPT_MS));
+        return await deadline.repeat(() => this.#session.call("sendnewtransaction", { hex, idempotency_key: key }, ATTEMPT_MS));
       } catch (error) {
+        if (key !== null && isSequenceTaken(error)) throw error;
         if (error.code === ALREADY_MINED) return txid;
         if (error.isTransient) throw new NodeError(error.code, error.message, { status: error.status, txid });
         const { status, conflictTxid, conflictKind } = await deadline.repeat(() => fetchStatus(this.#session, txid));
@@ -205,7 +210,12 @@ async function txidOf(raw) {
   return toHex((await sha256(await sha256(raw))).reverse());
 }
 
+/** Returns true if the node has answered a request with an idempotency key that another caller's transfer has the sequence. */
+export function isSequenceTaken(error) {
+  return error.code === ALREADY_MINED || SEQUENCE_TAKEN.includes(error.reason);
+}
+
 /** Returns true if the node has answered that another caller's transfer has the sequence, or had the same bytes. */
 function needsNewSignature(error) {
-  return error.code === ALREADY_MINED || [...SEQUENCE_TAKEN, DROPPED].includes(error.reason);
+  return isSequenceTaken(error) || [ALREADY_KNOWN, DROPPED].includes(error.reason);
 }

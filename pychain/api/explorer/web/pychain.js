@@ -98,6 +98,11 @@ class Node {
     return this.#payer.sendPayment(hex);
   }
 
+  /** Like `sendPayment`, under an idempotency key or null. Only the explorer uses it. */
+  sendOrder(hex, key) {
+    return this.#payer.sendPayment(hex, key);
+  }
+
   /** Returns whether a transfer is pending, mined, dropped or unknown. */
   transferStatus(txid) {
     return fetchStatus(this.#session, txid);

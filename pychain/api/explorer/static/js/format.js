@@ -1,6 +1,7 @@
 /** Numbers, times and bytes as text. Pure functions. */
 
 const COIN = 100_000_000n;
+const MAX_UNITS = 2n ** 64n - 1n;
 const grouped = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 const moment = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
@@ -19,6 +20,12 @@ export function coins(units) {
   return grouped.format(whole) + decimals;
 }
 
+/** Returns the word that follows an amount of base units. */
+export const coinWord = (units) => (BigInt(units) === COIN ? "coin" : "coins");
+
+/** Returns base units as "1 coin" or "2.5 coins". */
+export const coinsText = (units) => `${coins(units)} ${coinWord(units)}`;
+
 /**
  * Typed coins as base units: "1.5" or "1,5" -> 150000000n. Many phones offer only a comma. Throws an Error if the text
  * is not an amount, or if its separator may also group thousands.
@@ -34,7 +41,9 @@ export function units(typed, locale = undefined) {
     const small = decimals === "000" ? whole : `${whole}${separator}${decimals}0`;
     throw new Error(`"${text}" is ambiguous. Type ${whole}${decimals} if you mean thousands, or else ${small}`);
   }
-  return BigInt(whole) * COIN + BigInt(decimals.padEnd(8, "0"));
+  const amount = BigInt(whole) * COIN + BigInt(decimals.padEnd(8, "0"));
+  if (amount > MAX_UNITS) throw new Error(`"${text}" is more coins than can exist. Type a smaller amount`);
+  return amount;
 }
 
 /** Three digits and a power: 83123456 -> "83.1 M", 4.66e-10 -> "4.66 × 10⁻¹⁰". */

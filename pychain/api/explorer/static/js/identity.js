@@ -33,7 +33,7 @@ class Identity extends EventTarget {
   }
 
   async load() {
-    const modules = await Promise.all(["pychain", "keys", "address"].map((name) => import(`../web/${name}.js`)));
+    const modules = await Promise.all(["pychain", "keys", "address", "payments"].map((name) => import(`../web/${name}.js`)));
     this.client = Object.assign({}, ...modules);
     this.usesPassword = attempt(() => sessionStorage.getItem(PASSWORD_CHOICE)) === "yes";
     await this.#useStored();

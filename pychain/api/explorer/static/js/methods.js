@@ -15,7 +15,7 @@ import { button, details, heightLink, transactionLink } from "./parts.js";
 import { docstring, framed, shape, withNames } from "./shapes.js";
 import { share } from "./share.js";
 import { noteOf, sendOrder, stateBadge } from "./tray.js";
-import { FieldError, labelOf } from "./values.js";
+import { FieldError, hasAddress, labelOf } from "./values.js";
 
 const DEVELOPMENT_KEYS = 10;
 const OWN_KEY = "own";
@@ -58,15 +58,14 @@ class Item {
     this.#outcome.scrollIntoView({ block: "nearest" });
   }
 
-  /** Returns the form's arguments. A name may be newer than the page, so it reads the names before it gives up. */
+  /** Returns the form's arguments. A name may be new or just revoked, so it reads the names first. */
   async readValues() {
-    try {
-      return this.form.values();
-    } catch (error) {
-      if (!error.isUnknownName || !this.page.live.status?.closed) throw error;
-      await loadNames().catch(() => {});
-      return this.form.values();
+    if (this.page.live.status?.closed && hasAddress(this.schema)) {
+      const fields = this.form.snapshot();
+      await loadNames().catch(() => {}); // No text is a name then, but an address still works.
+      if (this.form.snapshot() !== fields) throw new Error("the form has changed meanwhile. Try again.");
     }
+    return this.form.values();
   }
 
   sharedValues() {

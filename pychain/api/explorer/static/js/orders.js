@@ -13,8 +13,8 @@
  * - An order is signed once, and its bytes are stored before they are sent. Only these bytes are ever sent for it.
  * - A state changes only if it is still the state in which the work began, so of two tabs only one can sign.
  * - An account's orders are sent one after the other, so that no two have the same sequence.
- * - The node signs for a development key. A funding is repeated under its idempotency key. A call has no such key, so
- *   only the tab that has moved it to `sending` sends it.
+ * - Equal orders of two phones can have the same bytes. The order's idempotency key lets the node tell them apart.
+ * - The node signs for a development key. That request is repeated under the idempotency key too.
  *
  * An order has an `id`, its `chain` (the genesis hash), its `account` (null for a development key), and a `subject`:
  *
@@ -26,13 +26,15 @@
 import { get } from "./api.js";
 import { call } from "./buttons.js";
 import { transact } from "./database.js";
-import { coins } from "./format.js";
+import { coinsText } from "./format.js";
 import { identity } from "./identity.js";
 import { parseJson, writeJson } from "./json.js";
 import { FieldError } from "./values.js";
 
 /** An order that is still unsigned after this time is given up, so that it is not made days later by surprise. */
 const START_MS = 120_000;
+/** A signed order is sent unasked for this long. The node keeps its idempotency key for twice as long. */
+const RESEND_MS = 1_800_000;
 /** How long an order stays stored after it is done or dismissed. */
 const KEEP_MS = 3_600_000;
 const RETRY_MS = 1_000;
@@ -44,13 +46,12 @@ const TRANSFERS_WAITING = "transfers-waiting";
 /** The JSON-RPC error codes with which the node refuses a transfer. */
 const REFUSALS = [-22, -25, -26];
 const MINED = ["done", "refused", "failed"];
-
-/** Returns base units as "1 coin" or "2.5 coins". */
-export const coinsText = (units) => `${coins(units)} ${coins(units) === "1" ? "coin" : "coins"}`;
+const SEQUENCE_TAKEN = "your account has sent something else in its place. Try again.";
 
 export const isUnderWay = ({ state }) => state === "new" || state === "sending";
 export const isFinished = ({ state }) => state === "unsent" || MINED.includes(state);
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+const isOlderThan = (order, ms) => Math.abs(Date.now() - order.changedMs) > ms;
 const hasSequence = (order) => order.state === "sending" || order.state === "pending" || MINED.includes(order.state);
 
 /** Dispatches `change` when anything that it shows has changed. */
@@ -132,7 +133,8 @@ class Orders extends EventTarget {
 
   /** Sends the stored bytes of an order that the node has lost. They can be mined only once. */
   async sendAgain(order) {
-    await this.#move(order, { state: "sending" });
+    // Under the key, the node would only repeat its first answer.
+    await this.#move(order, { state: "sending", idempotencyKey: null, refusal: null });
     this.#sendAll();
   }
 
@@ -148,12 +150,15 @@ class Orders extends EventTarget {
     this.dispatchEvent(new Event("change"));
   }
 
-  /** Stores `changes` if the order still has its state, and `prepare` agrees within the transaction. Returns true if so. */
+  /**
+   * Stores `changes` if the order still has its state, and `prepare` agrees within the transaction. Returns true if so.
+   * A null state stands for any.
+   */
   async #move({ id, state }, changes, prepare = () => true) {
     let isMoved = false;
     await this.#edit((stored, store) => {
       const order = stored.find((each) => each.id === id);
-      isMoved = order?.state === state && prepare(stored, store);
+      isMoved = order !== undefined && (state === null || order.state === state) && prepare(stored, store);
       if (isMoved) store.put({ ...order, isDismissed: false, changedMs: Date.now(), ...changes });
     });
     if (isMoved) this.#otherTabs.postMessage(null);
@@ -191,10 +196,10 @@ class Orders extends EventTarget {
   }
 
   async #advance(order) {
-    const isLate = Math.abs(Date.now() - order.changedMs) > START_MS;
+    const isLate = isOlderThan(order, START_MS);
     if (order.state === "new" && isLate) return this.#move(order, { state: "unsent", reason: "the node has not answered in time. Check your connection, and try again." });
     if (order.account === null) return isLate ? this.#move(order, { state: "unclear" }) : this.#askNode(order);
-    if (order.state === "sending") return this.#sendBytes(order);
+    if (order.state === "sending") return isOlderThan(order, RESEND_MS) ? this.#move(order, await readState(order)) : this.#sendBytes(order);
     if (this.all.find((each) => each.account === order.account && isUnderWay(each)).id === order.id) return this.#sign(order);
   }
 
@@ -222,12 +227,21 @@ class Orders extends EventTarget {
 
   async #sendBytes(order) {
     try {
-      await this.#move(order, { state: "pending", txid: await identity.node.sendPayment(order.hex) });
+      await this.#move(order, { state: "pending", txid: await identity.node.sendOrder(order.hex, order.idempotencyKey) });
     } catch (error) {
+      const isLost = order.idempotencyKey === null;
+      if (!isLost && identity.client.isSequenceTaken(error) && !isOlderThan(order, RESEND_MS)) {
+        // The txid may be that of another phone's order, which a poll may have taken for this one meanwhile.
+        return this.#move({ id: order.id, state: null }, { state: "unsent", reason: SEQUENCE_TAKEN, txid: null });
+      }
       // A refused login says nothing about an earlier attempt, so the node must also answer that it lacks the transfer.
       if (!REFUSALS.includes(error.code) || error.reason === "bad-login" || (await readState(order)).state !== "unclear") throw error;
       const aboutFee = error.reason === "bad-tx-balance" && order.fee > 0 ? ` You also need the fee of ${coinsText(order.fee)}.` : "";
-      await this.#move(order, { state: "unsent", reason: `${reasonOf(error)}${aboutFee}` });
+      const refusal = `${reasonOf(error)}${aboutFee}`;
+      // Another node may still mine a lost order, unless its sequence is used up.
+      if (error.reason === "idempotency-key-transfer-lost") await this.#move(order, { state: "unclear" });
+      else if (isLost && error.reason !== "bad-tx-sequence-used") await this.#move(order, { state: "unclear", refusal });
+      else await this.#move(order, { state: "unsent", reason: refusal });
     }
   }
 
@@ -235,17 +249,17 @@ class Orders extends EventTarget {
   async #askNode(order) {
     const { kind, to, amount, app, action, json, developmentKey } = order.subject;
     const isFirst = order.state === "new" && (await this.#move(order, { state: "sending" }));
-    if (kind === "call" && !isFirst) return;
+    const once = [order.idempotencyKey, true];
     let changes;
     try {
-      const txid = kind === "call" ? await call("dev_callapp", app, action, parseJson(json), developmentKey) : (await call("dev_fund", to, amount, order.idempotencyKey, true)).txid;
+      const txid = kind === "call" ? await call("dev_callapp", app, action, parseJson(json), developmentKey, ...once) : (await call("dev_fund", to, amount, ...once)).txid;
       changes = { state: "pending", txid };
     } catch (error) {
-      if (error.isTransient && kind === "funding") throw error;
+      if (error.isTransient) throw error;
       // If a funding was sent but not mined, the error has its txid.
       const [txid] = (kind === "funding" && /\b[0-9a-f]{64}\b/.exec(error.message)) || [];
       if (txid) changes = { state: "pending", txid };
-      else changes = error.isTransient || !isFirst ? { state: "unclear" } : { state: "unsent", reason: error.message };
+      else changes = isFirst ? { state: "unsent", reason: error.message } : { state: "unclear" };
     }
     await this.#move({ id: order.id, state: "sending" }, changes);
   }
@@ -264,7 +278,7 @@ class Orders extends EventTarget {
     if (found.state === "unclear" && (order.state === "sending" || order.state === "unsent")) return;
     if (found.state === order.state && found.receipt === order.receipt) return;
     // If another answer has come first, it may still be the older one.
-    if (!(await this.#move(order, found)) && this.find(order.id)) await this.#check(this.find(order.id));
+    if (!(await this.#move(order, found)) && this.find(order.id)?.txid) await this.#check(this.find(order.id));
   }
 
   /** Polls never overlap, because on a silent link they would take all of the browser's connections. */
@@ -323,7 +337,7 @@ export function reasonOf(error) {
   if (error instanceof FieldError) return `${error.message}.`;
   if (error.name === "CallError") return error.reason;
   if (error.reason === "bad-tx-balance") return "you do not have enough coins.";
-  if (["sequence-pending", "bad-tx-sequence-used"].includes(error.reason)) return "your account has sent something else in its place. Try again.";
+  if (["sequence-pending", "bad-tx-sequence-used"].includes(error.reason)) return SEQUENCE_TAKEN;
   // The error's own advice is to reload the page, which would erase the form.
   if (error.isTransient && !error.code) return "the node does not answer. Check your connection, and try again.";
   return /^unknown-sender: .* was revoked/.test(error.message) ? "your card was revoked. Ask the organiser for a new one." : error.message;

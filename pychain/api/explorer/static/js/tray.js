@@ -3,18 +3,18 @@
 import { statusBadge } from "./calls.js";
 import { ownRevokedName } from "./card.js";
 import { h, patch } from "./dom.js";
-import { visible } from "./format.js";
+import { coinsText, visible } from "./format.js";
 import { identity } from "./identity.js";
 import { parseJson } from "./json.js";
 import { nameEvents } from "./names.js";
-import { coinsText, isFinished, isUnderWay, orders, reasonOf } from "./orders.js";
+import { isFinished, isUnderWay, orders, reasonOf } from "./orders.js";
 import { accountLink, badge, button, question } from "./parts.js";
 import { framed, inline, shape, withNames } from "./shapes.js";
 import { coverLastTap } from "./taps.js";
 import { labelOf } from "./values.js";
 
 const PAYMENT_WORDS = { pending: "The payment is on its way.", done: "The payment has arrived." };
-const LOST = "The node does not have it any more. Another node may, so if you send a new one, it could count twice.";
+const LOST = "The node does not have it. Another node may, so if you send a new one, it could count twice.";
 const UNANSWERED = "The node has not answered, so it may have been sent. Look for it before you send it again.";
 const REVOKED = "Your card was revoked, so this page cannot find out what became of it. Ask the organiser.";
 
@@ -117,6 +117,7 @@ function describe({ state, subject: { kind, to, amount, app, action, json, memo 
 export function noteOf(order) {
   const trouble = orders.troubleOf(order);
   if (order.state === "unsent") return ["Not sent: ", withNames(order.reason)];
+  if (order.state === "unclear" && order.refusal) return [LOST, " The last attempt was refused: ", withNames(order.refusal)];
   if (order.state === "unclear") return order.txid ? LOST : UNANSWERED;
   if (isUnderWay(order)) return trouble && !trouble.isTransient ? ["This page keeps trying: ", withNames(reasonOf(trouble))] : "Waiting for the node. You do not need to send it again.";
   if (order.state === "pending" && trouble && !trouble.isTransient) return ["Sent, but the outcome is not known yet: ", withNames(reasonOf(trouble))];

@@ -15,9 +15,9 @@ const SCALARS = { string: "str", integer: "int", boolean: "bool" };
 
 /** A draft is not a value of its type. `path` has the names and indexes that lead to the wrong field. */
 export class FieldError extends Error {
-  constructor(place, problem, { isUnknownName = false } = {}) {
+  constructor(place, problem) {
     super(`${place.labels.join(", ")} ${problem}`);
-    Object.assign(this, { path: place.path, isUnknownName });
+    this.path = place.path;
   }
 }
 
@@ -44,6 +44,13 @@ export function partsOf(schema) {
   const { properties, prefixItems } = innerOf(schema);
   if (properties) return Object.entries(properties).map(([key, each]) => ({ key, label: labelOf(key), schema: each }));
   return prefixItems.map((each, key) => ({ key, label: `Answer ${key + 1} of ${prefixItems.length}`, schema: each }));
+}
+
+/** Returns true if a type, or a method, has an `Address` at any depth. */
+export function hasAddress(schema) {
+  const kind = kindOf(schema);
+  if (kind === "group") return partsOf(schema).some((part) => hasAddress(part.schema));
+  return kind === "rows" ? hasAddress(innerOf(schema).items) : kind === "Address";
 }
 
 /** Returns a record's object or a tuple's list, with the result of `make` for each part. */
@@ -138,7 +145,7 @@ function readAddress(schema, text, place, findAddress) {
   } catch (error) {
     throw new FieldError(place, `needs another name, because ${error.message}`);
   }
-  if (address === null) throw new FieldError(place, `needs a name or an address, but ${explainUnknownName(text)}`, { isUnknownName: true });
+  if (address === null) throw new FieldError(place, `needs a name or an address, but ${explainUnknownName(text)}`);
   return address;
 }
 

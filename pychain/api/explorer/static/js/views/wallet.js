@@ -3,11 +3,11 @@
 import { cardPrompt, homeOf, ownRevokedName, revokedCard, sentence, stableCard, takeActionLink, waitingCard } from "../card.js";
 import { h, patch } from "../dom.js";
 import { textField } from "../fields.js";
-import { units, visible } from "../format.js";
+import { coinsText, units, visible } from "../format.js";
 import { whileBusy } from "../forms.js";
 import { identity } from "../identity.js";
 import { addressOf, explainUnknownName, loadNames, nameOf } from "../names.js";
-import { coinsText, isFinished, orders, reasonOf } from "../orders.js";
+import { isFinished, orders, reasonOf } from "../orders.js";
 import { button, copyButton, facts, heading, question } from "../parts.js";
 import { sendOrder } from "../tray.js";
 import { addressCard, balanceTiles } from "./account.js";
@@ -125,6 +125,8 @@ function paymentCard(node, isClosed, onSent) {
   const hasTexts = (expected) => texts().every((text, index) => text === expected[index]);
   const attempt = (work) => whileBusy(pay, () => work().catch((error) => outcome.replaceChildren(problem(`Not sent: ${reasonOf(error)}`))));
   const send = async ({ fee, ...payment }, typed) => {
+    // The question may have been open for long.
+    if ((await findRecipient(node, typed[0])) !== payment.to) throw new Error("this name now stands for another account. Try again.");
     const order = await sendOrder({ kind: "payment", ...payment });
     if (order === null || order.state === "unsent") return;
     if (hasTexts(typed)) form.reset();
@@ -152,13 +154,18 @@ function paymentCard(node, isClosed, onSent) {
 
 /** Checks the texts of the form, and returns the payment with its fee. */
 async function preparePayment(node, recipient, amountText, memo) {
+  return { to: await findRecipient(node, recipient), amount: units(amountText), memo, fee: await node.fee({ memo }) };
+}
+
+/** Returns the address for a typed name or address. A name may be new or just revoked, so the names are read first. */
+async function findRecipient(node, recipient) {
   const hrp = node.address.slice(0, node.address.lastIndexOf("1"));
-  // A name may be newer than the page.
-  if (!addressOf(recipient).toLowerCase().startsWith(`${hrp}1`)) await loadNames();
+  const isAddress = (text) => text.trim().toLowerCase().startsWith(`${hrp}1`);
+  if (!isAddress(recipient)) await loadNames();
   const to = addressOf(recipient).toLowerCase();
-  if (!to.startsWith(`${hrp}1`)) throw new Error(`the recipient must be a name or an address of this network, but ${explainUnknownName(recipient)}.`);
+  if (!isAddress(to)) throw new Error(`the recipient must be a name or an address of this network, but ${explainUnknownName(recipient)}.`);
   identity.client.decodeAddress(hrp, to);
-  return { to, amount: units(amountText), memo, fee: await node.fee({ memo }) };
+  return to;
 }
 
 /** Returns the facts of a payment, and the question whether to send it. */
