@@ -1,7 +1,7 @@
 /**
  * The JavaScript client of a pychain node, which serves it with `--web`.
  *
- *     import { connect } from "/web/pychain.js";
+ *     import { connect } from "../web/pychain.js";
  *     const node = await connect();
  *     const txid = await node.app("ballot").send("vote", { poll: "lunch", option: "soup" });
  *
