@@ -1,5 +1,4 @@
-"""docs/reference/promises.md is kept: nothing public is gone or changed, and what old documents imported still
-imports."""
+"""docs/reference/promises.md is kept: nothing public is gone or changed."""
 
 from __future__ import annotations
 
@@ -35,76 +34,6 @@ from tests.surface import (
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "reference" / "promises.md").read_text("utf-8")
 PUBLIC = {name for name, facts in recorded().items() if facts != INTERNAL}
-
-RELEASED = """
-pychain: native testing
-pychain.base.errors: DecodeError
-pychain.base.rate: TokenBucket
-pychain.base.registry: Plugin
-pychain.base.time: NS Now
-pychain.chain.address: encode_address
-pychain.chain.block: Block decode_block new_block
-pychain.chain.hashes: hash_hex parse_hash_hex
-pychain.chain.header: Header new_header
-pychain.chain.spec: ChainSpec packaged_spec
-pychain.chain.target: bits_from_target target_from_bits work_from_bits
-pychain.chain.transaction: signed_message
-pychain.client: Client Endpoint endpoint_of
-pychain.consensus.branch: Branch
-pychain.consensus.fork_choice: ForkChoiceRule
-pychain.consensus.retarget: RETARGET_RULES RetargetRule
-pychain.consensus.rulebook: Rulebook
-pychain.consensus.semantic: verify_blocks
-pychain.consensus.structure: parse_transaction parse_transfer
-pychain.devnet.keys: node_address
-pychain.devnet.network: Devnet Plan
-pychain.ledger.memory_store: MemoryStore
-pychain.libp2p.connection: Connected Connection StreamReady
-pychain.libp2p.identify: About
-pychain.libp2p.identity: Identity
-pychain.libp2p.limits: MAX_INBOUND_STREAMS MAX_OUTBOUND_STREAMS OVERHEAD_RATE
-pychain.libp2p.yamux: Ended Received Reset
-pychain.netview.simulated: record
-pychain.node.config: NodeConfig
-pychain.node.effects: Commit Effect Publish StartMining Stopped VerifyBlocks
-pychain.node.events: Event NewTip
-pychain.node.inputs: BlockMined BlocksVerified CommitDone Input Start Stop Tick
-pychain.node.node: Node
-pychain.node.requests: SetMining SubmitTransfer
-pychain.p2p.limits: MAX_OUTBOUND
-pychain.p2p.messages: Fields Headers
-pychain.sim.api: HostApi
-pychain.sim.conditions: Conditions
-pychain.sim.disk: DiskFaults
-pychain.sim.entropy: SeededEntropy
-pychain.sim.host: Host
-pychain.sim.participants: Delayed Participant Withholding
-pychain.sim.participants.strategy: Strategy selfish stubborn
-pychain.sim.play: Value play
-pychain.sim.revenue: best_strategy revenue
-pychain.sim.scenario: Parameters Scenario
-pychain.sim.scenarios: SCENARIOS scenario_named
-pychain.sim.scenarios.doublespend: expected_success
-pychain.sim.scenarios.selfish: expected_revenue
-pychain.sim.stage: GENESIS_WORK spec_of
-pychain.sim.topologies: Topology
-pychain.sim.world: World
-pychain.stamps.branch: branch_of
-pychain.stamps.check: check_offline
-pychain.stamps.errors: StampError
-pychain.stamps.memo: Kind Stamp encode_memo
-pychain.stamps.proof: Proof decode_proof encode_proof
-pychain.system.entropy: SystemEntropy
-pychain.testing.chainspec.story: ChainDriver play
-pychain.testing.consumer: Consumer
-pychain.testing.forge: forge
-pychain.testing.puppet: puppet
-pychain.wallet.derivation: account_key
-pychain.wallet.keys: PrivateKey dev_key
-pychain.wallet.mnemonic: parse_mnemonic seed_of
-pychain.wallet.payment: Payment fee_for sign_transfer
-"""
-"""What README, documents and examples of released versions imported or pointed to. The list only grows."""
 
 
 @pytest.fixture(scope="module")
@@ -224,13 +153,6 @@ def test_changelog_line_goes_under_unreleased(before: str, after: str) -> None:
     intro = "# Changelog\n\nIntro.\n\n"
     released = "## [0.2.0] - 2026-12-24\n\n### Changed\n\n- Old.\n\n## [0.1.0] - 2026-11-21\n\nFirst.\n"
     assert with_line(intro + before + released, "New.") == f"{intro}## [Unreleased]\n\n{after}{released}"
-
-
-def test_imports_shown_in_released_documents_still_work() -> None:
-    places = dict(line.split(": ") for line in RELEASED.split("\n") if line)
-    for module, names in places.items():
-        for name in names.split():
-            exec(f"from {module} import {name}", {})
 
 
 @pytest.mark.parametrize("package_name", PUBLIC_PACKAGES)

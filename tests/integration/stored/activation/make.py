@@ -15,9 +15,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from shutil import copytree
 
-from pychain.testing.chainspec.forge import Forged, forge
-from pychain.testing.chainspec.keys import signer
-from pychain.testing.chainspec.network import Network
+from pychain.testing.conformance.forge import Forged, forge
+from pychain.testing.conformance.keys import signer
+from pychain.testing.conformance.network import Network
 from tests.integration.stored.make import Release
 from tests.support.puppet import forge_chain
 from tests.support.upgrades import PAYER, PLAIN, SHARED_FROM_THE_START, funding_block, shared_payment, upgraded

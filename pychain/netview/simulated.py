@@ -1,0 +1,3 @@
+"""Records a simulation for the network view."""
+
+from pychain.testing.netview.simulated import record as record

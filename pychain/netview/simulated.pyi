@@ -1,1 +1,0 @@
-from pychain.testing.netview.simulated import *  # noqa: F403
