@@ -31,10 +31,6 @@ MAX_FRAME: Final = 64 * KIB - 48
 MAX_STREAMS: Final = 64
 """The default for how many streams each side may have open. Most peers need only a few."""
 
-MAX_INBOUND_STREAMS: Final = MAX_STREAMS
-MAX_OUTBOUND_STREAMS: Final = MAX_STREAMS
-"""The names that version 0.2 had for `MAX_STREAMS`."""
-
 MAX_UNREAD: Final = 4 * KIB * KIB
 """Bytes received but not yet consumed by the application, over all streams of a connection.
 

@@ -266,10 +266,6 @@ UNREQUESTED_NS: Final = seconds(1)
 """A peer of version 0.3 sends no `inv_ack`. If it has requested nothing for this long and then answers a ping, it has
 received the announced transactions from others."""
 
-MAX_UNTAKEN: Final = MAX_UNACKNOWLEDGED
-UNTAKEN_NS: Final = UNREQUESTED_NS
-"""The names under which versions 0.2 and 0.3 documented these two limits."""
-
 UNSENT_ANNOUNCEMENTS: Final = 256 * KIB
 """Unsent bytes of a peer at which announcements of transactions to it pause."""
 
@@ -676,10 +672,6 @@ SYNC_BLOCKS_A_PEER: Final = 256
 
 The next blocks may be far larger than the last ones, and one peer should not get all of them.
 """
-
-SYNC_SMALL_BLOCKS_A_PEER: Final = SYNC_BLOCKS_A_PEER
-SMALL_BLOCK_BYTES: Final = KIB
-"""Versions up to 0.12 documented these names, for a separate limit on small blocks. The node does not use them."""
 
 SYNC_BLOCKS_START: Final = 16
 """The initial quota of blocks in flight from a new peer.

@@ -14,7 +14,7 @@ from pychain.base.time import NS
 from pychain.chain.spec import packaged_spec
 from pychain.sim.play import Report, Value, describe_error, play
 from pychain.sim.scenario import Scenario
-from pychain.sim.scenarios import SCENARIOS, scenario_named
+from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.scenarios.churn import ChurnFigures
 from pychain.sim.scenarios.doublespend import DoublespendFigures, expected_success
 from pychain.sim.scenarios.duel import DuelFigures, expected_revenue
@@ -241,7 +241,7 @@ def test_invalid_parameters_are_refused() -> None:
 
 def test_scenario_interface_of_version_0_1_still_works() -> None:
     progress: list[tuple[int, int, int]] = []
-    result = play(scenario_named("race"), 7, {"nodes": 2, "blocks": 3}, tell=lambda *update: progress.append(update))
+    result = play(SCENARIOS.named("race"), 7, {"nodes": 2, "blocks": 3}, tell=lambda *update: progress.append(update))
     assert result.report.failures == []
     _, height, goal = progress[-1]
     assert height >= goal == 3
@@ -250,7 +250,7 @@ def test_scenario_interface_of_version_0_1_still_works() -> None:
     def on_progress(now_ns: int, height: int, goal: int) -> None:
         positional_progress.append((now_ns, height, goal))
 
-    play(scenario_named("race"), 7, {"nodes": 2, "blocks": 3}, on_progress)  # type: ignore[arg-type]
+    play(SCENARIOS.named("race"), 7, {"nodes": 2, "blocks": 3}, on_progress)  # type: ignore[arg-type]
     assert positional_progress == progress
 
 

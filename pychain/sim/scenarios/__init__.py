@@ -54,11 +54,6 @@ SCENARIOS: Registry[Scenario[Any]] = Registry(
 """The registry of the built-in and the installed scenarios, by name."""
 
 
-def scenario_named(name: str) -> Scenario[Any]:
-    """Returns the scenario with this name. This is the name that `SCENARIOS.named` had in version 0.1."""
-    return SCENARIOS.named(name)
-
-
 def describe_ineffective(run: Parameters) -> list[str]:
     """Returns a warning for each parameter that differs from its default, but has no effect because of another one."""
     of_networks = "delay topology upload download loss resets nat pings missing hash_power"
