@@ -11,7 +11,6 @@ import inspect
 import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from msgspec import Struct
@@ -25,9 +24,6 @@ if TYPE_CHECKING:
 MAX_NAME = 64
 NAME_PATTERN = r"^[a-z0-9._-]+\Z"
 """The valid names of rules, scenarios and participants, which appear in chain specs and on command lines."""
-
-ANY_PARAMETERS: Mapping[str, int] = MappingProxyType({})
-"""A sentinel for the `parameters` of a rule that validates its own parameters."""
 
 T = TypeVar("T")
 
@@ -105,14 +101,12 @@ class Registry(Generic[T]):
         *,
         of_classes: bool = False,
         table: Table | None = None,
-        of_function: Callable[[str, Any], T] | None = None,
     ) -> None:
         """Create a registry with the given built-in components.
 
         kind: what error messages call a component.
         group: the entry point group of installed packages.
         table: how to build a component from a table of numbers, if that is possible.
-        of_function: wraps a name and a plain function as a component, for packages written for version 0.1.
         """
         self.kind = kind
         self.group = group
@@ -120,7 +114,6 @@ class Registry(Generic[T]):
         self.built_in: Mapping[str, T] = {name_of(each): each for each in built_in}
         self._base = base
         self._of_classes = of_classes
-        self._of_function = of_function
 
     def named(self, name: str, plugins: Iterable[Plugin] = ()) -> T:
         """Returns the component with this name.
@@ -203,9 +196,6 @@ class Registry(Generic[T]):
         what = f"{self.kind} '{point.name}' ({point.value})"
         try:
             value = point.load()
-            # Packages written for version 0.1 register a plain function, which has no `name` to check.
-            if self._of_function is not None and callable(value) and not inspect.isclass(value):
-                return self._of_function(point.name, value)
             made = self.made(value) if self.holds(value) else None
         except Exception as error:
             raise ConfigError(f"{what} cannot be loaded: {type(error).__name__}: {error}") from None

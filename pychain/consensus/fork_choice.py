@@ -7,11 +7,11 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from types import MappingProxyType
 from typing import ClassVar
 
-from pychain.base.registry import ANY_PARAMETERS, Registry
+from pychain.base.registry import Registry
 from pychain.chain.spec import ChainSpec
 
 
@@ -54,19 +54,6 @@ class Longest(ForkChoiceRule):
         return height
 
 
-def _wrap_function(name: str, function: Callable[[int, int], int]) -> ForkChoiceRule:
-    """Wrap a function `(chain_work, height) -> weight` as a fork-choice rule with this name."""
-
-    class Function(ForkChoiceRule):
-        parameters = ANY_PARAMETERS
-
-        def weight(self, spec: ChainSpec, chain_work: int, height: int) -> int:
-            return function(chain_work, height)
-
-    Function.name = name
-    return Function()
-
-
 FORK_CHOICE_RULES: Registry[ForkChoiceRule] = Registry(
-    "fork_choice rule", "pychain.fork_choice", ForkChoiceRule, (MostWork(), Longest()), of_function=_wrap_function
+    "fork_choice rule", "pychain.fork_choice", ForkChoiceRule, (MostWork(), Longest())
 )

@@ -7,7 +7,7 @@ from functools import partial
 from typing import NamedTuple
 
 from pychain.base.errors import ConfigError
-from pychain.base.registry import ANY_PARAMETERS, Plugin
+from pychain.base.registry import Plugin
 from pychain.chain.header import Header
 from pychain.chain.spec import ChainSpec
 from pychain.chain.upgrades import NewRetarget
@@ -160,8 +160,6 @@ def _retarget_rule(spec: ChainSpec, plugins: Sequence[Plugin]) -> RetargetRule:
 
 def _check_parameters(kind: str, rule: str, known: Mapping[str, int], given: Mapping[str, int]) -> None:
     """Raises ConfigError if a given parameter is unknown to the rule or below its minimum value in `known`."""
-    if known is ANY_PARAMETERS:
-        return
     for name, value in given.items():
         if name not in known:
             raise ConfigError(f"{kind} rule '{rule}' takes no parameter '{name}'")

@@ -45,23 +45,12 @@ class Shortest(ForkChoiceRule):
 PLUGINS = (Plugin(Double), Plugin(Shortest()))
 
 
-def double_bits(spec: ChainSpec, branch: Branch) -> int:
-    """A retarget rule written as a function, as for version 0.1."""
-    return spec.retarget_params["base"] + branch.height
-
-
-def shortest(chain_work: int, height: int) -> int:
-    """A fork-choice rule written as a function, as for version 0.1."""
-    return -height
-
-
-@pytest.fixture(params=[("Double", "Shortest"), ("double_bits", "shortest")], ids=["classes", "functions"])
-def installed_rules(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
+@pytest.fixture
+def installed_rules(monkeypatch: pytest.MonkeyPatch) -> None:
     """Two entry points as an installed package would declare them."""
 
     def entry_points(group: str) -> list[EntryPoint]:
-        retarget, fork_choice = request.param
-        names = {"pychain.retarget": ("double-v1", retarget), "pychain.fork_choice": ("shortest-v1", fork_choice)}
+        names = {"pychain.retarget": ("double-v1", "Double"), "pychain.fork_choice": ("shortest-v1", "Shortest")}
         name, rule = names[group]
         return [EntryPoint(name, f"{__name__}:{rule}", group)]
 
@@ -84,6 +73,14 @@ def check_plugin_rules(rulebook: Rulebook) -> None:
 @pytest.mark.usefixtures("installed_rules")
 def test_rules_are_loaded_from_installed_packages() -> None:
     check_plugin_rules(Rulebook(spec_of(NETWORK)))
+
+
+def test_installed_function_is_refused_as_a_rule(monkeypatch: pytest.MonkeyPatch) -> None:
+    point = EntryPoint("double-v1", "math:floor", "pychain.retarget")
+    monkeypatch.setattr("importlib.metadata.entry_points", lambda group: [point])
+
+    with pytest.raises(ConfigError, match=r"math\.floor is not a retarget rule"):
+        Rulebook(spec_of(NETWORK))
 
 
 def test_rules_are_loaded_from_plugins() -> None:
