@@ -86,7 +86,21 @@ def decode_record(raw: bytes) -> Record:
         raise RecordError(str(error)) from None
     except msgspec.MsgspecError as error:
         raise RecordError(f"not a record of a run: {error}") from None
+    if head.scenario == "selfish" and "near" in head.parameters:
+        head = msgspec.structs.replace(head, parameters=_with_gamma(head.parameters))
     return Record(head=head, marks=marks)
+
+
+def _with_gamma(parameters: dict[str, Value]) -> dict[str, Value]:
+    """Translate `near` and `nodes`, which records of 0.1 have in place of `gamma`. Raises RecordError.
+
+    `near` of the `nodes` honest miners saw the attacker's block first, except for the miner whose block made the tie.
+    """
+    others = dict(parameters)
+    near, nodes = others.pop("near"), others.pop("nodes", None)
+    if not (isinstance(near, int) and isinstance(nodes, int) and 0 <= near <= nodes and nodes):
+        raise RecordError(f"not a record of a run: near={near} does not fit nodes={nodes}")
+    return others | {"gamma": near * (nodes - 1) / nodes**2}
 
 
 def describe_divergence(record: Record, again: Record) -> str | None:

@@ -81,7 +81,7 @@ class Scenario(Generic[P]):
     parameters: the class of its parameters. Each must have a default.
     play: builds a world on the stage, runs it, and returns the metrics. It must depend only on its arguments.
     headline: the names of the metrics that are shown in a table of many runs.
-    todays: translates parameters of earlier versions into the current ones.
+    todays: translates the given parameters before they are checked, for example one that you have renamed.
     luck: returns the name and expected value of a metric that varies only by chance. Sweeps use it as a control variate
         for the first headline metric.
     """
@@ -106,7 +106,7 @@ class Scenario(Generic[P]):
 
         Raises ConfigError if a name is unknown or a value is invalid.
         """
-        # `todays` translates the parameters of earlier versions. It works on lists of values, so each value is wrapped.
+        # `todays` works on lists of values, so each value is wrapped.
         given = {name: value for name, [value] in self.todays({name: [value] for name, value in given.items()}).items()}
         for name in given:
             if name not in self.parameters.__struct_fields__:

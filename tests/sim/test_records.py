@@ -11,8 +11,8 @@ import msgspec
 import pytest
 
 from pychain.sim.events import MAX_MARKS, Mark, Trace
-from pychain.sim.play import Run, play
-from pychain.sim.record import Record, RecordError, decode_record, describe_divergence, encode_record, record_of
+from pychain.sim.play import Run, Value, play
+from pychain.sim.record import Head, Record, RecordError, decode_record, describe_divergence, encode_record, record_of
 from pychain.sim.scenarios import SCENARIOS
 
 
@@ -24,6 +24,22 @@ def test_record_survives_encoding_and_decoding() -> None:
     record = record_of(short_run())
     assert decode_record(encode_record(record)) == record
     assert record.head.parameters["blocks"] == 3
+
+
+def selfish_record(**parameters: Value) -> bytes:
+    head = Head(pychain="0.1.0", scenario="selfish", seed=1, parameters={"blocks": 9, **parameters})
+    return encode_record(Record(head=head, marks=[Mark(events=1, virtual_ns=1, digest="00")]))
+
+
+@pytest.mark.parametrize(("near", "nodes", "gamma"), [(2, 2, 0.5), (0, 2, 0), (5, 5, 0.8), (1, 1, 0)])
+def test_record_of_selfish_from_0_1_gets_a_gamma(near: int, nodes: int, gamma: float) -> None:
+    assert decode_record(selfish_record(near=near, nodes=nodes)).head.parameters == {"blocks": 9, "gamma": gamma}
+
+
+@pytest.mark.parametrize(("near", "nodes"), [(3, 2), (-1, 2), (0, 0), ("x", 2)])
+def test_record_of_selfish_with_impossible_counts_is_refused(near: Value, nodes: int) -> None:
+    with pytest.raises(RecordError, match="near"):
+        decode_record(selfish_record(near=near, nodes=nodes))
 
 
 def test_repeated_run_has_no_divergence() -> None:

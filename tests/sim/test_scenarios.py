@@ -239,36 +239,21 @@ def test_invalid_parameters_are_refused() -> None:
         play(race, -1, {})
 
 
-def test_scenario_interface_of_version_0_1_still_works() -> None:
-    progress: list[tuple[int, int, int]] = []
-    result = play(SCENARIOS.named("race"), 7, {"nodes": 2, "blocks": 3}, tell=lambda *update: progress.append(update))
-    assert result.report.failures == []
-    _, height, goal = progress[-1]
-    assert height >= goal == 3
-    positional_progress: list[tuple[int, int, int]] = []
+def test_tell_gets_the_progress_without_the_event_count() -> None:
+    progress: list[tuple[int, ...]] = []
+    told: list[tuple[int, ...]] = []
+    race, given = SCENARIOS.named("race"), {"nodes": 2, "blocks": 3}
 
-    def on_progress(now_ns: int, height: int, goal: int) -> None:
-        positional_progress.append((now_ns, height, goal))
+    play(race, 7, given, lambda *update: progress.append(update))
+    play(race, 7, given, tell=lambda *update: told.append(update))
 
-    play(SCENARIOS.named("race"), 7, {"nodes": 2, "blocks": 3}, on_progress)  # type: ignore[arg-type]
-    assert positional_progress == progress
+    assert told == [(now_ns, height, goal) for now_ns, _, height, goal in progress] != []
 
 
-@pytest.mark.parametrize(
-    ("parameters", "gamma"),
-    [({"near": 2}, 0.5), ({"near": "0"}, 0), ({"nodes": 5, "near": 5}, 0.8), ({"nodes": 1, "near": 1}, 0), ({}, 0.5)],
-)
-def test_near_parameter_of_version_0_1_converts_to_gamma(parameters: dict[str, Value], gamma: float) -> None:
-    """Version 0.1 set the number of honest miners that are near the attacker. Gamma is now given directly."""
-    assert SCENARIOS.named("selfish").read(parameters).gamma == gamma
-
-
-@pytest.mark.parametrize(
-    "parameters", [{"near": 3}, {"near": -1}, {"nodes": 0}, {"near": "x"}, {"near": 1, "gamma": 1}]
-)
-def test_invalid_near_parameter_is_refused(parameters: dict[str, Value]) -> None:
-    with pytest.raises(ConfigError, match="near"):
-        SCENARIOS.named("selfish").read(parameters)
+@pytest.mark.parametrize("name", ["nodes", "near"])
+def test_selfish_refuses_a_count_of_nodes_instead_of_changing_gamma(name: str) -> None:
+    with pytest.raises(ConfigError, match=f"has no parameter '{name}'.*gamma"):
+        SCENARIOS.named("selfish").read({name: 2})
 
 
 @pytest.mark.parametrize(("confirmations", "percent"), [(1, 20.0), (2, 5.6), (3, 1.712), (6, 0.059)])

@@ -17,7 +17,6 @@ from typing import Annotated
 from msgspec import Meta
 from msgspec.structs import asdict
 
-from pychain.base.errors import ConfigError
 from pychain.base.time import MS
 from pychain.ledger.tree import Entry
 from pychain.sim.chronicle import ratio
@@ -27,7 +26,7 @@ from pychain.sim.participants.participant import Participant
 from pychain.sim.participants.strategist import Strategist
 from pychain.sim.participants.strategy import Strategy, selfish, stubborn
 from pychain.sim.revenue import best_strategy, revenue
-from pychain.sim.scenario import Blocks, Delay, Grid, Interval, Parameters, Scenario
+from pychain.sim.scenario import Blocks, Delay, Interval, Parameters, Scenario
 from pychain.sim.scenarios.attack import (
     ATTACKER,
     ATTACKER_LINK,
@@ -144,31 +143,12 @@ def play_selfish(stage: Stage, duel: Duel) -> DuelFigures:
     return play(stage, duel, selfish)
 
 
-def with_gamma(grid: Grid) -> Grid:
-    """Translate the parameters `near` and `nodes` of version 0.1 into `gamma`.
-
-    In that version, `near` of the `nodes` honest miners saw the attacker's block first, except for the miner whose own
-    block made the tie.
-    """
-    if "gamma" in grid or not grid.keys() & {"near", "nodes"}:
-        return grid
-    try:
-        miners = [(int(near), int(nodes)) for near in grid.get("near", [0]) for nodes in grid.get("nodes", [2])]
-    except ValueError:
-        raise ConfigError("scenario 'selfish': near and nodes must be whole numbers") from None
-    if not all(0 <= near <= nodes and nodes for near, nodes in miners):
-        raise ConfigError("scenario 'selfish': near must be at most nodes")
-    gammas = [near * (nodes - 1) / nodes**2 for near, nodes in miners]
-    return {name: values for name, values in grid.items() if name not in ("near", "nodes")} | {"gamma": gammas}
-
-
 SELFISH = Scenario(
     "selfish",
     "a miner that hides its blocks (Eyal and Sirer 2014): its revenue against its share",
     Duel,
     play_selfish,
     ("revenue", "expected_revenue", "found_share", "seen_gamma"),
-    todays=with_gamma,
     luck=attacker_control_variate,
 )
 
