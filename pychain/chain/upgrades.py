@@ -6,7 +6,7 @@ rejects that block, and a node with this table rejects every block there that la
 reorganise the other, whichever has more work.
 
 One mark can be optional. Version 0.3 activated shared accounts on the packaged networks at a marked height. These
-networks now have them from block 1, and `shared_accounts_mark` keeps the old mark for the chains and nodes of 0.3.
+networks now have them from block 1, and `shared_accounts_mark` keeps the chains with that mark valid.
 """
 
 from __future__ import annotations

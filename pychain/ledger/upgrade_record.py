@@ -29,7 +29,7 @@ class UpgradeRecord(msgspec.Struct, array_like=True):
     unmarked: bytes | None = None
     """The active block at the optional mark, if it lacks the mark."""
     first_shared: bytes | None = None
-    """The first active block with a payment from a shared account. It is tracked only under an optional mark."""
+    """Unused. It keeps the table's length, because a table of another length counts as one of 0.3."""
 
 
 def decode_record(content: bytes | None) -> UpgradeRecord:

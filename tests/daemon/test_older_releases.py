@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from pychain.chain.address import encode_address
-from pychain.chain.spec import packaged_spec, packaged_text
+from pychain.chain.spec import packaged_spec
 from pychain.client import Client
 from pychain.devnet.network import _add_link
 from pychain.wallet.keys import dev_key
@@ -97,19 +97,6 @@ def test_nodes_of_release_0_1_reconnect_after_an_upgrade(start: Start) -> None:
         assert node.stop() == 0
     after = [start(name, p2p_port=port) for name, port in zip("ab", ports, strict=True)]
     after[0].wait_until(lambda: after[0].rpc("getconnectioncount") == 1)
-
-
-@pytest.mark.wide
-def test_release_0_2_is_warned_before_an_upgrade_activates(start: Start, tmp_path: Path) -> None:
-    spec = tmp_path / "dev.toml"
-    packaged = packaged_text("dev")
-    spec.write_text(f"{packaged}\n[upgrades]\nmax_block_bytes = {{ height = 500, value = 8000000 }}\n")
-    current = start("today", network=str(spec))
-    old = start("old", RELEASE_0_2, connect=[current.p2p])
-    old.wait_until(
-        lambda: "the rules of this network change at block 500, in 500 blocks: get its new chain spec" in old.log
-    )
-    assert current.rpc("getblockcount") == 0
 
 
 @pytest.mark.wide

@@ -1,4 +1,4 @@
-"""Networks with `shared_accounts_mark`: the stored chains of 0.2 and 0.3, and peers that run these versions.
+"""Networks with `shared_accounts_mark`: the stored chains of 0.2 and 0.3, and the mark in `hello`.
 
 Version 0.2 has no shared accounts. Version 0.3 activates them at block 5, whose coinbase must have a mark that 0.2
 refuses. Today they are active from block 1, and the mark is optional. Below block 5, `Blocks` makes the same blocks
@@ -13,7 +13,6 @@ from pychain.base.errors import ConfigError
 from pychain.chain.hashes import hash_hex
 from pychain.ledger.template import BlockTemplate
 from pychain.node.requests import GetTemplate, InvalidateBlock, ReconsiderBlock, SubmitBlock
-from tests.support.puppet import Puppet
 from tests.support.upgrades import PLAIN, SHARED_FROM_THE_START, shared_funding, shared_payment, upgraded
 from tests.support.vocabulary import ACCEPTED, Blocks, NodeWithChain
 
@@ -24,20 +23,7 @@ CURRENT_RULES = upgraded(SHARED_FROM_THE_START, SHARED_ACCOUNTS_AT_5)
 MARK = RULES_OF_0_3.rules_at(5).mark
 
 
-def connect_peer_of_0_2(node: NodeWithChain) -> Puppet:
-    """Connect a peer whose hello lists no upgrade."""
-    return node.connect_peer()
-
-
-def connect_peer_of_0_3(node: NodeWithChain) -> Puppet:
-    """Connect a peer whose hello lists the upgrade at block 5, but not that its mark is optional."""
-    peer = node.connect_peer(ready=False)
-    peer.greet(named={"upgrades": [[5, MARK]]})
-    return peer
-
-
 def test_new_nodes_write_the_mark_and_list_it() -> None:
-    """Version 0.3 requires a mark in the coinbase of block 5, and expects its peers to list it in their hello."""
     node = NodeWithChain(CURRENT_RULES)
     node.submit_blocks(Blocks("genesis - a1..a4", CURRENT_RULES).up_to("a4"))
 
@@ -52,8 +38,7 @@ def test_new_nodes_write_the_mark_and_list_it() -> None:
 
 @pytest.mark.parametrize("pruned_below", [0, 8])
 def test_stored_chains_of_both_versions_open_unchanged(pruned_below: int) -> None:
-    # A peer of 0.3 cannot follow the chain of 0.2, which lacks the mark.
-    for old_rules, warns_about_peer_of_0_3 in ((RULES_OF_0_2, True), (RULES_OF_0_3, False)):
+    for old_rules in (RULES_OF_0_2, RULES_OF_0_3):
         node, blocks = NodeWithChain(old_rules), Blocks("genesis - a1..a10", old_rules)
         node.submit_blocks(blocks.up_to("a10"))
         node.store.prune(below=pruned_below, keep_bytes=0)
@@ -63,9 +48,6 @@ def test_stored_chains_of_both_versions_open_unchanged(pruned_below: int) -> Non
         node.restart(after="crash")
         assert node.tip == blocks["a10"].hash
         assert node.queries.warnings() == []
-
-        connect_peer_of_0_3(node)
-        assert bool(node.queries.warnings()) == warns_about_peer_of_0_3
 
 
 def test_chain_truncated_by_0_3_is_restored() -> None:
@@ -170,71 +152,22 @@ def test_custom_activation_height_keeps_its_meaning() -> None:
         other_node.restart(after="crash", network=active_from_block_5)
 
 
-def test_mark_does_not_disconnect_old_peers() -> None:
+def test_optional_mark_disconnects_no_peer() -> None:
     node, blocks = NodeWithChain(CURRENT_RULES), Blocks("genesis - a1..a4 - marked5..marked12", RULES_OF_0_3)
-    old_peers = [connect_peer_of_0_2(node), connect_peer_of_0_3(node)]
+    without_mark, with_mark = node.connect_peer(), node.connect_peer(ready=False)
+    with_mark.greet(named={"upgrades": [[5, MARK]]})
 
-    # Version 0.2 refuses the mark in the coinbase of block 5. The node only warns about that peer.
     node.submit_blocks(blocks.up_to("marked12"))
-    assert [(peer.farewell, peer.closed) for peer in old_peers] == [(None, None)] * 2
-    (warning,) = node.queries.warnings()
-    assert warning.startswith("peers with the rules of pychain 0.2 or older cannot follow this chain from block 5 on")
 
-
-def test_peers_of_0_2_follow_an_unmarked_chain_until_a_shared_account_pays() -> None:
-    node, blocks = NodeWithChain(CURRENT_RULES), Blocks("genesis", RULES_OF_0_2)
-    blocks.add("funding1", on="genesis", transfers=[shared_funding()])
-    blocks.extend("funding1 - a2..a4 - unmarked5..unmarked10")
-    node.submit_blocks(blocks.up_to("unmarked10"))
-    connect_peer_of_0_2(node)
-    assert node.queries.warnings() == []
-
-    node.submit_blocks([blocks.add("paid11", on="unmarked10", transfers=[shared_payment()])])
-    assert "0.2 or older cannot follow this chain from block 11 on, which has a payment" in node.queries.warnings()[0]
-
-
-def test_early_payment_triggers_a_warning_about_0_3_peers() -> None:
-    node = NodeWithChain(CURRENT_RULES)
-    node.mine(shared_funding())
-    node.mine()
-    connect_peer_of_0_3(node)
-    current_peer = node.connect_peer(ready=False)
-    current_peer.greet(named={"upgrades": [[5, MARK]], "shared_accounts_mark": 5})
-    assert node.queries.warnings() == []
-
-    # Version 0.3 allows such a payment only from block 5 on. The current peer does not count.
-    block_3 = node.mine(shared_payment())
-    expected = (
-        "peers with the rules of pychain 0.3 cannot follow this chain from block 3 on, which has a payment from a "
-        "shared account: 1. Update them"
-    )
-    assert node.queries.warnings() == [expected]
-
-    node.restart(after="crash")
-    connect_peer_of_0_3(node)
-    assert node.queries.warnings() == [expected]
-
-    assert node.request(InvalidateBlock(block_3.hash)) is ACCEPTED
+    assert [(peer.farewell, peer.closed) for peer in (without_mark, with_mark)] == [(None, None)] * 2
     assert node.queries.warnings() == []
 
 
-def test_payment_at_the_activation_height_triggers_no_warning() -> None:
-    """Version 0.3 allows payments from shared accounts from block 5 on, so it can follow this chain."""
-    node, blocks = NodeWithChain(CURRENT_RULES), Blocks("genesis", CURRENT_RULES)
-    blocks.add("funding1", on="genesis", transfers=[shared_funding()])
-    blocks.extend("funding1 - a2..a4")
-    blocks.add("paid5", on="a4", transfers=[shared_payment()])
-    node.submit_blocks(blocks.up_to("paid5"))
-
-    connect_peer_of_0_3(node)
-    assert node.queries.warnings() == []
-
-
-def test_later_upgrade_disconnects_old_peers_at_its_own_height() -> None:
+def test_later_upgrade_disconnects_peers_at_its_own_height() -> None:
     network = upgraded(SHARED_FROM_THE_START, SHARED_ACCOUNTS_AT_5, {"height": 2000, "max_block_bytes": 100_000})
     node, blocks = NodeWithChain(network), Blocks("genesis - a1..a4 - marked5..marked12", RULES_OF_0_3)
     node.submit_blocks(blocks.up_to("marked12"))
 
     # The peer lacks both upgrades, but only the one at block 2000 is a reason to disconnect it.
-    assert connect_peer_of_0_2(node).closed is None
+    assert node.connect_peer().closed is None
     assert "peers that do not follow the new rules from block 2000 on: 1" in node.queries.warnings()

@@ -77,22 +77,19 @@ def test_shared_accounts_from_block_1_keep_the_stored_chain() -> None:
         assert node.tip == blocks["a7"].hash
 
 
-def test_upgraded_node_disconnects_old_peers_just_before_activation() -> None:
+def test_peer_without_the_upgrade_stays_until_the_block_before_activation() -> None:
     node, blocks = NodeWithChain(UPGRADE_AT_5), Blocks("genesis - a1..a5", UPGRADE_AT_5)
     node.submit_blocks(blocks.up_to("a3"))
     node.wait(10)
 
-    # Shortly before the activation, an old peer gets a goodbye as a notice, and may return.
+    # Until the activation, both sides only warn, and the peer can still relay blocks and transfers.
     old_peer, upgraded_peer = node.connect_peer("203.0.113.9"), connect_upgraded_peer(node)
-    reason = "the rules of this network change at block 5, in 2 blocks: get its new chain spec, and update"
-    assert old_peer.farewell == ("other_rules", reason)
-    returning = node.connect_peer("203.0.113.9")
-    assert returning.farewell is None, "a host gets this goodbye once a day"
+    assert old_peer.farewell is None
     assert node.queries.warnings() == ["peers that do not follow the new rules from block 5 on: 1"]
 
     # After a4, the next block follows the new rules.
     assert node.request(SubmitBlock(blocks["a4"].raw)) is ACCEPTED
-    assert returning.goodbye_text.startswith("the rules of this network changed at block 5")
+    assert old_peer.goodbye_text.startswith("the rules of this network changed at block 5")
 
     assert node.request(SubmitBlock(blocks["a5"].raw)) is ACCEPTED
     assert upgraded_peer.farewell is None
