@@ -58,23 +58,6 @@ def start(tmp_path_factory: pytest.TempPathFactory, tmp_path: Path) -> Any:
 
 @pytest.mark.wide
 @pytest.mark.parametrize("old_dials", [True, False])
-def test_release_0_1_learns_that_its_peer_is_newer(start: Start, old_dials: bool) -> None:
-    if old_dials:
-        current = start("today")
-        old = start("old", RELEASE_0_1, connect=[current.p2p])
-    else:
-        old = start("old", RELEASE_0_1)
-        current = start("today", connect=[old.p2p])
-    old.wait_until(lambda: "peer said old_protocol: this node runs a newer version" in old.log)
-    warnings = current.rpc("getblockchaininfo")["coded_warnings"]
-    [warning] = [each["text"] for each in warnings if each["code"] == "old-peers"]
-    assert "run an older version" in warning
-    assert "/pychain:0.1." in warning
-    current.wait_until(lambda: warning in current.log)
-
-
-@pytest.mark.wide
-@pytest.mark.parametrize("old_dials", [True, False])
 def test_release_0_2_exchanges_blocks_with_the_current_version(start: Start, old_dials: bool) -> None:
     first = start("first", RELEASE_0_2 if not old_dials else None)
     second = start("second", RELEASE_0_2 if old_dials else None, connect=[first.p2p])

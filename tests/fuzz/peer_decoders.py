@@ -60,7 +60,7 @@ def channel(data: bytes) -> None:
     """Feeds bytes to either end of a channel.
 
     The fuzzer has no keys, so the only plaintext that may come out is a prefix of the recorded conversation. The
-    exception is a stream in the outdated unencrypted format, which is passed through.
+    exception is a stream in the plain form, which is passed through.
     """
     if not data:
         return
@@ -72,7 +72,7 @@ def channel(data: bytes) -> None:
             end.output()
     except ChannelError:
         pass
-    is_plain = end.resolve().is_outdated
+    is_plain = end.resolve().lacks_encryption
     assert received == data[1:] if is_plain else _PLAINTEXT.startswith(received)
     assert end.remote in (None, _identity(not dialled).peer_id)
 

@@ -58,8 +58,8 @@ class Channel(Protocol):
         ...
 
     @property
-    def is_outdated(self) -> bool:
-        """Whether the peer uses the plaintext protocol of 0.1, which we refuse, so it must be disconnected."""
+    def lacks_encryption(self) -> bool:
+        """Whether the peer uses plaintext although we require encryption, so it must be disconnected."""
         ...
 
     @property
@@ -122,7 +122,7 @@ class ChannelBase:
 
     transport = "plain"
     is_bare = False
-    is_outdated = False
+    lacks_encryption = False
 
     @property
     def protocols(self) -> tuple[str, ...]:
@@ -175,6 +175,12 @@ class PlainChannel(ChannelBase):
 
     def output(self) -> bytes:
         return b""
+
+
+class RefusedPlainChannel(PlainChannel):
+    """The plaintext channel of a peer on a network that requires encryption. It is used only to send a goodbye."""
+
+    lacks_encryption = True
 
 
 def plain_channel(dialled: bool, entropy: Entropy) -> Channel:

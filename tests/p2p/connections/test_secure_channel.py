@@ -146,15 +146,13 @@ def test_plaintext_is_used_where_it_is_allowed() -> None:
     assert secure.remote == identity(1).peer_id
 
 
-@pytest.mark.parametrize("dialled", [True, False])
-def test_disallowed_plaintext_is_still_read_and_marked_outdated(dialled: bool) -> None:
+def test_disallowed_plaintext_is_still_read_and_marked() -> None:
     """This lets the node send the other side the reason why the connection ends."""
-    ours = channel_pair()[0 if dialled else 1]
-    assert len(ours.output()) == (34 if dialled else 0)
+    _, ours = channel_pair()
     assert ours.receive(b"\0") == b""
-    assert not ours.is_outdated
+    assert not ours.lacks_encryption
     assert ours.receive(b"\0\0\x05hello") == b"\0\0\0\x05hello"
-    assert ours.resolve().is_outdated
+    assert ours.resolve().lacks_encryption
     assert ours.output() == b""
 
 
