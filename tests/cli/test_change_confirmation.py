@@ -52,7 +52,13 @@ def test_slow_member_is_not_said_to_lack_the_change(shell, admin, tmp_path, monk
 
 def test_member_that_confirms_and_leaves_is_counted(shell, admin, monkeypatch):
     monkeypatch.setattr(administration, "CONFIRMATION_TIMEOUT_S", TIMEOUT_S)
-    polls = iter([[ConnectedMember("anna"), ConnectedMember("ben", manifests=[])], []])
-    monkeypatch.setattr(Administration, "connected_members", lambda self: next(polls))
+    polls = iter([("anna", "ben"), ()])
+
+    def connected_members(self):
+        """Only Anna has confirmed, and both have left by the second poll."""
+        ids = [each.hex() for each in read_manifest(admin.datadir).by_id]
+        return [ConnectedMember(name, manifests=ids if name == "anna" else []) for name in next(polls)]
+
+    monkeypatch.setattr(Administration, "connected_members", connected_members)
 
     assert shell(*PUBLISH, "--json").json["reached"] == 1

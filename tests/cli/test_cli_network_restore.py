@@ -16,7 +16,6 @@ from pychain.chain.spec import packaged_text, parse_spec
 from pychain.cli.main import run
 from pychain.daemon.closed import fetch
 from pychain.daemon.closed.files import manifest_file, read_manifest, read_network_key, write_files
-from pychain.p2p.membership.joining import OldMemberError
 from pychain.p2p.membership.manifest import sign_manifest
 from pychain.p2p.membership.manifest_set import ManifestSet
 from pychain.p2p.membership.signing import Change, sign_change
@@ -136,21 +135,6 @@ def test_key_of_0_4_gets_the_genesis_hash_from_a_member(shell: Shell, original: 
     error = shell.fails(EXIT_FAILURE, "network", "restore", "other.key", "--host", original.p2p, "--datadir", "no")
     assert "another network key" in error
     assert not Path("no").exists()
-
-
-def test_member_of_0_4_needs_a_copy_of_the_manifest(
-    shell: Shell, original: Daemon, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def refuse(*arguments: object) -> bytes:
-        raise OldMemberError
-
-    monkeypatch.setattr(fetch, "fetch_genesis", refuse)
-    write_key_of_0_4(original.datadir, "old.key")
-    args = ("network", "restore", "old.key", "--host", original.p2p, "--datadir", "new")
-    assert "0.4" in shell.fails(EXIT_FAILURE, *args)
-    shell.ok(*args, "--manifest", str(original.datadir / "manifest.json"))
-    shutil.copy(original.datadir / "manifest.json", ".")
-    shell.ok(*args)
 
 
 def test_restore_refuses_other_files_and_directories(shell: Shell, original: Daemon) -> None:

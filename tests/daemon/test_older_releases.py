@@ -17,7 +17,7 @@ from pychain.client import Client
 from pychain.devnet.network import _add_link
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
-from tests.api.visitor import ADMIN, SPEC, BrowserClient, ClosedNetworkNode, transfer
+from tests.api.visitor import ADMIN, SPEC, transfer
 from tests.conftest import Run
 from tests.daemon.process import Daemon, DaemonProcess, daemon_command
 from tests.node.test_subprotocols import CHAT_FILE
@@ -80,28 +80,6 @@ def test_nodes_of_release_0_1_reconnect_after_an_upgrade(start: Start) -> None:
         assert node.stop() == 0
     after = [start(name, p2p_port=port) for name, port in zip("ab", ports, strict=True)]
     after[0].wait_until(lambda: after[0].rpc("getconnectioncount") == 1)
-
-
-@pytest.mark.wide
-def test_named_account_and_its_revocation_are_relayed_by_a_0_4_node(start: Start, tmp_path: Path) -> None:
-    key = dev_key(1)
-    for index, name in enumerate(["old", "member"], 1):
-        ADMIN.write_directory(tmp_path / name, index)
-    old = start("old", "0.4", network=str(tmp_path / "old" / "spec.toml"))
-    assert "/pychain:0.4." in old.rpc("getnetworkinfo")["subversion"]
-    only_old: dict[str, Any] = {"connect": [old.p2p], "connect_only": True}
-    with (
-        ClosedNetworkNode(tmp_path / "admin", **only_old) as admin,
-        ClosedNetworkNode(tmp_path / "member", web=True, api_open_reads=False, **only_old) as member,
-    ):
-        visitor = BrowserClient(member.base)
-        admin.name(anna=key)
-        member.process.wait_until(lambda: visitor.log_in(key).status == 200)
-        txid = visitor.call("sendnewtransaction", transfer(key, 0)).json["result"]
-        admin.process.wait_until(lambda: txid in admin.call("getrawmempool"))
-        assert (admin.call("getconnectioncount"), member.call("getconnectioncount")) == (1, 1)
-        admin.revoke("anna")
-        member.process.wait_until(lambda: visitor.get("/api/v1/status").status == 401)
 
 
 @pytest.mark.wide

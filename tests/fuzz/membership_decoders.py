@@ -126,7 +126,7 @@ def _attendance(peer: Peer | None = None) -> Attendance:
     peers: Any = SimpleNamespace(by_id={1: peer})
     clocks: Any = SimpleNamespace(offset_s=lambda peer_id, now: 86_400)
     ours = LocalHello(GENESIS, "")
-    table = Attendance(roster, peers, ours, clocks, None, best_header_of=lambda _: None, ask_headers=lambda *_: None)
+    table = Attendance(roster, peers, ours, clocks, None)
     if peer is not None:
         table.peer_ready(peer, _NOW)
     return table

@@ -103,14 +103,13 @@ def test_member_without_reports_gets_a_row_from_its_hello(monkeypatch: pytest.Mo
     with network(2, closed=True, world="virtual", seed=1) as net:
         net[0].mine(2)
         net.sleep(20)
+        net[1].restart()
+        net.sleep(20)
         found = member_row(net[0], net[1])
         assert (found["online"], found["height"], found["rules_agree"]) == (True, 2, True)
 
 
-@pytest.mark.parametrize("sends_reports", [True, False])
-def test_peer_that_leaves_keeps_its_last_state(sends_reports: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    if not sends_reports:
-        monkeypatch.setattr(attendance.Attendance, "_send", lambda *arguments: None)
+def test_peer_that_leaves_keeps_its_last_state() -> None:
     with network(2, closed=True, world="virtual", seed=1) as net:
         net[0].mine(2)
         net[1].clock(3600)

@@ -41,7 +41,7 @@ def upgrades_of(manifest: ManifestSet) -> set[int]:
 
 
 def resolving_change(host: Host, *, has_reports: bool = True) -> Change:
-    """Returns what `pychain network resolve` signs on a host. Without `has_reports`, its peers act like 0.5."""
+    """Returns what `pychain network resolve` signs on a host. Without `has_reports`, no choices are known."""
     seen = [each for each in host.api.call("getmembers")["members"] if each["last_seen"] and not each["revoked"]]
     members = msgspec.convert([each if has_reports else each | {"choices": []} for each in seen], list[SeenMember])
     peers = msgspec.convert(host.api.call("getpeerinfo"), list[ConnectedMember])
@@ -189,7 +189,7 @@ def contested_values(marker: bytes) -> Change:
     return Change(spec_text=spec_text, apps={"shop": ((1, marker),)}, accounts={"carl": marker * 32})
 
 
-@pytest.mark.parametrize("peers", ["current", "of 0.5", "away"])
+@pytest.mark.parametrize("peers", ["reporting", "silent", "away"])
 def test_resolve_after_a_revocation_keeps_the_values_that_all_nodes_use(peers: str) -> None:
     copies = TwoCopies()
     admin, outdated = copies.hosts[0], copies.admin.manifest
@@ -204,7 +204,7 @@ def test_resolve_after_a_revocation_keeps_the_values_that_all_nodes_use(peers: s
             host.crash()
         copies.world.run_for(120)
 
-    copies.sign(resolving_change(admin, has_reports=peers == "current"))
+    copies.sign(resolving_change(admin, has_reports=peers == "reporting"))
 
     assert (manifest_of(admin).has_conflict, manifest_of(admin).values) == (False, used)
 

@@ -15,7 +15,6 @@ from pychain.base.errors import ConfigError
 from pychain.chain.spec import parse_spec
 from pychain.chain.upgrades import UpgradeDigest, first_differing_height
 from pychain.cli.context import Context
-from pychain.client.errors import METHOD_NOT_FOUND, RefusedError
 from pychain.p2p.membership.attendance import digest_of_schedule
 
 
@@ -36,13 +35,8 @@ class _Members(Struct):
 
 
 def seen_members(context: Context) -> list[SeenMember]:
-    """Returns the members that the running node has ever seen, except revoked ones. A node of 0.4 knows none."""
-    try:
-        members = context.query_node(lambda node: node.call("getmembers", result=_Members)).members
-    except RefusedError as error:
-        if error.code != METHOD_NOT_FOUND:
-            raise
-        return []
+    """Returns the members that the running node has ever seen, except revoked ones."""
+    members = context.query_node(lambda node: node.call("getmembers", result=_Members)).members
     return [member for member in members if member.last_seen is not None and not member.revoked]
 
 

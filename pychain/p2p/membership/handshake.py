@@ -13,7 +13,8 @@ from pychain.base.time import Now
 from pychain.p2p.connections.peer import Peer
 from pychain.p2p.handshake import Handshake, LocalHello
 from pychain.p2p.membership.certificates import KEY_VALUE, proves_network_key, verify_member
-from pychain.p2p.membership.roster import NOT_MEMBER, OTHER_KEY, REVOKED, Roster
+from pychain.p2p.membership.exchange import decode_ids
+from pychain.p2p.membership.roster import NO_MANIFESTS, NOT_MEMBER, OTHER_KEY, REVOKED, Roster
 from pychain.p2p.messages import GoodbyeCode, Hello
 from pychain.p2p.wire import Wire
 
@@ -42,12 +43,16 @@ class ClosedHandshake(Handshake):
         if member is None or member.name in manifest.revoked:
             self._wire.hang_up(peer.peer_id, *(NOT_MEMBER if member is None else REVOKED))
             return False
+        # Such a peer keeps only the newest manifest, so one of ours could undo a revocation that only it knows.
+        if (manifest_ids := decode_ids(hello)) is None:
+            self._wire.hang_up(peer.peer_id, *NO_MANIFESTS)
+            return False
         if not super().on_hello(peer, hello, now):
             return False
         # This precedes the search for a slot, so a member gets the newest manifest even from a node that is full.
         if peer.inbound:
             self.send_hello(peer, now)
-        self._roster.add_member(peer, member, now)
+        self._roster.add_member(peer, member.name, manifest_ids, now)
         return True
 
     def _answer_key_holder(self, peer: Peer, hello: Hello, now: Now) -> None:

@@ -24,7 +24,6 @@ from pychain.p2p.membership.certificates import Credentials, MemberProof, Networ
 from pychain.p2p.membership.exchange import decode_ids, encode_ids
 from pychain.p2p.membership.manifest import ManifestError, verify_manifest
 from pychain.p2p.membership.manifest_set import ManifestSet
-from pychain.p2p.membership.roster import NOT_MEMBER
 from pychain.p2p.messages import STANDARD, Fields, Goodbye, GoodbyeCode, Hello, Manifest, MessageError, printable
 
 T = TypeVar("T")
@@ -32,10 +31,6 @@ T = TypeVar("T")
 
 class JoinRefusedError(PychainError):
     """A node has answered, but it refuses the invitation or is not a member of the invitation's network."""
-
-
-class OldMemberError(JoinRefusedError):
-    """A node has version 0.4, which does not answer a proof of the network key."""
 
 
 class Inquiry(Generic[T]):
@@ -93,7 +88,7 @@ class JoinConnection(Inquiry[ManifestSet]):
 
     def __init__(self, credentials: Credentials, agent: str, wall_s: int, entropy: Entropy) -> None:
         def prove(identity_key: bytes) -> dict[str, Raw]:
-            return credentials.hello_value(identity_key, serial=0) | encode_ids(())
+            return credentials.hello_value(identity_key) | encode_ids(())
 
         super().__init__(credentials.network.genesis, prove, agent, wall_s, entropy)
         self._credentials = credentials
@@ -129,8 +124,6 @@ class GenesisConnection(Inquiry[bytes]):
         self._public_key = key.public
 
     def _on_message(self, message: Fields | None) -> None:
-        if isinstance(message, Goodbye) and (message.code, message.text) == NOT_MEMBER:
-            raise OldMemberError("it runs pychain 0.4")
         if isinstance(message, Goodbye):
             raise JoinRefusedError(_quote_goodbye(message))
         remote = self._channel.remote

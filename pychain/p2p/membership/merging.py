@@ -113,7 +113,7 @@ def _rank(manifests: ManifestSet, part: str, voters: Sequence[Voter], stranded: 
 def _find_used(voter: Voter, holders: Mapping[bytes, Sequence[VerifiedManifest]]) -> bytes | None:
     """Returns the digest of the value that a node uses, among those of `holders`. Returns None if that is unknown."""
     reported = [digest for digest in holders if digest in voter.choices]
-    # A node that reports nothing, as one of 0.5 does, has most likely kept the value of its earliest manifest.
+    # A node whose report has not arrived has most likely kept the value of its earliest manifest.
     by_id = {manifest.id: digest for digest, manifests in holders.items() for manifest in manifests}
     return next(iter(reported or [by_id[each] for each in voter.manifests if each in by_id]), None)
 

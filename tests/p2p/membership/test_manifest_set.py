@@ -14,7 +14,6 @@ from pychain.chain.spec import packaged_text, parse_spec
 from pychain.daemon.closed.files import manifest_file, read_manifest, write_files
 from pychain.p2p.limits import MAX_MANIFEST_BODY
 from pychain.p2p.membership.certificates import NetworkKey
-from pychain.p2p.membership.legacy_exchange import SerialExchange
 from pychain.p2p.membership.manifest import ManifestError, VerifiedManifest, sign_manifest
 from pychain.p2p.membership.manifest_set import MAX_MANIFESTS, ManifestSet
 from pychain.p2p.membership.merging import decide, merge_upgrades
@@ -265,20 +264,6 @@ def test_lists_leave_room_for_revocations() -> None:
     with pytest.raises(ManifestError, match=str(MAX_BODY_WITH_LISTS)):
         sign(full, 0, Change(apps={"land": LAND_VERSIONS}))
     assert len(sign(full, 0, Change(revoked=[f"r{number:031}" for number in range(500)])).revoked) == 500
-
-
-def test_peer_of_0_4_gets_no_manifest_that_undoes_a_revocation() -> None:
-    current, outdated = (
-        sign(FIRST_MANIFEST, 2000, Change(revoked=["carl"])),
-        sign(FIRST_MANIFEST, 3000, Change(revoked=["dora"])),
-    )
-    exchange = SerialExchange(current.serial, manifest_set(outdated))
-    assert exchange.pop_due(manifest_set(outdated)) == []
-    both = manifest_set(outdated, current)
-    exchange.on_manifest(current, both)
-    assert exchange.pop_due(both) == []
-    merged = sign_merge(both)
-    assert exchange.pop_due(manifest_set(merged)) == [merged]
 
 
 def test_merged_spec_gets_only_new_upgrades_that_are_still_to_come() -> None:

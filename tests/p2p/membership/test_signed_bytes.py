@@ -29,7 +29,7 @@ def test_invitation_text_matches_the_documented_format(address: str) -> None:
 
 
 def test_membership_proof_matches_the_documented_bytes() -> None:
-    assert bytes(ANNA.hello_value(b"k" * 32, 7)["member"]) == msgspec.msgpack.encode(REFERENCE.member(b"k" * 32, 7))
+    assert bytes(ANNA.hello_value(b"k" * 32)["member"]) == msgspec.msgpack.encode(REFERENCE.member(b"k" * 32, 0))
 
 
 def test_member_secrets_differ_by_name_and_are_hidden_from_repr() -> None:
