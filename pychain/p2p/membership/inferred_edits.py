@@ -1,4 +1,4 @@
-"""Guesses what the signer of a manifest knew, if it ran version 0.4 and so recorded no histories."""
+"""Guesses what the signer of a stored manifest knew, if version 0.4 has signed it and so recorded no histories."""
 
 from __future__ import annotations
 
