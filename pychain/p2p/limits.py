@@ -263,7 +263,7 @@ ACKNOWLEDGED_AT_ONCE: Final = 1000
 an acknowledgement that is not due."""
 
 UNREQUESTED_NS: Final = seconds(1)
-"""A peer of version 0.3 sends no `inv_ack`. If it has requested nothing for this long and then answers a ping, it has
+"""A scripted peer may send no `inv_ack`. If it has requested nothing for this long and then answers a ping, it has
 received the announced transactions from others."""
 
 UNSENT_ANNOUNCEMENTS: Final = 256 * KIB

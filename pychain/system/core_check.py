@@ -85,8 +85,6 @@ def _built_from() -> str | None:
     """Returns the list of sources that the core has stored, even if it failed its self-test, or None without a core."""
     if (core := sys.modules.get("pychain.native._core")) is None:
         return None
-    if not hasattr(core.lib, "pychain_sources"):  # a clone that was updated from 0.7 and not yet rebuilt
-        return ""
     return os.fsdecode(core.ffi.string(core.lib.pychain_sources()))
 
 

@@ -113,7 +113,7 @@ class ClosedNetworkNode(ApiNode):
         self._publish()
 
     def revoke(self, name: str) -> None:
-        """Revoke a name, and leave it in the list of accounts, as an administrator with version 0.4 does."""
+        """Revoke a name, and leave it in the list of accounts."""
         self._revoked.append(name)
         self._publish()
 

@@ -174,7 +174,6 @@ def test_node_passes_each_block_height_to_the_verifier(monkeypatch: pytest.Monke
 
 
 def test_verifier_uses_the_coinbase_height_if_none_is_passed() -> None:
-    """The run loop of 0.2 passes no heights."""
     network = upgraded({"height": 2, "max_block_bytes": 500}, {"height": 2, "shared_accounts": True})
     spec, first = spec_of(network), funding_block()
     marked = forge(network, "marked", first)

@@ -38,6 +38,6 @@ def test_number_that_may_not_be_whole_is_refused(tmp_path: Path, number: str) ->
         read(tmp_path, f"min_relay_fee = {number}")
 
 
-def test_chain_spec_refuses_decimals_because_older_nodes_must_read_it_too() -> None:
+def test_chain_spec_refuses_decimals_because_nodes_of_the_last_release_must_read_it_too() -> None:
     with pytest.raises(ConfigError, match=r"float.*spacing_s"):
         parse_spec(packaged_text("dev").replace("\nspacing_s =", "\nspacing_s = 2.0 #"))

@@ -109,14 +109,14 @@ def test_peer_that_does_not_offer_fast_links_gets_announcements_with_the_short_d
     fast, _, _ = [node.connect(LinkPeer, inbound=False) for _ in range(3)]
 
     # This peer's `hello` does not offer fast links, so its link is neither fast nor slow, whatever it sends later.
-    old_peer = node.connect_peer(inbound=False)
-    old_peer.say("fast_link")
+    plain_peer = node.connect_peer(inbound=False)
+    plain_peer.say("fast_link")
 
     fast.send_transfers(payment)
     node.wait(0.99 * SHORTEST_SLOW_DELAY_S)
-    assert old_peer.received_inventory(TRANSACTION) == [txid(payment)]
-    assert pushed_to(old_peer) == []
-    assert old_peer.all("fast_link") == []
+    assert plain_peer.received_inventory(TRANSACTION) == [txid(payment)]
+    assert pushed_to(plain_peer) == []
+    assert plain_peer.all("fast_link") == []
 
 
 def test_node_with_longer_delays_offers_no_fast_links() -> None:
@@ -251,7 +251,7 @@ def test_submitted_transfer_never_goes_first_to_a_slow_or_self_chosen_fast_link(
     node = NodeWithChain()
     chosen_by_node = [node.connect(LinkPeer, inbound=False) for _ in range(2)]
     self_chosen, *slow = [node.connect(LinkPeer, inbound=False) for _ in range(5)]
-    old_peer = node.connect_peer(inbound=False)
+    plain_peer = node.connect_peer(inbound=False)
     self_chosen.say("fast_link")
 
     # Count who has each payment before any time passes. Each wait is so long that the node draws a new first peer.
@@ -259,15 +259,17 @@ def test_submitted_transfer_never_goes_first_to_a_slow_or_self_chosen_fast_link(
     for sequence in range(60):
         payment = ALICE.pay(SHOP, sequence=sequence)
         node.submit(payment)
-        for peer in (*chosen_by_node, self_chosen, *slow, old_peer):
+        for peer in (*chosen_by_node, self_chosen, *slow, plain_peer):
             if payment in pushed_to(peer) or txid(payment) in peer.received_inventory(TRANSACTION):
                 times_first[peer] += 1
         node.wait(1.5 * local_announcer.FIRST_PEER_NS / NS)
 
     # Only the node's own choices are candidates, and the old peer, whose link is neither fast nor slow.
     assert times_first.total() == 60
-    assert set(times_first) == {*chosen_by_node, old_peer}
-    assert times_first[old_peer] < 60 / 3, "the old peer must get less than an equal share among the three candidates"
+    assert set(times_first) == {*chosen_by_node, plain_peer}
+    assert times_first[plain_peer] < 60 / 3, (
+        "the plain peer must get less than an equal share among the three candidates"
+    )
 
 
 def test_push_of_our_transfer_by_another_peer_ends_its_head_start(monkeypatch: pytest.MonkeyPatch) -> None:

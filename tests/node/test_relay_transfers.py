@@ -557,16 +557,16 @@ def test_want_from_a_peer_opens_its_announcement_window(monkeypatch: pytest.Monk
     # Otherwise a peer that requests nothing for a second would get further announcements too.
     monkeypatch.setattr("pychain.p2p.limits.UNREQUESTED_NS", HOUR_S * NS)
     node = NodeWithChain()
-    source, old_peer = node.connect_peer(), node.connect_peer(inbound=False)
+    source, plain_peer = node.connect_peer(), node.connect_peer(inbound=False)
     first, second = ALICE.pay(SHOP, sequence=0), ALICE.pay(SHOP, sequence=1)
 
     for payment in (first, second):
         source.send_transfers(payment)
         node.wait(3)  # an announcement to an outbound peer is delayed by 0.2 s on average
-    assert old_peer.received_inventory(TRANSACTION) == [txid(first)]
+    assert plain_peer.received_inventory(TRANSACTION) == [txid(first)]
 
-    old_peer.say("want", TRANSACTION, [txid(first)])
-    assert old_peer.received_inventory(TRANSACTION) == [txid(first), txid(second)]
+    plain_peer.say("want", TRANSACTION, [txid(first)])
+    assert plain_peer.received_inventory(TRANSACTION) == [txid(first), txid(second)]
 
 
 # --- across a restart

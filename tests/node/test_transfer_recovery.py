@@ -30,7 +30,7 @@ from tests.support.vocabulary import (
 
 
 class RecoveryPeer(Puppet):
-    """A peer that supports `get_mempool` and `inv_ack`. A plain peer is an old one, which supports neither.
+    """A peer that supports `get_mempool` and `inv_ack`. A plain peer supports neither.
 
     mempool: the transfers that it announces when it gets `get_mempool`, and delivers when it gets `want`.
     """
@@ -47,18 +47,18 @@ class RecoveryPeer(Puppet):
             self.send_transfers(*[transfer for transfer in self.mempool if txid(transfer) in received.fields[1]])
 
 
-def test_hello_advertises_recovery_and_old_peers_get_no_recovery_messages():
+def test_hello_advertises_recovery_and_other_peers_get_no_recovery_messages():
     node = NodeWithChain()
-    old_peer = node.connect_peer()
-    [(*_, named_values)] = old_peer.all("hello")
+    plain_peer = node.connect_peer()
+    [(*_, named_values)] = plain_peer.all("hello")
     assert named_values["transfer_recovery"] is True
 
     # With a current peer, the gap would cause a `get_mempool`, and the 7,000 announcements an `inv_ack`.
-    old_peer.send_transfers(ALICE.pay(SHOP, sequence=1))
+    plain_peer.send_transfers(ALICE.pay(SHOP, sequence=1))
     for start in range(0, 7000, 1000):
-        old_peer.say("inv", TRANSACTION, [digest(number) for number in range(start, start + 1000)])
+        plain_peer.say("inv", TRANSACTION, [digest(number) for number in range(start, start + 1000)])
     node.wait(60)  # long enough for all requests to time out
-    assert old_peer.all("get_mempool") == old_peer.all("inv_ack") == []
+    assert plain_peer.all("get_mempool") == plain_peer.all("inv_ack") == []
 
 
 # --- repeated requests

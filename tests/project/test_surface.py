@@ -202,7 +202,7 @@ def test_documents_and_examples_import_what_is_promised() -> None:
 @pytest.mark.wide
 @pytest.mark.parametrize("package", ["client", "devnet", "node", "sim", "testing", "wallet"])
 def test_modules_of_a_package_are_its_attributes(package: str) -> None:
-    """A program that imports only a package can still reach its modules as attributes, as in earlier releases."""
+    """A program that imports only a package can still reach its modules as attributes."""
     code = f"""
 import pkgutil, sys, pychain.{package} as package
 assert len([name for name in sys.modules if name.startswith(package.__name__)]) < 3, "nothing is loaded yet"

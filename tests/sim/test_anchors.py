@@ -9,7 +9,6 @@ import pytest
 from pychain.consensus.rulebook import Rulebook
 from pychain.node.config import NodeConfig
 from pychain.node.inputs import NameResolved
-from pychain.p2p.connections.states import Role
 from pychain.sim.host import Host
 from pychain.sim.stage import spec_of
 from pychain.sim.world import World
@@ -74,11 +73,3 @@ def test_anchor_never_gets_an_own_transfer_first(outbound: int) -> None:
     for payer in range(4):
         assert first_receiver(world, shop, pay(shop, payer)) not in anchors
         world.run_for(901)  # the node then chooses its first peer again
-
-
-def test_link_that_an_old_node_has_dialled_for_blocks_only_shows_that_at_the_other_end(monkeypatch) -> None:
-    monkeypatch.setattr(Role.BLOCKS_ONLY, "relays", False)
-    world, _ = restarted_shop(outbound=0, anchors=1)
-
-    (peer,) = world.hosts["n0"].api.call("getpeerinfo")
-    assert not peer["relaytxes"]

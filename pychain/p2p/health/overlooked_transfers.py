@@ -27,9 +27,8 @@ MAX_TRACKED: Final = 100
 
 _TEXT: Final = (
     "this node's transfer {txid} is waiting, although blocks have had room for it for over {limit_s} s. Perhaps a node "
-    "on the way to the miners asks for a higher fee, or is older than 0.12 and relays only blocks, or the miners leave "
-    "transfers out. Pay a much higher fee with `pychain wallet bump TXID --fee COINS`, upgrade old nodes, or connect "
-    "to a miner with `pychain peers add HOST:PORT`"
+    "on the way to the miners asks for a higher fee, or the miners leave transfers out. Pay a much higher fee with "
+    "`pychain wallet bump TXID --fee COINS`, or connect to a miner with `pychain peers add HOST:PORT`"
 )
 
 

@@ -7,7 +7,7 @@ transfers that were announced before that mark have been fetched and checked.
 A mempool is complete only together with its own chain. A peer on a rival branch lacks the transfers that its branch has
 mined, and a peer that is syncing ignores transfers. So the answer of a peer with our tip is preferred.
 
-A peer of version 0.5 ignores the nonce and sends no mark, and a hostile peer may stay silent. A time limit covers both.
+A peer may never send the mark, so the wait has a time limit.
 """
 
 from __future__ import annotations

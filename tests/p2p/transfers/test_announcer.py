@@ -25,23 +25,23 @@ from tests.p2p.recording import RecordingWire, at, digest, make_hello, make_peer
 class AnnouncerHarness:
     """An announcer with peers 1, 2, ... and a clock.
 
-    acking: the peers that acknowledge everything at once. Peers that are `old` do not support acknowledgements.
+    acking: the peers that acknowledge everything at once. Peers that are `basic` do not support acknowledgements.
     sent_invs: the time, the peer id and the message of each `inv`.
     """
 
-    def __init__(self, peers=1, *, inbound=False, old=False, **options):
+    def __init__(self, peers=1, *, inbound=False, basic=False, **options):
         self.wire, self.pool, self.pinged, self.now = RecordingWire(), {}, [], Now(0, 0)
         self.announcer = TransferAnnouncer(
             self.wire, Random(1), self.pool, lambda peer_id, now: self.pinged.append(peer_id), **options
         )
         self.acking, self.totals, self.sent_invs = set(), Counter(), []
         for peer_id in range(1, peers + 1):
-            self.add_peer(peer_id, inbound=inbound, old=old)
+            self.add_peer(peer_id, inbound=inbound, basic=basic)
 
-    def add_peer(self, peer_id, *, inbound=False, old=False):
-        hello = make_hello() if old else structs.replace(make_hello(), named=hello_value())
+    def add_peer(self, peer_id, *, inbound=False, basic=False):
+        hello = make_hello() if basic else structs.replace(make_hello(), named=hello_value())
         self.announcer.peer_ready(make_peer(peer_id, inbound=inbound, hello=hello, wire=self.wire), self.now)
-        if not old:
+        if not basic:
             self.acking.add(peer_id)
 
     def add(self, numbers, rate=1000, *, announce=True):
@@ -258,12 +258,12 @@ def test_acknowledgement_gives_no_credit_for_the_future():
     assert len(harness.announced_to(1)) == limits.MAX_UNACKNOWLEDGED
 
 
-def test_window_of_an_old_peer_opens_only_on_its_traffic():
-    """An old peer sends no `inv_ack`, so the node stops after 3,000 announcements and pings it.
+def test_window_of_a_peer_without_recovery_opens_only_on_its_traffic():
+    """A basic peer sends no `inv_ack`, so the node stops after 3,000 announcements and pings it.
 
     A request frees room for one more message, and the pong frees the whole window.
     """
-    harness = AnnouncerHarness(old=True)
+    harness = AnnouncerHarness(basic=True)
     harness.add(range(20_000))
     harness.wait(40)
     assert len(harness.announced_to(1)) == 3000
@@ -311,12 +311,12 @@ def test_large_mempool_is_announced_within_the_receivers_rate():
 # --- replays
 
 
-@pytest.mark.parametrize("old", [False, True])
-def test_new_peer_receives_the_mempool_before_new_transactions(old):
+@pytest.mark.parametrize("basic", [False, True])
+def test_new_peer_receives_the_mempool_before_new_transactions(basic):
     harness = AnnouncerHarness(0)
     txids = harness.add(range(10))
     del harness.pool[txids.pop(3)]
-    harness.add_peer(1, old=old)
+    harness.add_peer(1, basic=basic)
     txids += harness.add([10])
     harness.wait()
     assert harness.announced_to(1) == txids
@@ -454,7 +454,7 @@ def test_shared_timer_goes_on_if_one_of_its_peers_has_the_transaction() -> None:
 
 def test_urgent_transactions_beyond_one_message_follow_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MAX_INV", 2)
-    harness = AnnouncerHarness(old=True)
+    harness = AnnouncerHarness(basic=True)
     txids = harness.add(range(3), announce=False)
     harness.announcer.announce_first(1, txids, harness.now)
     harness.wait(0)

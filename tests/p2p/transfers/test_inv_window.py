@@ -26,7 +26,7 @@ def test_only_an_acknowledgement_opens_the_window_of_a_peer_that_sends_them() ->
     assert window.closed_until(at(0)) is not None
 
 
-def test_old_peer_is_probed_only_after_a_pause_in_announcements_and_requests() -> None:
+def test_peer_without_recovery_is_probed_only_after_a_pause_in_announcements_and_requests() -> None:
     peer = make_peer(1, hello=make_hello())
     pings: list[Now] = []
     window = InvWindow(peer, lambda peer_id, now: pings.append(now), at(0))
