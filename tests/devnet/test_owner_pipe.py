@@ -13,7 +13,7 @@ import pytest
 
 from pychain.devnet.processes import NodeProcess
 from pychain.devnet.programs import Program
-from pychain.system.processes import STOP_ON_EOF, ParentPipe, open_parent_pipe
+from pychain.system.processes import ParentPipe, open_parent_pipe
 from tests.support.waiting import wait_until
 
 
@@ -33,12 +33,12 @@ class Owner:
         self._stack.callback(lambda: asyncio.run(node.kill_and_wait()))
         return node, os.get_blocking(reader)
 
-    def make_old_program(self, *lacks: str) -> Program:
+    def make_old_program(self) -> Program:
         """Returns an installation whose node runs until it is killed."""
         script = self._directory / "old"
         script.write_text("#!/bin/sh\nexec sleep 600\n")
         script.chmod(0o755)
-        return Program(str(script), "dev", lacks)
+        return Program(str(script))
 
 
 @pytest.fixture
@@ -64,21 +64,9 @@ def test_nodes_on_macos_poll_the_pipe_and_stop_at_its_end(owner: Owner) -> None:
     assert blocking == (False, False)
 
 
-@pytest.mark.wide
-@pytest.mark.usefixtures("as_on_macos")
-def test_watchdogs_on_macos_poll_the_pipe_and_kill_old_nodes(owner: Owner) -> None:
-    program = owner.make_old_program(STOP_ON_EOF)
-    nodes, blocking = zip(*[owner.start(name, program) for name in ("a", "b")], strict=True)
-    assert all(node.is_running for node in nodes)
-
-    owner.pipe.close()
-    wait_until(lambda: not any(node.is_running for node in nodes))
-    assert blocking == (False, False)
-
-
 @pytest.mark.usefixtures("as_on_macos")
 def test_pipe_of_another_installation_blocks_on_macos(owner: Owner) -> None:
-    """The node of an earlier release would take a read that finds no data for the pipe's end."""
+    """A node of 0.18.0 would take a read that finds no data for the pipe's end."""
     _, is_blocking = owner.start("a", owner.make_old_program())
     owner.pipe.close()
     assert is_blocking

@@ -40,7 +40,6 @@ PRELOADED_MODULES: Final = (
     "pychain.daemon.optional.libp2p",
     "pychain.daemon.process",
     "pychain.devnet.fork_server",
-    "pychain.devnet.guard",
     "pychain.node.features.libp2p",
     "pychain.wallet.keystore.agent",
     "pychain.sim.play",

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import shlex
-import signal
 import stat
-import subprocess
 import sys
 from pathlib import Path
 
@@ -14,23 +12,18 @@ import pytest
 from pychain.base.errors import ConfigError
 from pychain.base.registry import Plugin
 from pychain.devnet.errors import DevnetError
-from pychain.devnet.programs import detect_features, write_plain_spec
+from pychain.devnet.programs import find_program
 from pychain.sim.participants import Participant
-from pychain.system.identity import identify
-from pychain.system.processes import isolated_python
 from pychain.testing.runtime import World
 from pychain.testing.schedule import Expect, NodePlan, Schedule, Step, parse_schedule
 from pychain.testing.session import run
+from tests.support.releases import LAST_RELEASE, extract_release
 
-TIMEOUT_S = 60.0
-OLD_VERSION_SCRIPT = """#!/bin/sh
-# A program that lacks what came after version 0.2.0, encrypted connections included.
-case "$*" in
-"node --help") {python} -m pychain node --help | sed -E 's/--(plain|allow-slow|stop-on-eof)/--later/' ;;
-*--stop-on-eof* | *--allow-slow* | *--plain*) echo "no such option" >&2; exit 2 ;;
-*) exec {python} -m pychain "$@" --plain ;;
-esac
-"""
+
+def write_program(path: Path, command: str) -> str:
+    path.write_text(f"#!/bin/sh\n{command}\n")
+    path.chmod(path.stat().st_mode | stat.S_IXUSR)
+    return str(path)
 
 
 @pytest.mark.wide
@@ -76,35 +69,18 @@ def test_unsupported_node_setting_is_refused_with_its_line(setting: str, world: 
 
 
 @pytest.mark.wide
-def test_older_installation_joins_a_real_schedule(tmp_path: Path) -> None:
-    """A shell script stands in for version 0.2.0. It hides the newer options and runs without encryption."""
-    old, network = tmp_path / "pychain", tmp_path / "plain.toml"
-    old.write_text(OLD_VERSION_SCRIPT.format(python=shlex.quote(sys.executable)))
-    old.chmod(old.stat().st_mode | stat.S_IXUSR)
-    write_plain_spec("dev", network)
-    program = detect_features(str(old), str(network))
-    assert (program.is_plain, program.exits_with_owner) == (True, False)
-    node = NodePlan(1, share=2, program=str(old))
+def test_last_release_joins_a_real_schedule(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
+    release = shlex.quote(str(extract_release(LAST_RELEASE, tmp_path_factory)))
+    command = f'PYTHONPATH={release} exec {shlex.quote(sys.executable)} -P -m pychain "$@"'
+    node = NodePlan(1, share=2, program=write_program(tmp_path / "pychain", command))
     steps = [Step(time="1500ms", stop=True)]
-    schedule = Schedule(
-        nodes=2, network=str(network), blocks="200ms", node=[node], at=steps, expect=Expect(converged_within="30s")
-    )
+    schedule = Schedule(nodes=2, blocks="200ms", node=[node], at=steps, expect=Expect(converged_within="30s"))
     report = run(schedule, world="real")
     assert (report.failures, len(report.tips)) == ([], 1)
     assert {miner.node for miner in report.miners} == {0, 1}
 
 
-def test_detect_features_refuses_a_program_that_is_not_pychain() -> None:
-    with pytest.raises(DevnetError, match=r"not pychain 0\.2\.0"):
-        detect_features("true", "dev")
-
-
-def test_guard_kills_its_process_when_the_pipe_closes() -> None:
-    with subprocess.Popen(["sleep", "600"]) as guarded:
-        identity = identify(guarded.pid)
-        assert identity is not None
-        command = [*isolated_python("pychain.devnet.guard"), str(identity.pid), identity.started]
-        with subprocess.Popen(command, stdin=subprocess.PIPE) as guard:
-            assert guard.wait(TIMEOUT_S) == 0, "the guard must continue in a background process"
-            assert guarded.poll() is None
-        assert guarded.wait(TIMEOUT_S) == -signal.SIGKILL
+@pytest.mark.parametrize("output", ["", "other 1.0", "pychain 0.9.0", "pychain 0.17.0"])
+def test_program_that_is_not_a_recent_pychain_is_refused(output: str, tmp_path: Path) -> None:
+    with pytest.raises(DevnetError, match=r"not pychain 0\.18 or later"):
+        find_program(write_program(tmp_path / "program", f"echo '{output}'"))
