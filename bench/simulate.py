@@ -104,11 +104,10 @@ def build_world(arguments: argparse.Namespace, spies: Spies) -> World:
     nodes = arguments.nodes
     rulebook = Rulebook(replace(spec_of(SPACING_S), dev=False))  # so transfers wait as long as on a public network
     world = World(rulebook, seed=arguments.seed)
-    world.keeps_alive = arguments.pings  # older checkouts always ping
+    world.keeps_alive = arguments.pings
     share = GENESIS_WORK / SPACING_S / nodes
     if arguments.discover:
-        delays = {} if arguments.trickle == 1 else {"trickle": arguments.trickle}  # older checkouts have no such factor
-        config = NodeConfig(rulebook, max_outbound=arguments.degree // 2, max_blocks_only=0, **delays)
+        config = NodeConfig(rulebook, max_outbound=arguments.degree // 2, max_blocks_only=0, trickle=arguments.trickle)
         for number, known in enumerate(outbound_links(nodes, 2 * SEED_ADDRESSES, None)):
             seeds = [f"n{other}" for other in known]
             options = {"mine_to": reward_key(number), "hash_rate": share, "participant": spies.colluder(number)}

@@ -74,10 +74,9 @@ class Spies:
                 listeners.append(listener)
         world.start()
         world.run_for(CONNECTING_S)
-        if hasattr(messages, "FastLink"):  # older checkouts have no fast links
-            for listener in listeners:
-                for peer in listener.host.peers:
-                    listener.host.send(peer, messages.FastLink())
+        for listener in listeners:
+            for peer in listener.host.peers:
+                listener.host.send(peer, messages.FastLink())
 
     def choose_payers(self, world: World, hosts: list[Host]) -> list[Host]:
         """Returns the list of hosts through which to pay. With spies, it is shuffled every `SHUFFLE_INTERVAL_S`."""
