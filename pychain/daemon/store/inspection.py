@@ -23,8 +23,8 @@ from pychain.daemon.store.checked_table import CheckedTable, Row
 from pychain.daemon.store.child import ReaderCrashedError, run_in_child
 from pychain.daemon.store.deferred import decode_deferred
 from pychain.daemon.store.environment import MAP_BYTES, Environment
-from pychain.daemon.store.legacy_block_rows import block_reader, header_decoder
-from pychain.daemon.store.legacy_tables import OLD_CLOSED_SCHEMA, RUNS_SCHEMA
+from pychain.daemon.store.old_block_rows import block_reader, header_decoder
+from pychain.daemon.store.old_tables import OLD_CLOSED_SCHEMA, RUNS_SCHEMA
 from pychain.daemon.store.records import decode_end, decode_number_key
 from pychain.daemon.store.schema import (
     CLOSED,

@@ -26,8 +26,8 @@ from pychain.daemon.store.block_files import START, BlockFiles, BodyLocation, Po
 from pychain.daemon.store.block_rows import BlockRows, header_rows
 from pychain.daemon.store.checked_table import CheckedTable, Row
 from pychain.daemon.store.environment import Environment
-from pychain.daemon.store.legacy_block_rows import OldBlockRows, decode_old_header_row
-from pychain.daemon.store.legacy_tables import RUNS_SCHEMA
+from pychain.daemon.store.old_block_rows import OldBlockRows, decode_old_header_row
+from pychain.daemon.store.old_tables import RUNS_SCHEMA
 from pychain.daemon.store.pruning import pruned_below
 from pychain.daemon.store.records import LOCATION_RECORD_BYTES, decode_end, encode_end, number_key
 from pychain.daemon.store.runs import RUN_ID_BYTES, RunIndex

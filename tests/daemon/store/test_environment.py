@@ -23,7 +23,7 @@ import pytest
 from pychain.daemon.store.checked_table import CheckedTable
 from pychain.daemon.store.environment import MAP_BYTES, SMALL_MAP_BYTES, Environment, to_store_error
 from pychain.daemon.store.header_pages import has_wrong_page_size, has_wrong_transaction_id
-from pychain.daemon.store.legacy_tables import OLD_SCHEMAS, RUNS_SCHEMA, OldTable
+from pychain.daemon.store.old_tables import OLD_SCHEMAS, RUNS_SCHEMA, OldTable
 from pychain.daemon.store.schema import SCHEMA, guess_format
 from pychain.ledger.store import DamagedStoreError, StoreError, StoreFullError
 

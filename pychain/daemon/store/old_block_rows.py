@@ -1,4 +1,4 @@
-"""Reads the rows of blocks in a store of format 4 to 7. `legacy_tables` describes them."""
+"""Reads the rows of blocks in a store of format 4 to 7. `old_tables` describes them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pychain.daemon.store.block_files import BodyLocation
 from pychain.daemon.store.block_rows import INDEX_SLICE, BlockReader, BlockRows, decode_header_row
 from pychain.daemon.store.checked_table import CheckedTable
 from pychain.daemon.store.environment import Environment
-from pychain.daemon.store.legacy_tables import OLD_SCHEMAS
+from pychain.daemon.store.old_tables import OLD_SCHEMAS
 from pychain.daemon.store.schema import Tables
 from pychain.ledger.store import IndexRecord, IndexSlice, Status
 
