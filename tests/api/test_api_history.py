@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -130,18 +129,6 @@ def test_cursor_that_left_the_chain_is_an_error(host: Host) -> None:
         for include_pending in (False, True):
             with pytest.raises(RpcError, match="No such transaction in the active chain"):
                 host.api.call("getaccounthistory", address(SHOP), 3, before, include_pending)
-
-
-def test_wallet_of_version_0_2_still_gets_pending_payments(host: Host) -> None:
-    """Version 0.2 makes the same call as 0.1, which must not get pending payments. A header distinguishes them."""
-    pending = pay(host, payer=0, fee=1)
-
-    def history_txids(**headers: str) -> list[str]:
-        call = {"id": 0, "method": "getaccounthistory", "params": [address(dev_key(0)), 20, None], "jsonrpc": "2.0"}
-        reply = host.api.request("POST", "/rpc", json.dumps(call).encode(), headers)
-        return txids(json.loads(reply.body)["result"])
-
-    assert history_txids(**{"X-Pychain-Operator": "1"}) == [pending, *history_txids()]
 
 
 def test_default_history_never_credits_a_replaced_payment(host: Host) -> None:

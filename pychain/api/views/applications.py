@@ -44,8 +44,8 @@ def explain_differing(peers: int) -> str:
     """Returns the warning for an application whose `peers_differing` is this number."""
     return (
         f"{'1 peer has' if peers == 1 else f'{peers} peers have'} a different digest at the same block. Compare "
-        "`file_sha256`, `versions` and the versions of Python and pychain on these nodes; pychain 0.4 used the local "
-        "time zone. If all are equal, `pychain app check` may find a data file or an environment variable in the code"
+        "`file_sha256`, `versions` and the versions of Python and pychain on these nodes. If all are equal, "
+        "`pychain app check` may find a data file or an environment variable in the code"
     )
 
 
