@@ -40,13 +40,8 @@ class _Item(msgspec.Struct):
 class _Page(msgspec.Struct):
     rows: list[_Item]
     next: str | None
-    digest: str
-    revision: str | None = None
-
-    @property
-    def state(self) -> str:
-        """Changes with the table. A node of release 0.4 has only the digest, which changes with any table."""
-        return self.revision or self.digest
+    revision: str
+    """Changes with the table."""
 
 
 async def read_table(node: Caller, app: str, table: str, page_rows: int) -> list[tuple[Any, Any]] | None:
@@ -55,7 +50,7 @@ async def read_table(node: Caller, app: str, table: str, page_rows: int) -> list
     items = list(page.rows)
     while page.next is not None:
         page = await node.call("getapprows", app, table, page.next, page_rows, result=_Page)
-        if page.state != first.state:
+        if page.revision != first.revision:
             return None
         items += page.rows
     return [Row(TupleKey(item.key) if type(item.key) is list else item.key, item.value) for item in items]

@@ -136,8 +136,8 @@ def test_send_many_sends_nothing_to_an_unknown_application(node: Node) -> None:
 
 @pytest.mark.parametrize(
     ("code", "own", "others"),
-    [(-5, [], []), (-5, ["ballot"], ["log"]), (-32601, [], [])],
-    ids=["no application", "a peer runs it", "version 0.3"],
+    [(-5, [], []), (-5, ["ballot"], ["log"])],
+    ids=["no application", "a peer runs it"],
 )
 def test_send_many_sends_through_a_node_that_cannot_check_the_calls(code: int, own: Any, others: Any) -> None:
     answers = {"listapps": [{"name": name} for name in own], "getnetworkinfo": {"network_apps": others}}

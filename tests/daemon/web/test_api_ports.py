@@ -70,7 +70,7 @@ def check_address_change(root: Path) -> None:
         with redirect_stdout(StringIO()) as status:
             assert run(["status", "--datadir", str(specific.datadir)]) == 0
         assert f"from other machines {ready['api_tls_remote']}" in status.getvalue()
-        # A node of version 0.4 writes its LAN address into the ready file, and a client must still accept it.
+        # A client accepts any address of this machine in the ready file.
         (root / ".cookie").write_text("__cookie__:secret")
         (root / "ready.json").write_text(json.dumps({"api": ready["api_remote"]}))
         assert endpoint_of(root).host == OLD_IP
