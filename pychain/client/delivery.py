@@ -35,7 +35,6 @@ from pychain.client.errors import (
     UnreachableError,
     is_transient,
 )
-from pychain.client.legacy_nodes import SEQUENCE_TAKEN_IN_0_3, WithFallbacks
 from pychain.client.orders import lookup_call
 from pychain.client.results import Account
 from pychain.client.waiting import Caller, Deadline
@@ -46,7 +45,7 @@ KEY_AMBIGUOUS = "idempotency-key-ambiguous"
 """The node does not know the key, but has an equal payment that came through another node."""
 _ALREADY_KNOWN = "txn-already-known"
 _KEY_FORGOTTEN = "idempotency-key-forgotten"
-_SEQUENCE_TAKEN = ("sequence-pending", "bad-tx-sequence-used", _ALREADY_KNOWN, *SEQUENCE_TAKEN_IN_0_3)
+_SEQUENCE_TAKEN = ("sequence-pending", "bad-tx-sequence-used", _ALREADY_KNOWN)
 
 _TXID = "[0-9a-f]{64}"
 _MAX_LISTED = 10
@@ -91,7 +90,7 @@ class Delivery:
     """The transfers of one call: those that the node has accepted, and those that it may have."""
 
     def __init__(self, node: Caller, deadline: Deadline) -> None:
-        self._node, self._deadline = WithFallbacks(node), deadline
+        self._node, self._deadline = node, deadline
         self.txids: list[str] = []
         """The txid of each payment that the node has accepted, in order."""
         self._dropped: list[str] = []
@@ -102,8 +101,6 @@ class Delivery:
         """The status of each lost payment in `txids`, by its position."""
         self._in_doubt: dict[int, dict[str, Transfer]] = {}
         """For each later payment, by its position, the transfers that were sent without an answer, by txid."""
-        self.has_used_keys = True
-        """Whether every transfer in doubt was sent under a key."""
 
     async def deliver(self, submission: Submission, hrp: str) -> RefusedError | None:
         """Send transfers in order, until the node has accepted all of them or refused one.
@@ -212,7 +209,6 @@ class Delivery:
 
     def _doubt(self, submission: Submission) -> None:
         """Record that the node may have the transfers of a submission."""
-        self.has_used_keys &= bool(submission.keys)
         for position, transfer in enumerate(submission.transfers, len(self.txids)):
             self._in_doubt.setdefault(position, {})[hash_hex(transfer.txid)] = transfer
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import Struct
 
 OUTAGE_WAIT_S = 10.0
 
@@ -16,19 +16,14 @@ OUTAGE_WAIT_S = 10.0
 class ChainState(Struct, frozen=True):
     """The fields of `getblockchaininfo` that say whether the node's chain is current.
 
-    peer_outage: the name of the node's current outage, or None if there is none. Nodes before 0.5 do not send it.
+    peer_outage: the name of the node's current outage, or None if there is none.
     """
 
     blocks: int
     headers: int
     chainwork: str
     initialblockdownload: bool
-    peer_outage: str | UnsetType | None = UNSET
-
-    @property
-    def has_keys(self) -> bool:
-        """Whether the node has idempotency keys, which came with the same version as `peer_outage`."""
-        return self.peer_outage is not UNSET
+    peer_outage: str | None
 
 
 class OutageWait:
@@ -42,7 +37,7 @@ class OutageWait:
 
     def should_wait(self, state: ChainState) -> bool:
         """Returns True if the node has an outage, and the time to wait for it is not over."""
-        if not isinstance(state.peer_outage, str):
+        if state.peer_outage is None:
             return False
         if state.peer_outage != self._latest[0]:
             self._latest = state.peer_outage, self._now_s() + self._grant_s(state.peer_outage)

@@ -16,7 +16,7 @@ from pychain.testing import Node
 from tests.client.test_exactly_once import (
     KEY,
     PayingClient,
-    PayingClientOnOldNode,
+    PayingClientWithoutKeys,
     lose_request_while,
     lose_response,
     mine_and_get_shop_balance,
@@ -40,7 +40,7 @@ def refuse(reason: str) -> Callable[[object], None]:
     return fail_with(RefusedError(-26, f"{reason}: planted"))
 
 
-@pytest.mark.parametrize("client", [PayingClient, PayingClientOnOldNode])
+@pytest.mark.parametrize("client", [PayingClient, PayingClientWithoutKeys])
 @pytest.mark.parametrize(
     "faults",
     [
@@ -55,7 +55,7 @@ def test_passing_fault_ends_in_exactly_one_payment(node: Node, client: type[Payi
     assert [client(node, *faults).pay()] == node.call("getrawmempool")
 
 
-@pytest.mark.parametrize("client", [PayingClient, PayingClientOnOldNode])
+@pytest.mark.parametrize("client", [PayingClient, PayingClientWithoutKeys])
 @pytest.mark.parametrize(
     ("faults", "error", "uncertain"),
     [

@@ -237,24 +237,3 @@ def test_repeated_list_of_one_dropped_payment_fails(node: Node) -> None:
     with pytest.raises(DroppedError) as caught:
         pay_amounts(node, [1])
     assert (caught.value.txids, caught.value.uncertain_txids) == ([], txids)
-
-
-def test_list_names_its_kept_payments_on_a_node_without_transfer_statuses(
-    node: Node, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A node of 0.3 lacks `gettransferstatus`."""
-    monkeypatch.setattr("pychain.client.payments.BATCH", 3)
-    call = PayingClient.call
-
-    def call_old_node(client: PayingClient, method: str, *params: Any, timeout_s: float | None = None) -> Any:
-        if method == "gettransferstatus":
-            raise RefusedError(-32601, "unknown method")
-        answer = call(client, method, *params)
-        if method == "sendnewtransactions":
-            node.call("droptransaction", answer["txids"][2])
-        return answer
-
-    monkeypatch.setattr(PayingClient, "call", call_old_node)
-    with pytest.raises(DroppedError) as caught:
-        pay_amounts(node, [1, 2, 3, 4], key=None)
-    assert (caught.value.txids, len(caught.value.uncertain_txids)) == (pending(node), 1)
