@@ -16,7 +16,7 @@ from pychain.api.events.views import TipEvent
 from pychain.client import BlockingClient, Client, ClientError, Endpoint, Event, UnauthorizedError, UnreachableError
 from pychain.client import client as client_module
 from pychain.client.connection import Connection
-from pychain.client.legacy_events import complete_resets
+from pychain.client.resets import complete_resets
 from pychain.client.results import Header
 from pychain.client.transport import Connector, run_without_loop
 from pychain.client.waiting import BlockingScheduler, Deadline, PlainCaller
@@ -235,7 +235,7 @@ def test_blocks_between_a_reset_and_its_tip_are_not_reported_twice(restarts: Res
     assert summarise(events) == [("reset", 3, 0, 0), ("tip", 3, 2, 0), ("tip", 4, 1, 0)]
 
 
-def test_reading_a_reset_as_another_kind_raises_the_error_that_a_loop_of_0_4_handles() -> None:
+def test_reading_a_reset_as_another_kind_raises_unreachable_error() -> None:
     async def run() -> None:
         stream = HEAD + b'id: b-1\nevent: reset\ndata: {"reason": "restarted"}\n\n'
         async with serve_streams(stream, stays_open=True) as (client, _), aclosing(client.events("tx")) as events:

@@ -1,7 +1,6 @@
-"""Keeps loops over `events()` working that were written for 0.4, whose events ended with their connection.
+"""Completes a `reset` event, so that a loop over `events()` that does not look for one misses nothing.
 
-Such a loop expects only the kinds that it has asked for, and reads the state again after UnreachableError. Today it
-gets a `reset` in place of that error. So a `reset` is completed for it:
+Such a loop expects only the kinds that it has asked for, and reads the state again after UnreachableError:
 
 - A subscriber to tips finds the current tip in the `reset`, and then gets a `tip` event if it has missed that tip.
 - Reading any other field of a `reset` raises the UnreachableError that the loop expects.
