@@ -11,13 +11,13 @@ import os
 from contextlib import closing, suppress
 
 from pychain.base.errors import ConfigError, DecodeError
-from pychain.daemon.closed import is_closed
 from pychain.daemon.datadir import refuse_foreign_files
 from pychain.daemon.identity import read_seed
 from pychain.daemon.optional import check_services, fallback_settings
 from pychain.daemon.settings import Settings
 from pychain.daemon.store.lmdb_store import LmdbStore
 from pychain.daemon.web.server import check_web_files
+from pychain.extras.closed.directory import is_closed
 from pychain.ledger.revalidation import MissingUpgradeError
 from pychain.node.config import NodeConfig
 from pychain.node.node import Node
@@ -73,9 +73,9 @@ def check_applications(settings: Settings) -> None:
     """Load the files of the setting `apps`, each list in a child process. No application opens its database."""
     if not settings.options.apps:
         return
-    from pychain.apps.version_lists import read_versions
-    from pychain.apps.version_loader import check_distinct
     from pychain.daemon.apps.host import ChildHost
+    from pychain.extras.apps.version_lists import read_versions
+    from pychain.extras.apps.version_loader import check_distinct
 
     async def load(path: str) -> tuple[str, str]:
         spec = settings.spec

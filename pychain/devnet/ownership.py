@@ -10,10 +10,10 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from pychain.apps.copies import is_untouched_copy, is_untouched_set_aside
-from pychain.apps.sqlite_storage import has_own_tables
 from pychain.devnet.config import MERGED_FILE
 from pychain.devnet.processes import LOG_FILE
+from pychain.extras.apps.copies import is_untouched_copy, is_untouched_set_aside
+from pychain.extras.apps.sqlite_storage import has_own_tables
 from pychain.system.files import PART_SUFFIX
 from pychain.system.gitignore import is_generated_ignore_file
 from pychain.system.layout import (

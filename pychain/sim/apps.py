@@ -8,10 +8,10 @@ from typing import NamedTuple
 from pychain.api.apps.application import Applications
 from pychain.api.apps.worker import Worker, describe
 from pychain.api.backend import Backend
-from pychain.apps.history import last_heads
-from pychain.apps.jobs import Connect, Discarded, Failure, Found, Moved, Read, Rewind
-from pychain.apps.storage import MemoryStorage
-from pychain.apps.versions import LoadedList, Version, VersionedExecutor
+from pychain.extras.apps.history import last_heads
+from pychain.extras.apps.jobs import Connect, Discarded, Failure, Found, Moved, Read, Rewind
+from pychain.extras.apps.storage import MemoryStorage
+from pychain.extras.apps.versions import LoadedList, Version, VersionedExecutor
 from pychain.node.events import Notice
 
 JOB_S = 0.001

@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING
 from nacl.signing import SigningKey
 
 from pychain.chain.spec import ChainSpec
-from pychain.daemon.closed.files import Member, administrator_files, invited_file, member_files, write_files
+from pychain.extras.closed.certificates import ADMIN, NetworkKey
+from pychain.extras.closed.directory.files import Member, administrator_files, invited_file, member_files, write_files
+from pychain.extras.closed.manifest import sign_manifest
+from pychain.extras.closed.manifest_set import ManifestSet
+from pychain.extras.closed.roster import Membership
+from pychain.extras.closed.signing import Change, sign_change
 from pychain.libp2p.identity import Identity
 from pychain.libp2p.keys import ED25519_BYTES
 from pychain.libp2p.noise import KEY_BYTES
 from pychain.node.config import NodeConfig
 from pychain.p2p.connections.secure_channel import channels
-from pychain.p2p.membership.certificates import ADMIN, NetworkKey
-from pychain.p2p.membership.manifest import sign_manifest
-from pychain.p2p.membership.manifest_set import ManifestSet
-from pychain.p2p.membership.roster import Membership
-from pychain.p2p.membership.signing import Change, sign_change
 from pychain.sim.entropy import SeededEntropy
 from pychain.system.files import make_directory
 

@@ -10,10 +10,10 @@ from collections.abc import Iterator, Mapping
 from hashlib import sha256
 from pathlib import Path
 
-from pychain.apps.loader import AppFile
-from pychain.apps.version_lists import read_versions
 from pychain.base.text import did_you_mean
 from pychain.chain.address import encode_address
+from pychain.extras.apps.loader import AppFile
+from pychain.extras.apps.version_lists import read_versions
 from pychain.system.plugins.files import parse_source
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from pychain.api import jsonrpc
 from pychain.api.apps import follower, reads
-from pychain.apps.jobs import Failure, Found, Read, RunView, WorkerEndedError
+from pychain.extras.apps.jobs import Failure, Found, Read, RunView, WorkerEndedError
 from pychain.sim import apps as simulated_apps
 from pychain.testing import Network, Node
 from tests.api.test_api_applications import send_note, simulated_api

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from pychain.apps.history import History
-from pychain.apps.jobs import Discarded
-from pychain.apps.storage import Head
+from pychain.extras.apps.history import History
+from pychain.extras.apps.jobs import Discarded
+from pychain.extras.apps.storage import Head
 
 DISCARDED_HEADS = [Head(height, b"block %d" % height, b"digest %d" % height) for height in (3, 2, 1)]
 

@@ -8,13 +8,13 @@ from pathlib import Path
 from textwrap import dedent, indent
 from typing import Any
 
-from pychain.apps.calls import encode_call
-from pychain.apps.executor import Executor
-from pychain.apps.loader import AppFile, load_application, read_application
-from pychain.apps.storage import MemoryStorage, Receipt, Storage
 from pychain.chain.address import encode_address
 from pychain.chain.header import new_header
 from pychain.chain.transaction import SIGNATURE_BYTES, Transfer, new_transfer, transfer_body
+from pychain.extras.apps.calls import encode_call
+from pychain.extras.apps.executor import Executor
+from pychain.extras.apps.loader import AppFile, load_application, read_application
+from pychain.extras.apps.storage import MemoryStorage, Receipt, Storage
 from tests.support.blocks import block_under
 
 FILES = Path(__file__).with_name("files")

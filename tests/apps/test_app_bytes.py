@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from pychain.apps.values import canonical_json
 from pychain.chain.address import encode_address
 from pychain.chain.address_tables import Addresses
+from pychain.extras.apps.values import canonical_json
 from tests.apps.chain import ALICE, BOB, GENESIS, HRP, Chain, address
 from tests.apps.depot_reference import ACTIONS, TEXTS, draw_memo
 from tests.apps.reference import Reference, canonical, is_address, key_bytes

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from pychain.apps import Record
-from pychain.apps.calls import encode_call, parse_arguments
-from pychain.apps.errors import ArgumentError, BadCallError
+from pychain.extras.apps.calls import encode_call, parse_arguments
+from pychain.extras.apps.errors import ArgumentError, BadCallError
 from tests.apps.chain import Chain
 
 

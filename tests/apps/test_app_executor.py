@@ -10,9 +10,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from pychain.apps.errors import ArgumentError, MachineError, UnknownNameError, ViewFailedError, ViewRefusedError
-from pychain.apps.storage import MemoryStorage, Receipt
 from pychain.chain.hashes import hash_hex
+from pychain.extras.apps.errors import ArgumentError, MachineError, UnknownNameError, ViewFailedError, ViewRefusedError
+from pychain.extras.apps.storage import MemoryStorage, Receipt
 from tests.apps.chain import ALICE, BOB, SHOP, TIME, Chain, address, marked_line, sample
 
 

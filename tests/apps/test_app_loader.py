@@ -8,8 +8,8 @@ from pathlib import Path
 import jsonschema_rs
 import pytest
 
-from pychain.apps.loader import AppFile, load_application, read_application
 from pychain.base.errors import ConfigError
+from pychain.extras.apps.loader import AppFile, load_application, read_application
 from tests.apps.chain import ALICE, HRP, Chain, address, marked_line, sample
 
 FUTURE_IMPORT = b"from __future__ import annotations\n"

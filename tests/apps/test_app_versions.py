@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from pychain.apps.loader import AppFile, load_application
-from pychain.apps.upgrades import add_defaults
-from pychain.apps.version_lists import VersionList, published_list, read_versions
-from pychain.apps.version_loader import load_files, load_versions
-from pychain.apps.versions import LoadedList
 from pychain.base.errors import ConfigError
+from pychain.extras.apps.loader import AppFile, load_application
+from pychain.extras.apps.upgrades import add_defaults
+from pychain.extras.apps.version_lists import VersionList, published_list, read_versions
+from pychain.extras.apps.version_loader import load_files, load_versions
+from pychain.extras.apps.versions import LoadedList
 from tests.apps.chain import HRP, Chain, marked_line, sample
 
 load = partial(load_application, hrp=HRP)

@@ -2,9 +2,9 @@
 
 from random import Random
 
-from pychain.apps import digest_log
-from pychain.apps.digest_log import DigestLog
-from pychain.apps.storage import Head
+from pychain.extras.apps import digest_log
+from pychain.extras.apps.digest_log import DigestLog
+from pychain.extras.apps.storage import Head
 
 
 def test_log_agrees_with_a_list_and_stays_bounded(monkeypatch, run_seed):

@@ -10,12 +10,12 @@ from random import Random
 import pytest
 from msgspec import msgpack
 
-from pychain.apps import sqlite_storage
-from pychain.apps.history import last_heads
-from pychain.apps.jobs import Discarded
-from pychain.apps.sqlite_storage import MAX_LOG_BYTES, MAX_UNCOMMITTED_BLOCKS, SqliteStorage, open_storage
-from pychain.apps.storage import BlockChanges, Head, MemoryStorage, Receipt, Storage
-from pychain.apps.versions import Version
+from pychain.extras.apps import sqlite_storage
+from pychain.extras.apps.history import last_heads
+from pychain.extras.apps.jobs import Discarded
+from pychain.extras.apps.sqlite_storage import MAX_LOG_BYTES, MAX_UNCOMMITTED_BLOCKS, SqliteStorage, open_storage
+from pychain.extras.apps.storage import BlockChanges, Head, MemoryStorage, Receipt, Storage
+from pychain.extras.apps.versions import Version
 
 GENESIS = bytes(32)
 FIRST, SECOND = ([Version(1, "app.py", digit * 64)] for digit in "12")

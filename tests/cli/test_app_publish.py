@@ -14,13 +14,13 @@ from typing import Any
 
 import pytest
 
-from pychain.apps.version_lists import read_versions
 from pychain.cli.context import Context
 from pychain.cli.network.administration import administer
 from pychain.client import BlockingClient
-from pychain.daemon.closed.files import read_manifest, read_membership, read_own_network_key
-from pychain.p2p.membership.manifest import sign_manifest
-from pychain.p2p.membership.signing import Change
+from pychain.extras.apps.version_lists import read_versions
+from pychain.extras.closed.directory.files import read_manifest, read_membership, read_own_network_key
+from pychain.extras.closed.manifest import sign_manifest
+from pychain.extras.closed.signing import Change
 from pychain.wallet import PrivateKey
 from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Result, Shell
 from tests.daemon.apps.test_children import app_processes

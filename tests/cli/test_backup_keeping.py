@@ -19,9 +19,9 @@ from pychain.chain.spec import packaged_spec, packaged_text
 from pychain.daemon.backup import keeping
 from pychain.daemon.backup.archive import ArchiveReader, Description, small_file, write_archive
 from pychain.daemon.backup.destination import is_on_same_disk, write_destination
-from pychain.daemon.closed.files import invited_file, manifest_file
 from pychain.daemon.store.block_files import MAGIC, RECORD
-from pychain.p2p.membership.signing import Change, sign_change
+from pychain.extras.closed.directory.files import invited_file, manifest_file
+from pychain.extras.closed.signing import Change, sign_change
 from pychain.system.layout import CHAIN_HASHES
 from pychain.testing.closed import Administrator
 from pychain.wallet.keys import dev_key

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pychain.cli import node
-from pychain.daemon.closed_start import check_start
+from pychain.daemon.closed.start import check_start
 from pychain.daemon.settings import load_settings
 from tests.cli.run import EXIT_FAILURE, Shell
 from tests.daemon.process import Daemon

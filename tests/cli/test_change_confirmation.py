@@ -8,7 +8,7 @@ import pytest
 from pychain.chain.spec import packaged_text
 from pychain.cli.network import administration
 from pychain.cli.network.administration import Administration, ConnectedMember
-from pychain.daemon.closed.files import read_manifest
+from pychain.extras.closed.directory.files import read_manifest
 from tests.cli.run import Shell
 from tests.cli.test_cli_network_restore import invite
 from tests.daemon.process import TIMEOUT_S, Daemon

@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from pychain.apps.checking.machine import find_machine_uses
-from pychain.apps.loader import load_application, read_application
 from pychain.chain.address import encode_address
+from pychain.extras.apps.checking.machine import find_machine_uses
+from pychain.extras.apps.loader import load_application, read_application
 from tests.apps.chain import FILES, HRP, marked_line, sample
 from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 

@@ -18,8 +18,8 @@ from pychain.chain.spec import packaged_text, parse_spec
 from pychain.cli import recipients
 from pychain.cli.main import run
 from pychain.cli.network.sheet import CERTIFICATE_ADVICE
-from pychain.daemon.closed.files import read_manifest, read_network_key
-from pychain.p2p.membership.signing import MAX_BODY_WITH_LISTS, Change, sign_change
+from pychain.extras.closed.directory.files import read_manifest, read_network_key
+from pychain.extras.closed.signing import MAX_BODY_WITH_LISTS, Change, sign_change
 from pychain.wallet.derivation import account_key
 from pychain.wallet.keys import dev_key
 from pychain.wallet.mnemonic import mnemonic_of, seed_of

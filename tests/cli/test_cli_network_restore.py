@@ -14,11 +14,11 @@ import pytest
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_text, parse_spec
 from pychain.cli.main import run
-from pychain.daemon.closed import fetch
-from pychain.daemon.closed.files import manifest_file, read_manifest, read_network_key, write_files
-from pychain.p2p.membership.manifest import sign_manifest
-from pychain.p2p.membership.manifest_set import ManifestSet
-from pychain.p2p.membership.signing import Change, sign_change
+from pychain.extras.closed.directory import fetch
+from pychain.extras.closed.directory.files import manifest_file, read_manifest, read_network_key, write_files
+from pychain.extras.closed.manifest import sign_manifest
+from pychain.extras.closed.manifest_set import ManifestSet
+from pychain.extras.closed.signing import Change, sign_change
 from pychain.wallet.keys import dev_key
 from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 from tests.daemon.process import TIMEOUT_S, Daemon

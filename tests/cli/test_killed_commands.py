@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from pychain.apps.version_lists import read_versions, write_versions
 from pychain.base.errors import ConfigError
-from pychain.daemon.closed import holds_network_key
-from pychain.daemon.closed.files import DamagedFileError, read_invited, read_membership, read_network_key
+from pychain.extras.apps.version_lists import read_versions, write_versions
+from pychain.extras.closed.directory import holds_network_key
+from pychain.extras.closed.directory.files import DamagedFileError, read_invited, read_membership, read_network_key
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
 from tests.support.applications import FIRST, SECOND, write_office_spec

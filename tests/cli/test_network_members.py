@@ -16,7 +16,7 @@ from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec, packaged_text
 from pychain.cli import sending
 from pychain.cli.main import run
-from pychain.daemon.closed import files
+from pychain.extras.closed.directory import files
 from pychain.wallet.keys import dev_key
 from tests.cli.run import Shell
 from tests.cli.terminal import PYCHAIN

@@ -10,13 +10,13 @@ import pytest
 
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
-from pychain.daemon.closed import holds_network_key
-from pychain.daemon.closed.files import read_manifest
-from pychain.daemon.closed.restored import mark_restored, must_catch_up, read_backup, record_behind
-from pychain.daemon.closed_start import load_membership
+from pychain.daemon.closed.start import load_membership
 from pychain.daemon.settings import load_settings
+from pychain.extras.closed.directory import holds_network_key
+from pychain.extras.closed.directory.files import read_manifest
+from pychain.extras.closed.directory.restored import mark_restored, must_catch_up, read_backup, record_behind
+from pychain.extras.closed.roster import Backup
 from pychain.ledger.effort import FOR_CATCH_UP
-from pychain.p2p.membership.roster import Backup
 from pychain.system.layout import CATCH_UP_MARKER, STORE_DIRECTORIES
 from pychain.wallet.keys import dev_key
 from tests.cli.run import EXIT_FAILURE, Shell

@@ -12,8 +12,8 @@ from pychain.base.errors import PychainError
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
 from pychain.daemon.settings import load_settings, load_spec
+from pychain.extras.stamps.proof import encode_proof
 from pychain.sim.registries import REGISTRIES
-from pychain.stamps.proof import encode_proof
 from pychain.system.plugins import load_plugins
 from pychain.testing.conformance.network import Network
 from pychain.testing.schedule import Schedule, Step, as_toml, read_schedule

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from pychain.apps.copies import keep_previous, set_aside, set_aside_running, store_running
-from pychain.apps.jobs import Discarded
-from pychain.apps.loader import AppFile
-from pychain.apps.version_lists import VersionList
 from pychain.chain.address import encode_address
 from pychain.chain.spec import parse_spec
-from pychain.daemon.closed.files import manifest_file, read_manifest, read_network_key, write_files
-from pychain.p2p.membership.signing import Change, sign_change
+from pychain.extras.apps.copies import keep_previous, set_aside, set_aside_running, store_running
+from pychain.extras.apps.jobs import Discarded
+from pychain.extras.apps.loader import AppFile
+from pychain.extras.apps.version_lists import VersionList
+from pychain.extras.closed.directory.files import manifest_file, read_manifest, read_network_key, write_files
+from pychain.extras.closed.signing import Change, sign_change
 from pychain.testing.conformance.network import Network
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon

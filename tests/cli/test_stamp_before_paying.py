@@ -13,7 +13,7 @@ import pytest
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec, packaged_text
 from pychain.chain.target import work_from_bits
-from pychain.stamps import headers
+from pychain.extras.stamps import headers
 from pychain.wallet.keys import dev_key
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
@@ -106,7 +106,7 @@ def test_stamp_that_checks_no_headers_needs_no_plugin(shell: Shell, option: str)
 
 def test_chain_that_is_too_long_for_headers_needs_no_plugin(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pychain.cli.stamp.MAX_HEADERS", 1)
-    monkeypatch.setattr("pychain.stamps.fetch.MAX_HEADERS", 1)
+    monkeypatch.setattr("pychain.cli.proof_fetching.MAX_HEADERS", 1)
     assert shell("stamp", "file", "--account", "funded").code == 0
 
 

@@ -10,8 +10,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from pychain.apps.version_lists import VersionList, read_versions
 from pychain.daemon.apps.service import AppService
+from pychain.extras.apps.version_lists import VersionList, read_versions
 from tests.support.waiting import async_wait_until
 
 

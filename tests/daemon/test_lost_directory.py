@@ -11,18 +11,18 @@ from pathlib import Path
 
 import pytest
 
-from pychain.apps.copies import set_aside, store_running
-from pychain.apps.jobs import WorkerEndedError
-from pychain.apps.sqlite_storage import open_storage
-from pychain.apps.version_lists import read_versions
 from pychain.daemon.apps.host import ChildHost
-from pychain.daemon.closed.restored import unmark_restored
 from pychain.daemon.datadir import DataDirectory, DirectoryInUseError
 from pychain.daemon.reporting.log import LogFile
 from pychain.daemon.store import LmdbStore
 from pychain.daemon.store.block_files import START, BlockFiles
 from pychain.daemon.store.transfer_log import FileLog
 from pychain.devnet.keys import node_address
+from pychain.extras.apps.copies import set_aside, store_running
+from pychain.extras.apps.jobs import WorkerEndedError
+from pychain.extras.apps.sqlite_storage import open_storage
+from pychain.extras.apps.version_lists import read_versions
+from pychain.extras.closed.directory.restored import unmark_restored
 from pychain.ledger.store import Batch, StoreError
 from tests.daemon.process import Daemon, RpcFailedError
 from tests.daemon.test_datadir import READY

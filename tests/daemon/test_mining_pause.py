@@ -13,7 +13,7 @@ import pytest
 from pychain.api.methods import mining
 from pychain.chain.address import encode_address
 from pychain.chain.spec import parse_spec
-from pychain.daemon.closed_start import load_membership
+from pychain.daemon.closed.start import load_membership
 from pychain.daemon.settings import load_settings
 from pychain.testing.closed import Administrator
 from pychain.wallet.keys import dev_key

@@ -23,10 +23,10 @@ from unittest.mock import Mock
 import pytest
 
 from pychain.api.apps.follower import MAX_DEATHS
-from pychain.apps.jobs import WorkerEndedError
-from pychain.apps.version_lists import published_list
 from pychain.daemon.apps import host
 from pychain.daemon.web.tls import own_certificate
+from pychain.extras.apps.jobs import WorkerEndedError
+from pychain.extras.apps.version_lists import published_list
 from tests.daemon.apps.test_children import app_processes, app_status
 from tests.daemon.process import TIMEOUT_S, Daemon, DaemonProcess, RpcFailedError
 from tests.daemon.shortages import DESCRIPTORS, DISK, THREADS, LimitedDaemon, Shortage
@@ -289,7 +289,7 @@ def test_application_executes_a_block_again_after_its_disk_was_full(tmp_path: Pa
     full = tmp_path / "full"
     with_full_disk = f"""
 import os, sqlite3
-from pychain.apps.executor import Executor
+from pychain.extras.apps.executor import Executor
 
 def _connect(self, block, connect=Executor.connect):
     if os.path.exists({str(full)!r}):

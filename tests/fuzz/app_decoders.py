@@ -10,12 +10,12 @@ from contextlib import suppress
 from functools import cache
 from random import Random
 
-from pychain.apps.calls import decode_call, encode_call
-from pychain.apps.errors import BadCallError
-from pychain.apps.values import Fields, IntType, StrType
 from pychain.base.errors import DecodeError
 from pychain.chain.transaction import MAX_MEMO_BYTES
 from pychain.cli.app.sheets import Row, read_sheet, write_sheet
+from pychain.extras.apps.calls import decode_call, encode_call
+from pychain.extras.apps.errors import BadCallError
+from pychain.extras.apps.values import Fields, IntType, StrType
 from tests.apps.chain import HRP, Chain
 from tests.apps.depot_reference import ACTIONS, draw_memo
 from tests.apps.reference import parse_call

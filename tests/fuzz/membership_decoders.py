@@ -18,14 +18,10 @@ from pychain.base.errors import ConfigError, DecodeError
 from pychain.base.time import Now
 from pychain.cli.network.class_list import find_problems, read_class_list
 from pychain.cli.network.participants import read_participants
-from pychain.libp2p.keys import peer_id
-from pychain.p2p.connections.peer import Peer
-from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.handshake import LocalHello
-from pychain.p2p.membership.attendance import Attendance, Sighting
-from pychain.p2p.membership.certificates import NetworkId, NetworkKey, is_member_name, proves_network_key, verify_member
-from pychain.p2p.membership.exchange import decode_ids
-from pychain.p2p.membership.invitation import (
+from pychain.extras.closed.attendance import Attendance, Sighting
+from pychain.extras.closed.certificates import NetworkId, NetworkKey, is_member_name, proves_network_key, verify_member
+from pychain.extras.closed.exchange import decode_ids
+from pychain.extras.closed.invitation import (
     InvitationError,
     NewerInvitationError,
     decode_invitation,
@@ -33,9 +29,13 @@ from pychain.p2p.membership.invitation import (
     find_invitation,
     is_incomplete,
 )
-from pychain.p2p.membership.manifest import ID_BYTES, ManifestError, VerifiedManifest, sign_manifest, verify_manifest
-from pychain.p2p.membership.manifest_set import ManifestSet
-from pychain.p2p.membership.signing import Change, sign_change
+from pychain.extras.closed.manifest import ID_BYTES, ManifestError, VerifiedManifest, sign_manifest, verify_manifest
+from pychain.extras.closed.manifest_set import ManifestSet
+from pychain.extras.closed.signing import Change, sign_change
+from pychain.libp2p.keys import peer_id
+from pychain.p2p.connections.peer import Peer
+from pychain.p2p.endpoint import Endpoint
+from pychain.p2p.handshake import LocalHello
 from pychain.p2p.messages import AppDigest, Hello, Manifest, MemberReport, MemberReports, MessageType, decode, encode
 from pychain.p2p.netaddress import NetAddress
 from tests.support.membership import Credential, manifest, public, sign

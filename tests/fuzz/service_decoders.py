@@ -25,16 +25,16 @@ from pychain.base.running_time import RunningTime
 from pychain.chain.block import decode_block
 from pychain.chain.transaction import decode_transaction
 from pychain.daemon.chain_files.format import ChainFileError, read_chain, write_chain
+from pychain.extras.stratum.client import PoolSession
+from pychain.extras.stratum.client import Send as ClientSend
+from pychain.extras.stratum.lines import LineFramer
+from pychain.extras.stratum.server.jobs import JobCache
+from pychain.extras.stratum.server.registry import Registry
+from pychain.extras.stratum.server.session import SendLine, Session
 from pychain.ledger.archive import Archive
 from pychain.ledger.idempotency_key import KeyPool
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.overlay import Overlay
-from pychain.mining.stratum.client import PoolSession
-from pychain.mining.stratum.client import Send as ClientSend
-from pychain.mining.stratum.lines import LineFramer
-from pychain.mining.stratum.server.jobs import JobCache
-from pychain.mining.stratum.server.registry import Registry
-from pychain.mining.stratum.server.session import SendLine, Session
 from pychain.node.idempotency import RECORD_BYTES, IdempotencyKeys
 from pychain.node.key_table import KeyTable
 from pychain.node.tables import PendingTable

@@ -17,8 +17,8 @@ from pychain.client import Endpoint as ApiEndpoint
 from pychain.daemon.apps import host as application_host
 from pychain.daemon.net import dial
 from pychain.daemon.net.transport import Transport
+from pychain.extras.stratum.miner import pool
 from pychain.libp2p_host import Host
-from pychain.mining import pool
 from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.netaddress import NetAddress
 from tests.daemon.scripted import Inbox

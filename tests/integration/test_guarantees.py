@@ -17,9 +17,9 @@ from pychain.api.apps.follower import READ_WAIT_S, Follower
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
 from pychain.client import UnreachableError
+from pychain.extras.closed.attendance import Attendance
 from pychain.node.requests import SubmitBlock, SubmitTransfer
 from pychain.p2p.connections.states import Role
-from pychain.p2p.membership.attendance import Attendance
 from pychain.testing import Node, RpcError, network
 from pychain.testing.conformance.forge import forge, genesis
 from pychain.testing.conformance.keys import signer

@@ -33,7 +33,7 @@ print(*filter(find_spec, ["pychain", "dependency", "stray"]))
 APPLICATION_WITHOUT_HOME = """
 import os, sys
 from pathlib import Path
-from pychain.apps.version_lists import read_versions
+from pychain.extras.apps.version_lists import read_versions
 from pychain.daemon.apps.loading import load_in_child
 
 os.environ.pop("HOME", None)
@@ -42,7 +42,7 @@ load_in_child(read_versions(Path(sys.argv[1])), "dpyc")
 WHOLE_PROGRAM = """
 import sys
 from pathlib import Path
-from pychain.apps.version_lists import read_versions
+from pychain.extras.apps.version_lists import read_versions
 from pychain.daemon.apps.loading import load_in_child
 from pychain.daemon.store.child import run_in_child
 from pychain.testing import network

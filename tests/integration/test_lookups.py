@@ -11,8 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from pychain.client import BlockingClient, Client, ClientError, Endpoint, UnreachableError
+from pychain.extras.stratum.miner import pool
 from pychain.libp2p_host import Host
-from pychain.mining import pool
 from pychain.system.lookups import look_up
 from pychain.system.proxy import Proxy, ProxyClient
 from tests.libp2p.pair import identity

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from pychain.extras.closed import attendance
 from pychain.ledger.overlay import Overlay
-from pychain.p2p.membership import attendance
 from pychain.testing import Network, Node, network
 
 

@@ -30,20 +30,20 @@ from pychain.api.hub import EventHub
 from pychain.chain.spec import packaged_spec, packaged_text
 from pychain.consensus.rulebook import Rulebook
 from pychain.daemon.backup.saving import save_backup
-from pychain.daemon.closed import files
-from pychain.daemon.closed_start import load_membership, record_catch_up
+from pychain.daemon.closed.start import load_membership, record_catch_up
 from pychain.daemon.settings import load_settings
 from pychain.daemon.store import inspection
 from pychain.daemon.store.lmdb_store import LmdbStore
+from pychain.extras.closed.attendance import ONLINE_S
+from pychain.extras.closed.directory import files
+from pychain.extras.closed.manifest_set import ManifestSet
+from pychain.extras.closed.signing import Change, sign_change
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch
 from pychain.node.config import NodeConfig
 from pychain.node.events import PeerUp
 from pychain.node.requests import SubmitManifest, SubmitTransfer
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.membership.attendance import ONLINE_S
-from pychain.p2p.membership.manifest_set import ManifestSet
-from pychain.p2p.membership.signing import Change, sign_change
 from pychain.sim.host import Host, reconfigure
 from pychain.sim.network import LinkModel
 from pychain.sim.world import World

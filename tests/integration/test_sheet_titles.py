@@ -8,11 +8,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from pychain.apps.schemas import read_fields
 from pychain.base.errors import ConfigError
 from pychain.cli.app.sheets import Mistake, read_sheet
 from pychain.cli.network.class_list import read_class_list
 from pychain.cli.network.participants import read_participants
+from pychain.extras.apps.schemas import read_fields
 from pychain.system.plugins.tables import read_table
 from tests.apps.chain import Chain, sample
 

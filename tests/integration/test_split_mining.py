@@ -11,8 +11,8 @@ from msgspec import structs
 
 from pychain.base.time import NS
 from pychain.client import RefusedError
+from pychain.extras.closed.attendance import ONLINE_S, RELAY_NS
 from pychain.node.config import NodeConfig
-from pychain.p2p.membership.attendance import ONLINE_S, RELAY_NS
 from pychain.testing import Network, Node, network
 from pychain.testing.closed import Administrator
 from tests.support.applications import write_office_spec

@@ -11,18 +11,25 @@ from pathlib import Path
 
 import pytest
 
-from pychain.apps.copies import find_previous, keep_previous, list_unpublished, read_running, set_aside, store_running
-from pychain.apps.jobs import Discarded
-from pychain.apps.loader import AppFile
-from pychain.apps.sqlite_storage import open_storage
-from pychain.apps.storage import Head
-from pychain.apps.version_lists import VersionList
-from pychain.apps.versions import Version
 from pychain.base.errors import ConfigError
 from pychain.daemon.datadir import DataDirectory
 from pychain.daemon.web.tls import own_certificate
 from pychain.devnet.directory import clear
 from pychain.devnet.record import NodeRecord, Record, write_record
+from pychain.extras.apps.copies import (
+    find_previous,
+    keep_previous,
+    list_unpublished,
+    read_running,
+    set_aside,
+    store_running,
+)
+from pychain.extras.apps.jobs import Discarded
+from pychain.extras.apps.loader import AppFile
+from pychain.extras.apps.sqlite_storage import open_storage
+from pychain.extras.apps.storage import Head
+from pychain.extras.apps.version_lists import VersionList
+from pychain.extras.apps.versions import Version
 from tests.cli.run import EXIT_FAILURE, Shell
 from tests.daemon.process import Daemon
 

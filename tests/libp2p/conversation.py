@@ -18,6 +18,7 @@ from typing import NamedTuple, Protocol, TypeVar
 
 from pychain.base.entropy import Random
 from pychain.base.time import NS
+from pychain.extras.libp2p.dht import PROTOCOL as DHT
 from pychain.libp2p.connection import Connected, Identified, PingAnswered, StreamReady
 from pychain.libp2p.gossip_link import GossipLink
 from pychain.libp2p.gossipsub import PROTOCOLS, Arrived, Gossipsub, Verdict
@@ -27,7 +28,6 @@ from pychain.libp2p.keys import PeerId
 from pychain.libp2p.relay_client import RelayClient, Relayed, Reserved
 from pychain.libp2p.relay_messages import HOP
 from pychain.libp2p.yamux import Ended, Received
-from pychain.node.libp2p.dht import PROTOCOL as DHT
 from tests.libp2p.foreign import DISCOVERY_STACKS, Foreign, Stack
 from tests.libp2p.pair import ADDRESS, connection, identity
 

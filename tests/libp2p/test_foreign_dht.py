@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from pychain.chain.spec import packaged_spec
+from pychain.extras.libp2p.dht import PROTOCOL, network_name
 from pychain.libp2p.kademlia import key_of
 from pychain.libp2p.limits import MAX_PROVIDERS
 from pychain.libp2p.multiaddr import Multiaddr
 from pychain.libp2p_host import Dht, Host
-from pychain.node.libp2p.dht import PROTOCOL, network_name
 from tests.api.node import ApiNode
 from tests.libp2p.foreign import DISCOVERY_STACKS, GO, Foreign, Stack, stack_param
 from tests.support.programs import INSTALL_TIMEOUT_S

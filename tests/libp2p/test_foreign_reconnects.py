@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from pychain.node.libp2p.gossip_bridge import topics
+from pychain.extras.libp2p.gossip_bridge import topics
 from pychain.wallet.keys import PrivateKey, dev_key
 from tests.api.node import SPEC, ApiNode, address
 from tests.libp2p.blackhole import BlackholeProxy

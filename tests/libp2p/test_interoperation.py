@@ -11,9 +11,9 @@ from itertools import combinations
 import pytest
 
 from pychain.chain.spec import packaged_spec
+from pychain.extras.libp2p.gossip_bridge import message_id, topics
 from pychain.libp2p.gossipsub import Verdict
 from pychain.libp2p_host import Gossip, Host
-from pychain.node.libp2p.gossip_bridge import message_id, topics
 from pychain.p2p.connections.libp2p_channel import PROTOCOL
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode

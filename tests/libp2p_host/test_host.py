@@ -13,11 +13,12 @@ import pytest
 
 from pychain.base.errors import DecodeError
 from pychain.base.time import seconds
+from pychain.extras.libp2p.host import host, link
 from pychain.libp2p import gossipsub
 from pychain.libp2p.gossipsub import Arrived, Verdict
 from pychain.libp2p.limits import INITIAL_WINDOW
 from pychain.libp2p.multiaddr import Multiaddr
-from pychain.libp2p_host import Dht, Gossip, Host, host, link
+from pychain.libp2p_host import Dht, Gossip, Host
 from tests.conftest import Run
 from tests.libp2p.blackhole import BlackholeProxy
 from tests.libp2p.pair import identity, refuse_identify

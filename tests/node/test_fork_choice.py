@@ -13,7 +13,7 @@ from pychain.consensus.fork_choice import Longest
 from pychain.consensus.specification.encoding import Reader
 from pychain.consensus.specification.headers import read_header
 from pychain.consensus.specification.retarget import next_bits
-from pychain.node.libp2p.gossip_bridge import topics
+from pychain.extras.libp2p.gossip_bridge import topics
 from pychain.node.requests import SubmitHeader
 from pychain.testing.conformance.forge import Forged, forge, genesis
 from pychain.testing.conformance.network import GENESIS_TIME, Network

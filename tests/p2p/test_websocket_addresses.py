@@ -6,9 +6,9 @@ import textwrap
 
 import pytest
 
+from pychain.extras.closed.certificates import NetworkKey
+from pychain.extras.closed.invitation import Invitation, InvitationError, encode_invitation, find_invitation
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
-from pychain.p2p.membership.certificates import NetworkKey
-from pychain.p2p.membership.invitation import Invitation, InvitationError, encode_invitation, find_invitation
 from pychain.p2p.netaddress import AddressError, NetAddress
 
 PEER_ID = "12D3KooWPjceQrSwdWXPyLLeABRXmuqt69Rg3sBYbU1Nft9HyQ6X"

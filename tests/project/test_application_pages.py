@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from pychain.apps.loader import load_application, read_application
 from pychain.client import BlockingClient
+from pychain.extras.apps.loader import load_application, read_application
 from pychain.testing import network
 from pychain.wallet import dev_key
 from tests.support.document import Document

@@ -13,10 +13,10 @@ from pychain.cli.network.administration import ConnectedMember
 from pychain.cli.network.member_chains import SeenMember
 from pychain.cli.network.resolve import decide_conflict
 from pychain.consensus.rulebook import Rulebook
+from pychain.extras.closed.manifest_set import ManifestSet
+from pychain.extras.closed.merging import merge_upgrades
+from pychain.extras.closed.signing import Change, sign_change
 from pychain.node.config import NodeConfig
-from pychain.p2p.membership.manifest_set import ManifestSet
-from pychain.p2p.membership.merging import merge_upgrades
-from pychain.p2p.membership.signing import Change, sign_change
 from pychain.sim.host import Host
 from pychain.sim.world import World
 from pychain.testing.closed import Administrator, member_name

@@ -8,10 +8,10 @@ from hashlib import sha256
 
 from pychain.chain.block import Block
 from pychain.consensus.rulebook import Rulebook
-from pychain.stamps.branch import branch_of
-from pychain.stamps.memo import Kind, Stamp, encode_memo
-from pychain.stamps.proof import Proof
-from pychain.stamps.tree import Step, root_and_paths
+from pychain.extras.stamps.branch import branch_of
+from pychain.extras.stamps.memo import Kind, Stamp, encode_memo
+from pychain.extras.stamps.proof import Proof
+from pychain.extras.stamps.tree import Step, root_and_paths
 from pychain.testing.conformance.keys import signer
 from pychain.testing.conformance.network import GENESIS_TIME, Network
 from tests.support.builder import ChainBuilder

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pychain.stamps.branch import branch_of, fold_branch, max_depth
-from pychain.stamps.errors import StampError
+from pychain.extras.stamps.branch import branch_of, fold_branch, max_depth
+from pychain.extras.stamps.errors import StampError
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.network import Network
 from tests.support.builder import spec_of

@@ -9,8 +9,8 @@ import pytest
 
 from pychain.chain.header import HEADER_BYTES
 from pychain.chain.spec import packaged_spec
+from pychain.cli.proof_fetching import download_headers
 from pychain.client import RefusedError
-from pychain.stamps.fetch import download_headers
 
 
 def test_headers_are_downloaded_again_if_the_chain_becomes_shorter() -> None:

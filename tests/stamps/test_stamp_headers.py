@@ -10,8 +10,8 @@ from pychain.chain.header import decode_header, new_header
 from pychain.chain.target import work_from_bits
 from pychain.consensus.branch import median_time_past
 from pychain.consensus.rulebook import Rulebook
-from pychain.stamps.errors import StampError
-from pychain.stamps.headers import MAX_HEADERS, verify_header_chain
+from pychain.extras.stamps.errors import StampError
+from pychain.extras.stamps.headers import MAX_HEADERS, verify_header_chain
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.network import EASY_BITS, GENESIS_TIME, Network
 from tests.stamps.stamped_chain import BLOCK, BLOCKS, NOW, StampedChain

@@ -14,13 +14,13 @@ from hypothesis import strategies as st
 
 from pychain import native
 from pychain.chain.hashes import hash_hex
-from pychain.stamps.branch import fold_branch
-from pychain.stamps.check import Stamped, check_content, check_offline
-from pychain.stamps.errors import StampError
-from pychain.stamps.headers import Placed
-from pychain.stamps.memo import Kind, Stamp
-from pychain.stamps.proof import MAX_PROOF_BYTES, Proof, decode_proof, encode_proof
-from pychain.stamps.tree import Side, Step, root_and_paths
+from pychain.extras.stamps.branch import fold_branch
+from pychain.extras.stamps.check import Stamped, check_content, check_offline
+from pychain.extras.stamps.errors import StampError
+from pychain.extras.stamps.headers import Placed
+from pychain.extras.stamps.memo import Kind, Stamp
+from pychain.extras.stamps.proof import MAX_PROOF_BYTES, Proof, decode_proof, encode_proof
+from pychain.extras.stamps.tree import Side, Step, root_and_paths
 from pychain.testing.conformance.keys import signer
 from tests.stamps.stamped_chain import (
     ALICE,

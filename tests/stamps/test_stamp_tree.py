@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pychain.stamps.errors import StampError
-from pychain.stamps.memo import TAG, Kind, Stamp, decode_memo, encode_memo
-from pychain.stamps.tree import MAX_STEPS, Side, Step, fold_path, leaf_hash, node_hash, root_and_paths
+from pychain.extras.stamps.errors import StampError
+from pychain.extras.stamps.memo import TAG, Kind, Stamp, decode_memo, encode_memo
+from pychain.extras.stamps.tree import MAX_STEPS, Side, Step, fold_path, leaf_hash, node_hash, root_and_paths
 
 LEAVES = [
     bytes.fromhex(text)

@@ -8,14 +8,14 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from pychain.apps.storage import MemoryStorage
-from pychain.apps.version_lists import write_versions
-from pychain.apps.version_loader import load_files
-from pychain.apps.versions import VersionedExecutor
 from pychain.chain.block import decode_block
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import packaged_spec
 from pychain.daemon.new_network import new_network
+from pychain.extras.apps.storage import MemoryStorage
+from pychain.extras.apps.version_lists import write_versions
+from pychain.extras.apps.version_loader import load_files
+from pychain.extras.apps.versions import VersionedExecutor
 
 FILES = Path(__file__).parents[1] / "apps" / "files"
 BALLOT, TROUBLE = str(FILES / "ballot.py"), str(FILES / "trouble.py")

@@ -26,9 +26,11 @@ from pychain.api.consistency import must_wait_for_commit, wait_until_consistent
 from pychain.api.errors import Code, RpcError
 from pychain.api.runtime import Signal, Task
 from pychain.api.views.applications import AppState
-from pychain.apps.digest_log import DigestLog
-from pychain.apps.history import History
-from pychain.apps.jobs import (
+from pychain.base.rolling import drop_oldest
+from pychain.chain.header import HEADER_BYTES
+from pychain.extras.apps.digest_log import DigestLog
+from pychain.extras.apps.history import History
+from pychain.extras.apps.jobs import (
     Connect,
     EmptyBlocks,
     Failure,
@@ -42,8 +44,6 @@ from pychain.apps.jobs import (
     WorkerEndedError,
     WorkerHost,
 )
-from pychain.base.rolling import drop_oldest
-from pychain.chain.header import HEADER_BYTES
 
 READ_WAIT_S = 10.0
 """How long a read waits for the application to reach the tip and to serve the reads before it."""

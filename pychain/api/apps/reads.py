@@ -10,7 +10,7 @@ from msgspec import Raw
 
 from pychain.api.apps.follower import READ_AHEAD, Follower, MakeRead, SharedRead
 from pychain.api.errors import Code, RpcError
-from pychain.apps.jobs import Failure, Found
+from pychain.extras.apps.jobs import Failure, Found
 
 T = TypeVar("T")
 

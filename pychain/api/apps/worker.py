@@ -10,10 +10,14 @@ import msgspec
 from msgspec import Raw
 
 from pychain.api.views.applications import AppReceipt, AppReceipts, AppRow, AppRows, AppViewResult
-from pychain.apps.digest_log import KEPT_CHANGES
-from pychain.apps.errors import ArgumentError, MachineError, UnknownNameError, ViewFailedError, ViewRefusedError
-from pychain.apps.executor import first_head
-from pychain.apps.jobs import (
+from pychain.base.text import counted
+from pychain.chain.block import decode_block
+from pychain.chain.hashes import hash_hex
+from pychain.chain.transaction import decode_transfer
+from pychain.extras.apps.digest_log import KEPT_CHANGES
+from pychain.extras.apps.errors import ArgumentError, MachineError, UnknownNameError, ViewFailedError, ViewRefusedError
+from pychain.extras.apps.executor import first_head
+from pychain.extras.apps.jobs import (
     Connect,
     Description,
     Discarded,
@@ -29,13 +33,9 @@ from pychain.apps.jobs import (
     Rewind,
     RunView,
 )
-from pychain.apps.keys import table_of
-from pychain.apps.storage import Head, Receipt
-from pychain.apps.versions import LoadedList, VersionedExecutor
-from pychain.base.text import counted
-from pychain.chain.block import decode_block
-from pychain.chain.hashes import hash_hex
-from pychain.chain.transaction import decode_transfer
+from pychain.extras.apps.keys import table_of
+from pychain.extras.apps.storage import Head, Receipt
+from pychain.extras.apps.versions import LoadedList, VersionedExecutor
 
 MAX_WARNINGS = 20
 """The most failed payment hooks that one job reports singly, because any sender can cause them."""

@@ -12,7 +12,7 @@ from pychain.chain.address_tables import cached_address
 from pychain.node.queries import Queries
 
 if TYPE_CHECKING:
-    from pychain.p2p.membership.manifest_set import ManifestSet
+    from pychain.extras.closed.manifest_set import ManifestSet
 
 
 class NamedAccount(Struct):

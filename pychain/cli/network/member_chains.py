@@ -15,7 +15,7 @@ from pychain.base.errors import ConfigError
 from pychain.chain.spec import parse_spec
 from pychain.chain.upgrades import UpgradeDigest, first_differing_height
 from pychain.cli.context import Context
-from pychain.p2p.membership.attendance import digest_of_schedule
+from pychain.extras.closed.attendance import digest_of_schedule
 
 
 class SeenMember(Struct):

@@ -31,7 +31,7 @@ from pychain.cli.network.class_list import (
     split_list,
     to_latin,
 )
-from pychain.p2p.membership.certificates import ADMIN, is_member_name
+from pychain.extras.closed.certificates import ADMIN, is_member_name
 
 ACCOUNT = "account"
 _HEADINGS = ("name", "fullname", "student", "pupil", *NAME_HEADINGS, ACCOUNT)

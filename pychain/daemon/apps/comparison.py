@@ -14,11 +14,11 @@ import msgspec
 from msgspec import Raw, Struct
 
 from pychain.api.apps.follower import BATCH_BLOCKS, BATCH_BYTES
-from pychain.apps.jobs import Connect, Found, GetRows, ListReceipts, Moved, Read, Rewind, WorkerEndedError
-from pychain.apps.versions import index_at
 from pychain.base.errors import PychainError
 from pychain.chain.block import decode_block
 from pychain.daemon.apps.host import ChildHost
+from pychain.extras.apps.jobs import Connect, Found, GetRows, ListReceipts, Moved, Read, Rewind, WorkerEndedError
+from pychain.extras.apps.versions import index_at
 
 MAX_EXAMPLES = 5
 _PAGE = 1_000

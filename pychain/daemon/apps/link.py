@@ -12,9 +12,9 @@ import struct
 
 from msgspec import msgpack
 
-from pychain.apps.jobs import Failure, Found, Message, Read
-from pychain.apps.version_lists import VersionList
 from pychain.chain.hashes import HASH_BYTES
+from pychain.extras.apps.jobs import Failure, Found, Message, Read
+from pychain.extras.apps.version_lists import VersionList
 
 CALL_CPU_S = 10.0
 """The CPU time of one call or payment hook, and of loading one version."""

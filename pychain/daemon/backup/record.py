@@ -9,7 +9,7 @@ from __future__ import annotations
 from hashlib import sha256
 from pathlib import Path
 
-from pychain.daemon.closed import holds_network_key
+from pychain.extras.closed.directory import holds_network_key
 from pychain.system.layout import BACKUP_RECORD_FILE, NETWORK_KEY_FILE
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pychain.base.errors import ConfigError
 from pychain.base.log import get_logger
 from pychain.base.text import shell_path
-from pychain.daemon.closed import is_closed
+from pychain.extras.closed.directory import is_closed
 from pychain.daemon.service import Service
 from pychain.daemon.settings import Settings
 from pychain.system.layout import NOTIFIED_FILE
@@ -69,7 +69,7 @@ def check_services(settings: Settings) -> None:
         check_commands(settings)
     file, name = settings.spec_file, settings.options.network
     if is_closed(settings.datadir):
-        from pychain.daemon.closed_start import check_start  # imported late, as open networks do not need it
+        from pychain.daemon.closed.start import check_start  # imported late, as open networks do not need it
 
         check_start(settings)
     # The name was found in its default directory, and the node is about to run in another one.
@@ -82,6 +82,6 @@ def check_services(settings: Settings) -> None:
 
 def fallback_settings(settings: Settings) -> Settings | None:
     """Returns other settings to try if the spec rejects the stored chain. Only a closed network has any."""
-    from pychain.daemon.closed_start import with_previous_spec
+    from pychain.daemon.closed.start import with_previous_spec
 
     return with_previous_spec(settings)

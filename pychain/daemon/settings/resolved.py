@@ -11,10 +11,10 @@ from pychain.api.http.guard import Credential
 from pychain.base.errors import ConfigError
 from pychain.chain.spec import ChainSpec
 from pychain.consensus.rulebook import Rulebook
-from pychain.daemon.closed import is_closed
 from pychain.daemon.settings.options import Options
 from pychain.daemon.settings.parsers import parse_seeds
 from pychain.daemon.web_settings import WebSettings
+from pychain.extras.closed.directory import is_closed
 from pychain.ledger.mempool import MempoolLimits
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
 from pychain.p2p.netaddress import NetAddress

@@ -9,7 +9,6 @@ import msgspec
 
 from pychain.base.errors import ConfigError
 from pychain.chain.spec import ChainSpec
-from pychain.daemon.closed import holds_network_key, is_closed
 from pychain.daemon.settings.options import Options
 from pychain.daemon.settings.parsers import (
     parse_account,
@@ -24,6 +23,7 @@ from pychain.daemon.settings.parsers import (
 )
 from pychain.daemon.settings.resolved import Settings
 from pychain.daemon.web_settings import parse_web_settings
+from pychain.extras.closed.directory import holds_network_key, is_closed
 from pychain.ledger.mempool import MempoolLimits, network_limits
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
 from pychain.p2p.netaddress import NO_PROXY
@@ -49,7 +49,9 @@ def resolve(options: Options, location: Location | None = None) -> Settings:
     """
     location = location or find_network(options.network, options.datadir)
     if is_closed(location.datadir):
-        from pychain.daemon.closed.spec import with_manifest_spec  # imported late, as open networks do not need it
+        from pychain.extras.closed.directory.spec import (
+            with_manifest_spec,  # imported late, as open networks do not need it
+        )
 
         location = with_manifest_spec(location)
     spec = parse_spec_at(location)

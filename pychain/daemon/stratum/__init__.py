@@ -1,1 +1,1 @@
-"""The sockets of the Stratum server. The protocol itself is in `pychain.mining.stratum.server`."""
+"""The sockets of the Stratum server. The protocol itself is in `pychain.extras.stratum.server`."""

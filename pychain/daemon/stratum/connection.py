@@ -12,9 +12,9 @@ from typing import Protocol, cast
 from pychain.base.errors import DecodeError
 from pychain.base.hosts import subscriber_network
 from pychain.base.time import Now
-from pychain.mining.stratum.lines import LineFramer
-from pychain.mining.stratum.server.limits import KEEPALIVE_S, MAX_LINE_BYTES, MAX_UNSENT_BYTES
-from pychain.mining.stratum.server.session import Effect, End, SendLine, Session, Solved
+from pychain.extras.stratum.lines import LineFramer
+from pychain.extras.stratum.server.limits import KEEPALIVE_S, MAX_LINE_BYTES, MAX_UNSENT_BYTES
+from pychain.extras.stratum.server.session import Effect, End, SendLine, Session, Solved
 from pychain.system.descriptors import hold
 from pychain.system.interrupts import pass_on_interrupt
 from pychain.system.sockets import disable_delay, set_option

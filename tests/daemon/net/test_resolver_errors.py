@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from pychain.daemon.net.connection import describe_network_error
-from pychain.mining.pool import _describe_error
+from pychain.extras.stratum.miner.pool import _describe_error
 from pychain.system.proxy import Proxy, ProxyClient
 
 UNKNOWN_NAME = socket.gaierror(8, "nodename nor servname provided, or not known")

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from pychain.apps.calls import encode_call
 from pychain.chain.signing import fee_for
 from pychain.chain.transaction import TRANSFER_BYTES
 from pychain.consensus.structure import parse_transfer
+from pychain.extras.apps.calls import encode_call
 from pychain.wallet.derivation import account_key
 from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.mnemonic import mnemonic_of, seed_of

@@ -7,7 +7,7 @@ import pytest
 
 from pychain.chain.spec import parse_spec
 from pychain.daemon.store.lmdb_store import LmdbStore
-from pychain.p2p.membership.invitation import decode_invitation
+from pychain.extras.closed.invitation import decode_invitation
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
 from tests.integration.stored.test_stored_data import RELEASES, ReleaseData

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pychain.mining.stratum.server.fairness import ConnectionSlots, EvictionRank, RoundRobin
+from pychain.extras.stratum.server.fairness import ConnectionSlots, EvictionRank, RoundRobin
 
 hosts = st.sampled_from("abcd")
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from pychain.base.errors import DecodeError
 from pychain.chain.target import DIFFICULTY_1_TARGET, MAX_TARGET
-from pychain.mining.stratum.difficulty import (
+from pychain.extras.stratum.difficulty import (
     MAX_DIFFICULTY,
     MIN_DIFFICULTY,
     accepted_target,
@@ -18,9 +18,9 @@ from pychain.mining.stratum.difficulty import (
     is_difficulty,
     search_target,
 )
-from pychain.mining.stratum.jobs import Job, swap_words
-from pychain.mining.stratum.lines import LineFramer
-from pychain.mining.stratum.messages import (
+from pychain.extras.stratum.jobs import Job, swap_words
+from pychain.extras.stratum.lines import LineFramer
+from pychain.extras.stratum.messages import (
     Answer,
     Call,
     ErrorCode,

@@ -16,9 +16,8 @@ from pychain.chain.address import encode_address
 from pychain.chain.target import bits_from_target
 from pychain.chain.transaction import Coinbase, Transfer, decode_transaction
 from pychain.consensus.semantic import check_block, verify_block
-from pychain.ledger.template import BlockTemplate
-from pychain.mining.stratum.server.jobs import JobCache
-from pychain.mining.stratum.server.limits import (
+from pychain.extras.stratum.server.jobs import JobCache
+from pychain.extras.stratum.server.limits import (
     BUSY_FACTOR,
     LOGIN_TIMEOUT_NS,
     MAX_BAD_SHARES,
@@ -28,9 +27,10 @@ from pychain.mining.stratum.server.limits import (
     RETARGET_WINDOW_S,
     START_DIFFICULTY,
 )
-from pychain.mining.stratum.server.registry import Registry
-from pychain.mining.stratum.server.session import Effect, SendLine, Session, Solved
-from pychain.mining.stratum.server.states import TRANSITIONS, WHY_NO_SHARE, SessionEvent, SessionState
+from pychain.extras.stratum.server.registry import Registry
+from pychain.extras.stratum.server.session import Effect, SendLine, Session, Solved
+from pychain.extras.stratum.server.states import TRANSITIONS, WHY_NO_SHARE, SessionEvent, SessionState
+from pychain.ledger.template import BlockTemplate
 from pychain.sim.entropy import SeededEntropy
 from pychain.testing.conformance.network import GENESIS_TIME, Network
 from pychain.wallet.keys import dev_key
@@ -212,7 +212,7 @@ def test_connection_can_have_several_workers_of_one_address() -> None:
 
 
 def test_extra_workers_are_refused_only_when_the_server_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pychain.mining.stratum.server.registry.MAX_WORKERS", 3)
+    monkeypatch.setattr("pychain.extras.stratum.server.registry.MAX_WORKERS", 3)
     miner = logged_in_miner()
     assert [miner.call("mining.authorize", f"{MINER}.{number}") for number in range(2)] == [True, True]
     assert miner.call_error("mining.authorize", f"{MINER}.2") == UNAUTHORIZED

@@ -358,7 +358,7 @@ def test_connection_without_login_is_closed_after_the_timeout(run: Run[None], mo
         async with running_server(FakeNode()) as connect:
             miner = await (await connect()).log_in()
             # The timeout is shortened only now, so that the first miner's login does not race against it.
-            monkeypatch.setattr("pychain.mining.stratum.server.session.LOGIN_TIMEOUT_NS", NS // 20)
+            monkeypatch.setattr("pychain.extras.stratum.server.session.LOGIN_TIMEOUT_NS", NS // 20)
             assert await (await connect()).wait_closed()
             assert await miner.call("mining.extranonce.subscribe") is True
 

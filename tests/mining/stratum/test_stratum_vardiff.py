@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from pychain.base.entropy import Random
 from pychain.base.time import NS
-from pychain.mining.stratum.difficulty import HASHES_PER_DIFFICULTY, MAX_DIFFICULTY
-from pychain.mining.stratum.server.limits import (
+from pychain.extras.stratum.difficulty import HASHES_PER_DIFFICULTY, MAX_DIFFICULTY
+from pychain.extras.stratum.server.limits import (
     MAX_RETARGET_FACTOR,
     MAX_WORKERS,
     MIN_AUTO_DIFFICULTY,
@@ -21,9 +21,9 @@ from pychain.mining.stratum.server.limits import (
     SHARE_PERIOD_S,
     START_DIFFICULTY,
 )
-from pychain.mining.stratum.server.registry import Registry, ShareMeter
-from pychain.mining.stratum.server.share_credit import ShareCredit
-from pychain.mining.stratum.server.vardiff import VarDiff
+from pychain.extras.stratum.server.registry import Registry, ShareMeter
+from pychain.extras.stratum.server.share_credit import ShareCredit
+from pychain.extras.stratum.server.vardiff import VarDiff
 from tests.support.examples import examples
 
 TICK_S = 2.0

@@ -7,12 +7,12 @@ from unittest.mock import MagicMock
 import pytest
 
 from pychain.base.formats import NewerFormatError
+from pychain.extras.closed.dialler import MemberDialler
 from pychain.ledger.memory_store import MemoryStore
 from pychain.ledger.store import Batch
 from pychain.node.tables import Tables
 from pychain.p2p import saved
 from pychain.p2p.endpoint import Endpoint
-from pychain.p2p.membership.dialler import MemberDialler
 from pychain.p2p.netaddress import NetAddress
 from tests.p2p.recording import at, make_peer
 from tests.support.vocabulary import NodeWithChain

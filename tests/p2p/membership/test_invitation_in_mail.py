@@ -7,8 +7,8 @@ import textwrap
 
 import pytest
 
-from pychain.p2p.membership.certificates import NetworkKey
-from pychain.p2p.membership.invitation import (
+from pychain.extras.closed.certificates import NetworkKey
+from pychain.extras.closed.invitation import (
     MAX_MAIL_CHARACTERS,
     Invitation,
     InvitationError,

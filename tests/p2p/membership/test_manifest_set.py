@@ -11,14 +11,14 @@ import msgspec
 import pytest
 
 from pychain.chain.spec import packaged_text, parse_spec
-from pychain.daemon.closed.files import manifest_file, read_manifest, write_files
+from pychain.extras.closed.certificates import NetworkKey
+from pychain.extras.closed.directory.files import manifest_file, read_manifest, write_files
+from pychain.extras.closed.manifest import ManifestError, VerifiedManifest, sign_manifest
+from pychain.extras.closed.manifest_set import MAX_MANIFESTS, ManifestSet
+from pychain.extras.closed.merging import decide, merge_upgrades
+from pychain.extras.closed.parts import MAX_ACCOUNTS, MAX_EDITS
+from pychain.extras.closed.signing import MAX_BODY_WITH_LISTS, Change, sign_change, sign_revocation, sign_with_new_key
 from pychain.p2p.limits import MAX_MANIFEST_BODY
-from pychain.p2p.membership.certificates import NetworkKey
-from pychain.p2p.membership.manifest import ManifestError, VerifiedManifest, sign_manifest
-from pychain.p2p.membership.manifest_set import MAX_MANIFESTS, ManifestSet
-from pychain.p2p.membership.merging import decide, merge_upgrades
-from pychain.p2p.membership.parts import MAX_ACCOUNTS, MAX_EDITS
-from pychain.p2p.membership.signing import MAX_BODY_WITH_LISTS, Change, sign_change, sign_revocation, sign_with_new_key
 
 KEY = NetworkKey(b"n" * 32, b"i" * 32)
 BASE_SPEC = packaged_text("dev")

@@ -5,10 +5,10 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from pychain.extras.closed.certificates import NetworkKey
+from pychain.extras.closed.invitation import Invitation, InvitationError, decode_invitation, encode_invitation
+from pychain.extras.closed.manifest import ManifestError, sign_manifest, verify_manifest
 from pychain.p2p.limits import MAX_MANIFEST_BODY
-from pychain.p2p.membership.certificates import NetworkKey
-from pychain.p2p.membership.invitation import Invitation, InvitationError, decode_invitation, encode_invitation
-from pychain.p2p.membership.manifest import ManifestError, sign_manifest, verify_manifest
 from pychain.p2p.messages import Manifest
 from pychain.p2p.netaddress import NetAddress
 from tests.support.membership import Credential, flip, manifest

@@ -1,0 +1,1 @@
+"""The parts that running, benchmarking and testing nodes do not need. Each has a folder."""

@@ -1,1 +1,0 @@
-"""The node's managers for libp2p: the DHT, gossipsub, AutoNAT and relays. A node can run without them."""
