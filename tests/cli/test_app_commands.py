@@ -24,10 +24,10 @@ from pychain.client.delivery import Delivery
 from pychain.client.payments import Payer
 from pychain.testing.dev_copy import dev_copy_text
 from pychain.wallet import dev_key
-from tests.apps.chain import FILES
 from tests.cli.payer import PASSWORD
 from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
 from tests.daemon.process import Daemon
+from tests.extras.apps.chain import FILES
 from tests.support.waiting import wait_until
 
 

@@ -10,11 +10,11 @@ from pychain.cli.app.imported import wait_for_rows
 from pychain.client import BlockingClient, Call, ClientError
 from pychain.client.transport import run_without_loop
 from pychain.wallet import dev_key
-from tests.apps.chain import FILES
 from tests.cli.payer import mine
 from tests.cli.run import Shell
 from tests.client.recording import Requests
 from tests.daemon.process import Daemon
+from tests.extras.apps.chain import FILES
 
 
 @pytest.fixture(scope="module")

@@ -15,8 +15,8 @@ import pytest
 from pychain.chain.address import encode_address
 from pychain.extras.apps.checking.machine import find_machine_uses
 from pychain.extras.apps.loader import load_application, read_application
-from tests.apps.chain import FILES, HRP, marked_line, sample
 from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
+from tests.extras.apps.chain import FILES, HRP, marked_line, sample
 
 MODULE_GLOBALS = "CALLS = []\nCACHE = {}\n"
 HELPERS = """

@@ -14,7 +14,7 @@ import pytest
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_text, parse_spec
 from pychain.cli.main import run
-from pychain.extras.closed.directory import fetch
+from pychain.daemon.closed import fetch
 from pychain.extras.closed.directory.files import manifest_file, read_manifest, read_network_key, write_files
 from pychain.extras.closed.manifest import sign_manifest
 from pychain.extras.closed.manifest_set import ManifestSet

@@ -19,10 +19,10 @@ from pychain.ledger.policy import Policy
 from pychain.system.layout import BLOCKS_DIRECTORY
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
-from tests.apps.chain import FILES
 from tests.cli.payer import MINER, PASSWORD, PAYEE, SPEC, fund, mine
 from tests.cli.run import EXIT_FAILURE, Result, Shell
 from tests.daemon.process import Daemon
+from tests.extras.apps.chain import FILES
 
 ACCOUNTS = ("main", "treasury")
 """An account with one key, and a multisig account."""

@@ -30,11 +30,11 @@ from pychain.system.layout import FAUCET_FILE, OUTAGE_FILE
 from pychain.wallet.keys import dev_key
 from pychain.wallet.keystore import locks
 from pychain.wallet.keystore.faucet import encode_faucet_key
-from tests.apps.chain import FILES
 from tests.cli.members import Member
 from tests.cli.payer import MINER, PASSWORD, PAYEE, fund, mine
 from tests.cli.run import EXIT_FAILURE, Shell
 from tests.daemon.process import Daemon
+from tests.extras.apps.chain import FILES
 from tests.support.ports import reserve_port
 from tests.support.waiting import wait_until
 

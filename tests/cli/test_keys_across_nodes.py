@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from pychain.system.layout import WALLETS_DIRECTORY
-from tests.apps.chain import FILES
 from tests.cli.payer import PASSWORD, PAYEE, fund, mine
 from tests.cli.run import EXIT_FAILURE, Shell
 from tests.daemon.process import Daemon
+from tests.extras.apps.chain import FILES
 
 KEY = ("--idempotency-key", "order")
 

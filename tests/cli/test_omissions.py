@@ -5,11 +5,11 @@ import sys
 
 import pytest
 
-from tests.apps.chain import FILES
 from tests.cli.members import Member
 from tests.cli.payer import fund, mine
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
+from tests.extras.apps.chain import FILES
 from tests.support.ports import reserve_port
 
 

@@ -23,7 +23,7 @@ from pychain.wallet.keystore import Keystore, OpenWallet
 from pychain.wallet.keystore.contacts import Contacts
 from pychain.wallet.payment import Payment
 from tests.cli.run import Shell
-from tests.stamps.stamped_chain import FILE, NETWORK, StampedChain, build
+from tests.extras.stamps.stamped_chain import FILE, NETWORK, StampedChain, build
 
 SPEC = packaged_spec("dev")
 KEY = dev_key(1).public_key

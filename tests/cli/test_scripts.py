@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.apps.chain import FILES
 from tests.cli.payer import mine
 from tests.cli.run import EXIT_FAILURE
 from tests.daemon.process import TIMEOUT_S, Daemon
+from tests.extras.apps.chain import FILES
 from tests.support.waiting import wait_until
 
 PYCHAIN = shlex.join([sys.executable, "-m", "pychain"])

@@ -13,11 +13,11 @@ from pychain.cli import payments, sending, sync_verdict
 from pychain.cli.node_warnings import ChainHealth, CodedWarning, read_health
 from pychain.cli.wallet import account_discovery
 from pychain.client import Client
-from tests.apps.chain import FILES
 from tests.cli.members import Member
 from tests.cli.payer import PAYEE, fund, mine
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
+from tests.extras.apps.chain import FILES
 from tests.support.ports import reserve_port
 
 DOUBT = "may lack the newest blocks"

@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from pychain.client.client import LooplessClient
-from tests.apps.chain import FILES
 from tests.cli.payer import PAYEE, mine
 from tests.cli.run import EXIT_UNREACHABLE, Shell
 from tests.daemon.process import Daemon, DaemonApi
+from tests.extras.apps.chain import FILES
 
 CALL = "app call land visit name=ann --dev-key 0 --wait"
 IMPORT = "app import land visit rows.csv --dev-key 0 --again --wait"

@@ -16,9 +16,9 @@ from pychain.cli.app.sheets import Row, read_sheet, write_sheet
 from pychain.extras.apps.calls import decode_call, encode_call
 from pychain.extras.apps.errors import BadCallError
 from pychain.extras.apps.values import Fields, IntType, StrType
-from tests.apps.chain import HRP, Chain
-from tests.apps.depot_reference import ACTIONS, draw_memo
-from tests.apps.reference import parse_call
+from tests.extras.apps.chain import HRP, Chain
+from tests.extras.apps.depot_reference import ACTIONS, draw_memo
+from tests.extras.apps.reference import parse_call
 
 _PREFIX = b"app:depot."
 

@@ -45,8 +45,8 @@ from pychain.p2p.netaddress import NetAddress
 from pychain.p2p.slots import Anchors
 from pychain.sim.entropy import SeededEntropy
 from tests.api.logins import LoginHarness, login_body
+from tests.extras.stratum.test_stratum_session import MINER, NOW, SPEC, template
 from tests.fuzz.peer_decoders import split_into_chunks
-from tests.mining.stratum.test_stratum_session import MINER, NOW, SPEC, template
 from tests.p2p.recording import START_S, RecordingWire, at
 from tests.p2p.slot_node import SECRET
 from tests.support.blocks import plain_block, unsigned

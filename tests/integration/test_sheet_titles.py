@@ -14,7 +14,7 @@ from pychain.cli.network.class_list import read_class_list
 from pychain.cli.network.participants import read_participants
 from pychain.extras.apps.schemas import read_fields
 from pychain.system.plugins.tables import read_table
-from tests.apps.chain import Chain, sample
+from tests.extras.apps.chain import Chain, sample
 
 Note = Callable[[str], None]
 Reader = Callable[[str, Note], int]

@@ -17,7 +17,7 @@ from pychain.extras.libp2p.gossip_bridge import topics
 from pychain.node.requests import SubmitHeader
 from pychain.testing.conformance.forge import Forged, forge, genesis
 from pychain.testing.conformance.network import GENESIS_TIME, Network
-from tests.node.test_gossip_bridge import GossipGuest, bridge_node, gossip_message
+from tests.extras.libp2p.test_gossip_bridge import GossipGuest, bridge_node, gossip_message
 from tests.support.vocabulary import NodeWithChain
 
 LONGEST = Network(fork_choice="longest", retarget="asert", half_life_s=60, max_future_s=60, genesis_bits=0x2007FFFF)

@@ -17,7 +17,7 @@ from pychain.extras.apps.version_lists import write_versions
 from pychain.extras.apps.version_loader import load_files
 from pychain.extras.apps.versions import VersionedExecutor
 
-FILES = Path(__file__).parents[1] / "apps" / "files"
+FILES = Path(__file__).parents[1] / "extras" / "apps" / "files"
 BALLOT, TROUBLE = str(FILES / "ballot.py"), str(FILES / "trouble.py")
 FIRST, SECOND = ((FILES / f"registry_{name}.py").read_text() for name in ("first", "second"))
 """The text of two versions of the application `registry`."""

@@ -12,7 +12,7 @@ from pychain.client import CallError
 from pychain.testing import Network, network
 from pychain.testing.constants import copy_with_constants
 from pychain.wallet import dev_key
-from tests.apps.chain import HRP, address
+from tests.extras.apps.chain import HRP, address
 from tests.testing.runtimes import in_both_runtimes
 
 OWNED_SOURCE = """\

@@ -47,7 +47,7 @@ def test_dev_copy_has_the_production_fees_and_limits(world: Any, closed: bool, l
     """
     text = new_network("office", closed=closed, hash_rate=1e9).spec_text
     (tmp_path / "office.toml").write_text(text)
-    ballot = Path(__file__).parents[1] / "apps" / "files" / "ballot.py"
+    ballot = Path(__file__).parents[1] / "extras" / "apps" / "files" / "ballot.py"
     with network(1, world=world, spec=tmp_path / "office.toml", apps=[ballot]) as net:
         node, info = net[0], net[0].rpc.getmempoolinfo()
         assert (info.minrelaytxfee, info.max_pending_per_account, info.free_transfers) == limits

@@ -13,7 +13,7 @@ import pytest
 from pychain.chain.hashes import hash_hex
 from pychain.extras.apps.errors import ArgumentError, MachineError, UnknownNameError, ViewFailedError, ViewRefusedError
 from pychain.extras.apps.storage import MemoryStorage, Receipt
-from tests.apps.chain import ALICE, BOB, SHOP, TIME, Chain, address, marked_line, sample
+from tests.extras.apps.chain import ALICE, BOB, SHOP, TIME, Chain, address, marked_line, sample
 
 
 def chain_running(statements: str, top: str = "") -> Chain:

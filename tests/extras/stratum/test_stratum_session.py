@@ -35,7 +35,7 @@ from pychain.sim.entropy import SeededEntropy
 from pychain.testing.conformance.network import GENESIS_TIME, Network
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
-from tests.mining.stratum.error_codes import DUPLICATE, LOW_DIFFICULTY, NOT_SUBSCRIBED, OTHER_ERROR, STALE, UNAUTHORIZED
+from tests.extras.stratum.error_codes import DUPLICATE, LOW_DIFFICULTY, NOT_SUBSCRIBED, OTHER_ERROR, STALE, UNAUTHORIZED
 from tests.support.builder import spec_of
 from tests.support.examples import examples
 from tests.support.stratum import MinerClient, Solution, StratumError

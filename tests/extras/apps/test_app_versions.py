@@ -14,7 +14,7 @@ from pychain.extras.apps.upgrades import add_defaults
 from pychain.extras.apps.version_lists import VersionList, published_list, read_versions
 from pychain.extras.apps.version_loader import load_files, load_versions
 from pychain.extras.apps.versions import LoadedList
-from tests.apps.chain import HRP, Chain, marked_line, sample
+from tests.extras.apps.chain import HRP, Chain, marked_line, sample
 
 load = partial(load_application, hrp=HRP)
 

@@ -23,8 +23,8 @@ from pychain.p2p.limits import UNSENT_PAUSE
 from pychain.p2p.messages import STANDARD, Goodbye, Hello
 from pychain.sim.world import World
 from pychain.wallet.keys import dev_key
+from tests.extras.libp2p.libp2p_client import Libp2pClient
 from tests.libp2p.pair import identity
-from tests.node.libp2p_client import Libp2pClient
 from tests.support.puppet import BLOCK, message
 from tests.support.vocabulary import Blocks, NodeWithChain
 

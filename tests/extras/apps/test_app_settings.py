@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from tests.apps.chain import ALICE, TIME, Chain, sample
+from tests.extras.apps.chain import ALICE, TIME, Chain, sample
 
 TOP = """
 import decimal, locale, sys, warnings

@@ -10,7 +10,7 @@ import pytest
 
 from pychain.base.errors import ConfigError
 from pychain.extras.apps.loader import AppFile, load_application, read_application
-from tests.apps.chain import ALICE, HRP, Chain, address, marked_line, sample
+from tests.extras.apps.chain import ALICE, HRP, Chain, address, marked_line, sample
 
 FUTURE_IMPORT = b"from __future__ import annotations\n"
 

@@ -30,7 +30,7 @@ from pychain.node.requests import Answer, GetTemplate, Refused, Request
 from pychain.node.work_requests import MINING_PAUSED, CheckWork, SubmitWork
 from pychain.wallet.keys import dev_key
 from tests.conftest import Run
-from tests.mining.stratum.test_stratum_session import SPEC, template
+from tests.extras.stratum.test_stratum_session import SPEC, template
 from tests.support.stratum import MinerClient, Work
 from tests.support.waiting import async_wait_until
 

@@ -18,8 +18,8 @@ from pychain.node.inputs import Moved, PortMapped
 from pychain.p2p.connections.advertised_addresses import AdvertisedAddresses
 from pychain.p2p.connections.secure_channel import channels, libp2p_channels
 from pychain.p2p.netaddress import NetAddress
+from tests.extras.libp2p.libp2p_client import Libp2pClient
 from tests.libp2p.pair import identity
-from tests.node.libp2p_client import Libp2pClient
 from tests.support.vocabulary import NETWORK, NodeWithChain
 
 PRIVATE_ADDRESS = Multiaddr.parse("/ip4/10.0.1.2/tcp/30700")

@@ -31,8 +31,8 @@ from pychain.p2p.connections.secure_channel import channels, libp2p_channels
 from pychain.p2p.messages import STANDARD, CompactBlock, Prefilled
 from pychain.testing.conformance.forge import Forged
 from pychain.testing.conformance.network import Network
+from tests.extras.libp2p.libp2p_client import Libp2pClient
 from tests.libp2p.pair import identity
-from tests.node.libp2p_client import Libp2pClient
 from tests.support.vocabulary import ALICE, BOB, CAROL, NETWORK, Blocks, NodeWithChain
 
 BLOCKS_TOPIC, TXS_TOPIC = topics(NETWORK.genesis_hash)

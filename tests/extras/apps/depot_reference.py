@@ -7,8 +7,8 @@ from random import Random
 from typing import Any
 
 from pychain.chain.address import encode_address
-from tests.apps.chain import ALICE, BOB, address
-from tests.apps.reference import Action, RefusalError, canonical
+from tests.extras.apps.chain import ALICE, BOB, address
+from tests.extras.apps.reference import Action, RefusalError, canonical
 
 Rows = dict[tuple[Any, ...], Any]
 

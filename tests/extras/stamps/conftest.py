@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.stamps.stamped_chain import StampedChain, build
+from tests.extras.stamps.stamped_chain import StampedChain, build
 
 
 @pytest.fixture(scope="session")

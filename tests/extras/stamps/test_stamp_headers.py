@@ -14,7 +14,7 @@ from pychain.extras.stamps.errors import StampError
 from pychain.extras.stamps.headers import MAX_HEADERS, verify_header_chain
 from pychain.testing.conformance import wire
 from pychain.testing.conformance.network import EASY_BITS, GENESIS_TIME, Network
-from tests.stamps.stamped_chain import BLOCK, BLOCKS, NOW, StampedChain
+from tests.extras.stamps.stamped_chain import BLOCK, BLOCKS, NOW, StampedChain
 from tests.support.builder import ChainBuilder, HeaderBranch
 
 

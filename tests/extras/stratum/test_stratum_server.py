@@ -13,7 +13,7 @@ import pytest
 
 from pychain.wallet.keys import dev_key
 from tests.api.node import SPEC, ApiNode, address
-from tests.mining.stratum.error_codes import STALE, UNAUTHORIZED
+from tests.extras.stratum.error_codes import STALE, UNAUTHORIZED
 from tests.support.stratum import Miner, StratumError, Work
 
 ALICE, BOB = address(dev_key(6)), address(dev_key(7))

@@ -24,8 +24,8 @@ from pychain.p2p.endpoint import Endpoint
 from pychain.p2p.handshake import LIBP2P_SERVICE
 from pychain.p2p.netaddress import NetAddress
 from pychain.sim.world import World
+from tests.extras.libp2p.libp2p_client import Libp2pClient
 from tests.libp2p.pair import identity
-from tests.node.libp2p_client import Libp2pClient
 from tests.support.vocabulary import NETWORK, NodeWithChain
 
 RULEBOOK = Rulebook(packaged_spec("dev"))

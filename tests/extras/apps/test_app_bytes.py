@@ -11,9 +11,9 @@ import pytest
 from pychain.chain.address import encode_address
 from pychain.chain.address_tables import Addresses
 from pychain.extras.apps.values import canonical_json
-from tests.apps.chain import ALICE, BOB, GENESIS, HRP, Chain, address
-from tests.apps.depot_reference import ACTIONS, TEXTS, draw_memo
-from tests.apps.reference import Reference, canonical, is_address, key_bytes
+from tests.extras.apps.chain import ALICE, BOB, GENESIS, HRP, Chain, address
+from tests.extras.apps.depot_reference import ACTIONS, TEXTS, draw_memo
+from tests.extras.apps.reference import Reference, canonical, is_address, key_bytes
 
 
 @pytest.mark.parametrize("seed", [1, *[pytest.param(seed, marks=pytest.mark.wide) for seed in range(2, 12)]])

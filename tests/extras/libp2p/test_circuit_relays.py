@@ -40,9 +40,9 @@ from pychain.p2p.connections.secure_channel import channels, libp2p_channels
 from pychain.p2p.endpoint import Endpoint, RelayedEndpoint
 from pychain.p2p.netaddress import NetAddress
 from pychain.sim.world import World
+from tests.extras.libp2p.libp2p_client import Libp2pClient, RawPuppet
 from tests.libp2p import relayed as relayed_world
 from tests.libp2p.pair import connection, identity, refuse_identify
-from tests.node.libp2p_client import Libp2pClient, RawPuppet
 from tests.support.puppet import hello
 from tests.support.vocabulary import ACCEPTED, NETWORK, NodeWithChain
 

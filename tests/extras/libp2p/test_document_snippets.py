@@ -30,9 +30,9 @@ from pychain.libp2p import (
 from pychain.libp2p.gossipsub import PROTOCOLS, by_author
 from pychain.libp2p_host import Dht, Gossip, Host
 from pychain.system.entropy import SystemEntropy
+from tests.extras.libp2p.test_host import async_test, echo
 from tests.libp2p.pair import ADDRESS, Pair, identity
 from tests.libp2p.relayed import Relay
-from tests.libp2p_host.test_host import async_test, echo
 from tests.support.document import Document
 
 PAGES = Document("extras/libp2p.md").text + Document("reference/libp2p.md").text

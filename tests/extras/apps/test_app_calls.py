@@ -9,7 +9,7 @@ import pytest
 from pychain.apps import Record
 from pychain.extras.apps.calls import encode_call, parse_arguments
 from pychain.extras.apps.errors import ArgumentError, BadCallError
-from tests.apps.chain import Chain
+from tests.extras.apps.chain import Chain
 
 
 class Point(Record):

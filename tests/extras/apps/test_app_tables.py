@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.apps.chain import Chain, sample
-from tests.apps.reference import key_bytes
+from tests.extras.apps.chain import Chain, sample
+from tests.extras.apps.reference import key_bytes
 
 BODY = """
 row: Table[str, int]

@@ -22,7 +22,7 @@ from pychain.extras.stamps.memo import Kind, Stamp
 from pychain.extras.stamps.proof import MAX_PROOF_BYTES, Proof, decode_proof, encode_proof
 from pychain.extras.stamps.tree import Side, Step, root_and_paths
 from pychain.testing.conformance.keys import signer
-from tests.stamps.stamped_chain import (
+from tests.extras.stamps.stamped_chain import (
     ALICE,
     BLOCK,
     BLOCKS,
