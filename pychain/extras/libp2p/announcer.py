@@ -20,15 +20,15 @@ from pychain.p2p.netaddress import NetAddress
 class Announcer(Manager):
     """Combines this node's local, public and relayed addresses, and advertises them when they change."""
 
-    def __init__(self, whereabouts: AdvertisedAddresses, external: ExternalAddress, peers: Peers) -> None:
-        """`whereabouts` must initially hold the addresses of this machine."""
-        self.whereabouts = whereabouts
+    def __init__(self, advertised: AdvertisedAddresses, external: ExternalAddress, peers: Peers) -> None:
+        """`advertised` must initially hold the addresses of this machine."""
+        self.advertised = advertised
         self._external = external
         self._peers = peers
-        self._own = whereabouts.direct
+        self._own = advertised.direct
         self._websockets = tuple([each for each in self._own if ("ws", "") in each.parts])
         """The multiaddr of the public URL, which stays when the machine's addresses change."""
-        whereabouts.direct = self._direct()
+        advertised.direct = self._direct()
         self.listeners: list[Callable[[tuple[Multiaddr, ...]], None]] = []
         """Called with all addresses when they change."""
 
@@ -39,11 +39,11 @@ class Announcer(Manager):
 
     def set_relayed(self, addresses: tuple[Multiaddr, ...], now: Now) -> None:
         """Replace the addresses that lead through relays, and advertise the change."""
-        self._set_addresses(self.whereabouts.direct, addresses, now)
+        self._set_addresses(self.advertised.direct, addresses, now)
 
     def refresh(self, now: Now) -> None:
         """Read the public addresses again, and advertise them if they have changed."""
-        self._set_addresses(self._direct(), self.whereabouts.relayed, now)
+        self._set_addresses(self._direct(), self.advertised.relayed, now)
 
     def _direct(self) -> tuple[Multiaddr, ...]:
         """Returns the addresses that need no relay, the public ones first."""
@@ -51,10 +51,10 @@ class Announcer(Manager):
 
     def _set_addresses(self, direct: tuple[Multiaddr, ...], relayed: tuple[Multiaddr, ...], now: Now) -> None:
         """Store new addresses. If they differ from the old ones, notify the listeners and all libp2p peers."""
-        if not self.whereabouts.replace(direct, relayed, now.wall_s):
+        if not self.advertised.replace(direct, relayed, now.wall_s):
             return
         for listener in self.listeners:
-            listener(self.whereabouts.all)
+            listener(self.advertised.all)
         for peer in self._peers.all():
             if peer.is_open and isinstance(peer.channel, Libp2pChannel):
                 self._push_addresses(peer, peer.channel)
@@ -70,19 +70,19 @@ class Announcer(Manager):
 
         The address is unconfirmed, so it may be advertised only to that peer.
         """
-        seen = None if self.whereabouts.advertised_to(peer.resolved) else self._external.seen_by(peer, channel)
+        seen = None if self.advertised.advertised_to(peer.resolved) else self._external.seen_by(peer, channel)
         return () if seen is None else _multiaddrs((seen,))
 
     def _push_addresses(self, peer: Peer, channel: Libp2pChannel) -> None:
         """Send our addresses to a peer that supports identify push, unless it has them already."""
         if PUSH not in channel.protocols:
             return
-        addresses = self.whereabouts.advertised_to(peer.resolved)
+        addresses = self.advertised.advertised_to(peer.resolved)
         # The signed record leaves out the address that only this peer has observed, because the peer may pass the
         # record on.
-        record = self.whereabouts.signed_record(addresses)
+        record = self.advertised.signed_record(addresses)
         if seen := self.observed_addresses(peer, channel):
-            addresses = *seen, *self.whereabouts.reachable_from(peer.resolved)
+            addresses = *seen, *self.advertised.reachable_from(peer.resolved)
         if addresses != channel.advertised:
             channel.advertise(addresses, record)
 

@@ -31,7 +31,7 @@ def node_behind_nat(*, external: tuple[NetAddress, ...] = ()) -> NodeWithChain:
     advertised = AdvertisedAddresses(identity(1), (PRIVATE_ADDRESS,), 5)
     about = About(version=network_name(NETWORK.genesis_hash), protocols=(PROTOCOL,))
     channel = channels(identity(1), libp2p=libp2p_channels(identity(1), about, advertised))
-    libp2p = Libp2pConfig(identity(1), (PRIVATE_ADDRESS,), whereabouts=advertised)
+    libp2p = Libp2pConfig(identity(1), (PRIVATE_ADDRESS,), advertised=advertised)
     return NodeWithChain(listen_port=30700, channel=channel, libp2p=libp2p, external=external)
 
 

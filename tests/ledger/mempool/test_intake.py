@@ -22,7 +22,7 @@ PAYMENT, SUCCESSOR = ALICE.pay(SHOP), ALICE.pay(SHOP, sequence=1)
 
 def work(ledger: SteppedLedger, now: Now = NOW) -> None:
     """Give the intake one turn."""
-    ledger.work(now, moving=False)
+    ledger.work(now, may_move_tip=False)
     ledger.outcomes.tips.clear()
 
 
@@ -62,7 +62,7 @@ def test_arrivals_wait_until_the_tip_is_the_best_block() -> None:
     assert not ledger.transfers.wants_turn
     assert ledger.transfers.count_returning() == 0
 
-    ledger.work(NOW, moving=True)
+    ledger.work(NOW, may_move_tip=True)
     assert ledger.transfers.unverified
 
 

@@ -37,7 +37,7 @@ def test_public_peer_is_not_sent_private_addresses() -> None:
     private, public = Multiaddr.parse("/ip4/10.0.1.2/tcp/30700"), Multiaddr.parse("/ip4/5.10.0.9/tcp/30700")
     about = About(protocols=(PROTOCOL,), addresses=(private, public))
     advertised = AdvertisedAddresses(identity(2), (private, public))
-    listener = Libp2pChannel(identity(2), False, SeededEntropy(2, "channel"), about, whereabouts=advertised)
+    listener = Libp2pChannel(identity(2), False, SeededEntropy(2, "channel"), about, advertised=advertised)
     dialler = new_channel(dialled=True)
 
     listener.on_opened(Endpoint.parse("5.20.0.1:30700"))
