@@ -66,7 +66,7 @@ def test_form_sends_a_call_and_shows_its_receipt(node: ApiNode, browser: Browser
         submit(browser, item)  # The form has kept its texts.
         browser.one(f"{item} .outcome button").click()
         browser.until(lambda: browser.texts(".receipts .badge") == ["refused", "done"])
-        assert browser.texts(f"{item} .verdict > :last-child") == ["first exists already"]
+        browser.until(lambda: browser.texts(f"{item} .verdict > :last-child") == ["first exists already"])
         view = fill_form(browser, "read", title="first")
         submit(browser, view)
         browser.until(lambda: browser.texts(f"{view} .outcome .framed") == ["hello"])
