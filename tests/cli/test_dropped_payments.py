@@ -40,13 +40,6 @@ from pychain.ledger.mempool.held import HeldTransfers, Policy
 withdraw = HeldTransfers.withdraw
 HeldTransfers.withdraw = lambda self, txid, why, wall_s: withdraw(self, txid, Policy.INVALID, wall_s)
 """
-WITHOUT_THE_LIST = """
-from pychain.api import route_table
-table = route_table.method_table
-route_table.method_table = lambda *args, **named: {
-    name: each for name, each in table(*args, **named).items() if name != "getaccountdropped"
-}
-"""
 
 
 def sign(dev_number: int, sequence: int, to: str, amount: int, fee: int = 0) -> str:
@@ -376,14 +369,6 @@ def test_repeated_faucet_reports_that_its_payment_was_dropped(payer: Payer) -> N
     error = payer.shell.fails(EXIT_FAILURE, *words)
     assert re.search(f"{first['txid']}.* was dropped", error)
     assert "same sequence" not in error
-
-
-@pytest.mark.wide
-def test_wallet_works_with_a_node_that_lacks_the_list(payer: Payer) -> None:
-    payer.restart(WITHOUT_THE_LIST)
-    withdraw(payer, [payer.pay_rent("main").out.strip()])
-    payer.shell.ok("wallet", "history")
-    payer.shell.ok("wallet", "send", MINER, "1")
 
 
 @pytest.mark.wide

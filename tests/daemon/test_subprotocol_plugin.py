@@ -116,6 +116,7 @@ def greet(node: DaemonApi, member: str | None, protocols: list[str]) -> WireClie
         named["member"] = Credential.issue(NETWORK_KEY_SEED, GENESIS, member).member(
             key.verify_key.encode(), HIGH_SERIAL
         )
+        named["manifests"] = []
     line = puppet.message("custom", "chat", "Line", msgpack.encode([len(str(member)), str(member)]))
     peer = WireClient(node.p2p, key)
     peer.send(puppet.hello(GENESIS, named=named) + line + puppet.message("ping", 1))

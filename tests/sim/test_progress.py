@@ -54,7 +54,9 @@ FLOOD = gene("payers", lambda plan: plan.payers.flood == 40 and not (plan.payers
 ENCRYPTED = gene("settings", lambda plan: plan.is_encrypted and not plan.discovers)
 SPOILER = gene("forgeries", lambda plan: plan.has_spoiler and not plan.forged)
 LINE = gene("links", lambda plan: plan.links == [[], [0], [1], [2]] and plan.delay_ms <= 30, first_seed=496)
-LONG_FORK = gene("upgrade", lambda plan: plan.fork and plan.fork.past and plan.fork.upgrade.max_block_bytes)
+LONG_FORK = gene(
+    "upgrade", lambda plan: plan.fork and plan.fork.past and plan.fork.upgrade.max_block_bytes, first_seed=116
+)
 SLOW_SYNC = gene("latecomer", lambda plan: plan.latecomer == Latecomer(blocks=2, timeouts=5, peers=1))
 FEW_SLOTS = gene("discovery", lambda plan: plan.discovery == Discovery(outbound=1, anchors=1, departed=2))
 STEADY_PAYMENTS = gene("traffic", lambda plan: plan.payments_s)
