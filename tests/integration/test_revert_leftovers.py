@@ -54,7 +54,7 @@ KEPT = {
     "A deadline only causes a poll, and an early poll is harmless.": "Deadlines._queue",
     "The value follows from the key alone.": (
         "Addresses._valid AdvertisedAddresses._records ChainSpec.rules KeyFormat._last_encoded KeyFormat._last_key "
-        "Method.parameters NodeConfig.verified Queries._last_median SignatureCache._txids TransferIntake._verified"
+        "Method.parameters NodeConfig.verified SignatureCache._txids TransferIntake._verified"
     ),
     "A txid counts only if it is in the mempool.": (
         "AnnouncementLog._latest_number AnnouncementLog._txids AnnouncementLog.last Recipients._lists"
