@@ -99,7 +99,7 @@ def _with_gamma(parameters: dict[str, Value]) -> dict[str, Value]:
     others = dict(parameters)
     near, nodes = others.pop("near"), others.pop("nodes", None)
     if not (isinstance(near, int) and isinstance(nodes, int) and 0 <= near <= nodes and nodes):
-        raise RecordError(f"not a record of a run: near={near} does not fit nodes={nodes}")
+        raise RecordError(f"not a record of a run: near={near} is invalid with nodes={nodes}")
     return others | {"gamma": near * (nodes - 1) / nodes**2}
 
 
