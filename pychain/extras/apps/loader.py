@@ -63,7 +63,9 @@ def load_application(file: AppFile, hrp: str, *, log: Callable[[str], None] | No
         tree = parse_source(file.path, file.content)
         lines = dict(_declaration_lines(tree))
         faults: Faults = {}
-        names = builtins_of_plugins(_GUARDS) | watch_faults(tree, faults) | ({"print": _print_to(log)} if log else {})
+        names = builtins_of_plugins(_GUARDS, _import_module) | watch_faults(tree, faults)
+        if log:
+            names["print"] = _print_to(log)
         module = _execute_copy(file, tree, names)
         loaded = LoadedFile(file.path, vars(module), faults, lines, settings.applied)
         try:
@@ -72,6 +74,16 @@ def load_application(file: AppFile, hrp: str, *, log: Callable[[str], None] | No
             raise ConfigError(loaded.explain(error)) from None
         except Exception as error:  # inspecting the file's objects can run its code
             raise to_config_error(module, file.path, error, otherwise=1) from None
+
+
+def _import_module(name: str, globals: Any, locals: Any, fromlist: Any, level: int) -> ModuleType:
+    """Import like `__import__`, but find the modules of this package below `pychain.apps`, where they were up to 0.18.
+
+    A published file is signed, so a member cannot correct its imports.
+    """
+    if fromlist and name.startswith("pychain.apps."):
+        name = name.replace("pychain.", "pychain.extras.", 1)
+    return builtins.__import__(name, globals, locals, fromlist, level)
 
 
 def _execute_copy(file: AppFile, tree: ast.Module, names: dict[str, Any]) -> ModuleType:

@@ -171,3 +171,8 @@ def test_file_with_bom_loads_and_utf16_is_refused_clearly() -> None:
     assert load_application(file._replace(content=text.encode("utf-8-sig")), HRP).name
     with pytest.raises(ConfigError, match=r":1: .* save it as UTF-8"):
         load_application(file._replace(content=text.encode("utf-16")), HRP)
+
+
+def test_published_file_that_imports_from_a_module_of_0_18_loads() -> None:
+    top = "from pychain.apps.table import Table as Rows"
+    assert Chain(sample("rows: Rows[str, int]\n@view\ndef size(self): return len(self.rows)", top)).view("size") == 0
