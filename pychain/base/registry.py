@@ -200,7 +200,10 @@ class Registry(Generic[T]):
         except Exception as error:
             raise ConfigError(f"{what} cannot be loaded: {type(error).__name__}: {error}") from None
         if made is None or name_of(made) != point.name:
-            raise ConfigError(f"{what}: {_qualified_name(value)} is not a {self.kind} with that name")
+            raise ConfigError(
+                f"{what}: {_qualified_name(value)} is not a {self.kind} with that name. "
+                f"It must be a subclass of {self._base.__name__} whose `name` is '{point.name}'"
+            )
         return made
 
 
