@@ -1,6 +1,6 @@
 """Variants of methods for Bitcoin Core's clients, which post to `/` instead of `/rpc`.
 
-Both formats are promised by earlier releases, so a method is overridden here if Core's result differs from ours.
+Both formats are promised, so a method is overridden here if Core's result differs from ours.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from hashlib import sha256
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import Annotated, Final
 
 from msgspec import Meta, Raw, Struct, msgpack
 from msgspec.structs import replace
@@ -37,9 +37,6 @@ from pychain.p2p.health.clocks import PeerClocks
 from pychain.p2p.limits import MAX_CLOCK_OFFSET_S, MAX_MEMBER_REPORTS
 from pychain.p2p.manager import Handler, Manager
 from pychain.p2p.messages import AppDigest, Fields, MemberReport, MemberReports, named_value
-
-if TYPE_CHECKING:
-    pass
 
 HELLO_NAME: Final = "member_reports"
 MAX_MEMBERS: Final = 512
