@@ -6,7 +6,7 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from pychain.cli.node_warnings import read_health
+from pychain.cli.node_warnings import CodedWarning, read_health
 from pychain.system.networks import data_directory
 from tests.cli.run import Shell
 from tests.daemon.threaded import threaded_node
@@ -104,7 +104,8 @@ def test_devnet_advice_keeps_the_directory(shell, words):
 
 def test_doctor_repeats_the_options_in_json_and_calls_no_stuck_sync_ok(shell, tmp_path, monkeypatch):
     async def read_stuck_health(node):
-        return replace(await read_health(node), sync_problem="stuck", warnings="stuck; see `pychain peers list`")
+        warning = CodedWarning("blocks-withheld", "stuck; see `pychain peers list`")
+        return replace(await read_health(node), sync_problem="stuck", coded_warnings=(warning,))
 
     monkeypatch.setattr("pychain.cli.doctor.running.read_health", read_stuck_health)
     with threaded_node(tmp_path / "my node", network="dev"):
