@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 from importlib.resources import files
 from pathlib import Path
 
@@ -90,7 +92,10 @@ def test_roots_own_settings_file_can_name_a_plugin(shell: Shell) -> None:
 
 def test_devnet_starts_no_node_with_another_users_plugin(shell: Shell) -> None:
     options = ("--no-mine", "--detach", "--dir", "lab")
-    assert shell("devnet", "up", "-n", "1", "--network", "dev", *options).code == 0
+    # This command needs a process of its own, because its detached children outlive it.
+    subprocess.run(
+        [sys.executable, "-m", "pychain", "devnet", "up", "-n", "1", "--network", "dev", *options], check=True
+    )
     assert shell("devnet", "down", "--dir", "lab").code == 0
     for name in ("own.py", "pychain.toml"):
         Path("node", name).replace(Path("lab/node0", name))
