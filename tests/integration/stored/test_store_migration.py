@@ -236,6 +236,14 @@ def test_migration_survives_a_full_map_in_each_transaction(tmp_path, monkeypatch
     assert "converting the store" in caplog.text
 
 
+def test_store_of_0_18_logs_its_new_format_once(tmp_path, caplog):
+    store = unpack(RELEASES[0].with_name("0.18"), tmp_path)
+    with caplog.at_level("INFO"):
+        for _ in range(2):
+            LmdbStore(*store).close()
+    assert caplog.text.count("converted the store to format 9") == 1
+
+
 def test_long_migration_logs_its_progress(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(migration, "REPORT_S", 0)
     with caplog.at_level("INFO"):
