@@ -267,6 +267,18 @@ ZoneInfo("Asia/Tokyo"), urllib.request.urlopen, os.environ, __file__
     assert find_machine_uses(ast.parse(source)) == expected
 
 
+def test_other_modules_of_pychain_count_as_installed_packages() -> None:
+    source = """from pychain.apps import Table, view
+from pychain import apps
+import pychain.apps, pychain.apps as parts
+from pychain.extras.apps.table import Table, Row
+import pychain.chain.address
+from pychain import wallet
+"""
+    expected = {"pychain.extras.apps.table": 4, "pychain.chain.address": 5, "pychain.wallet": 6}
+    assert find_machine_uses(ast.parse(source)) == expected
+
+
 @pytest.mark.wide
 def test_check_of_a_directory_compares_tables_and_calls_the_last_version(offline: Shell) -> None:
     Path("sample").mkdir()

@@ -31,9 +31,8 @@ _DEPENDENT = (
 
 def find_machine_uses(tree: ast.Module) -> dict[str, int]:
     """Returns the first line of each name that depends on the machine, and of each import of an installed package."""
-    imports = list(_imports(tree))
-    full_names = {"__file__": "__file__"} | {local: full for local, full, _ in imports}
-    uses = [(line, package) for _, full, line in imports if not _is_everywhere(package := full.partition(".")[0])]
+    full_names = {"__file__": "__file__"} | dict(_imported_names(tree))
+    uses = list(_installed_modules(tree))
     for node in ast.walk(tree):
         if isinstance(node, (ast.Name, ast.Attribute)) and (full := _full_name(node, full_names)) in _DEPENDENT:
             uses.append((node.lineno, full))
@@ -45,19 +44,35 @@ def find_machine_uses(tree: ast.Module) -> dict[str, int]:
     return found
 
 
-def _is_everywhere(package: str) -> bool:
-    return package == "pychain" or package in sys.stdlib_module_names
+def _installed_modules(tree: ast.Module) -> Iterator[tuple[int, str]]:
+    """Yields the line and the name of each import other than the standard library and `pychain.apps`.
+
+    pychain's other modules count too, because a node with another version may have changed or moved them.
+    """
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            modules = [alias.name for alias in node.names]
+        elif isinstance(node, ast.ImportFrom) and node.module == "pychain":
+            modules = [f"pychain.{alias.name}" for alias in node.names]
+        elif isinstance(node, ast.ImportFrom) and node.module:
+            modules = [node.module]
+        else:
+            continue
+        for module in modules:
+            package = module.partition(".")[0]
+            if module != "pychain.apps" and package not in sys.stdlib_module_names:
+                yield node.lineno, module if package == "pychain" else package
 
 
-def _imports(tree: ast.Module) -> Iterator[tuple[str, str, int]]:
-    """Yields the local name, the full name and the line of everything that the file imports."""
+def _imported_names(tree: ast.Module) -> Iterator[tuple[str, str]]:
+    """Yields the local name and the full name of everything that the file imports."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
             for alias in node.names:
                 package = alias.name.partition(".")[0]
-                yield alias.asname or package, alias.name if alias.asname else package, node.lineno
+                yield alias.asname or package, alias.name if alias.asname else package
         elif isinstance(node, ast.ImportFrom) and node.module:
-            yield from ((each.asname or each.name, f"{node.module}.{each.name}", node.lineno) for each in node.names)
+            yield from ((each.asname or each.name, f"{node.module}.{each.name}") for each in node.names)
 
 
 def _full_name(node: ast.expr, full_names: dict[str, str]) -> str:
