@@ -21,7 +21,7 @@ from msgspec import Meta, msgpack
 from pychain.base.errors import DecodeError
 from pychain.ledger.idempotency_key import KeyPool
 from pychain.ledger.ledger import Ledger
-from pychain.node.idempotency import IdempotencyKeys, KeyQueue, is_record, owner_of_record
+from pychain.node.idempotency import IdempotencyKeys, KeyQueue, is_record
 from pychain.p2p import saved
 
 PAGE_RECORDS: Final = 500
@@ -60,8 +60,7 @@ class KeyTable:
             queue.first = stored.start
             for page in _pages_of(stored):
                 try:
-                    for record in self._read_page(pool, page, stored):
-                        self._keys.restore(record)
+                    self._load_page(pool, page, stored)
                 except DecodeError as error:
                     errors.append(error)
             if queue.end != stored.stop:  # the readable records get new numbers, so that they are all written again
@@ -71,21 +70,14 @@ class KeyTable:
         advice = "so check a payment's status before you repeat its call"
         return [f"some idempotency keys are unreadable, {advice}: {error}" for error in errors[:1]]
 
-    def read_owners(self) -> set[bytes]:
-        """Returns the owners of the keys in the intact pages. Call it after `load`."""
-        owners: set[bytes] = set()
-        for pool, stored in zip(KeyPool, self._stored, strict=True):
-            for page in _pages_of(stored):
-                with suppress(DecodeError):  # `load` has reported it
-                    owners.update(map(owner_of_record, self._read_page(pool, page, stored)))
-        return owners
-
-    def _read_page(self, pool: KeyPool, page: int, stored: range) -> list[bytes]:
-        """Returns the records of a page that are in `stored`. Raises DecodeError if it is damaged or missing."""
+    def _load_page(self, pool: KeyPool, page: int, stored: range) -> None:
+        """Load the records of a page that are in the range `stored`. Raises DecodeError if it is damaged or missing."""
         first, records = saved.load(_PAGE_MAGIC, self._ledger.store.table(_page_row(pool, page)) or b"", _PAGE)
         if not all(is_record(record) and record[0] == pool for record in records):
             raise DecodeError("a page of keys has a malformed record")
-        return [record for number, record in enumerate(records, first) if number in stored]
+        for number, record in enumerate(records, first):
+            if number in stored:
+                self._keys.restore(record)
 
     def save(self) -> None:
         """Put the pages that have changed, and the index, into the next commit."""

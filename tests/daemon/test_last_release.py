@@ -16,7 +16,7 @@ import pytest
 from pychain.chain.address import encode_address
 from pychain.chain.block import decode_block
 from pychain.chain.spec import ChainSpec, packaged_spec
-from pychain.client import BlockingClient, Client, RefusedError, UnreachableError
+from pychain.client import Client, UnreachableError
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.visitor import ADMIN, SPEC, BrowserClient, ClosedNetworkNode, transfer
@@ -146,34 +146,6 @@ def test_old_member_connects_by_websocket(start: Start, tmp_path: Path) -> None:
 
     old.wait_until(lambda: old.tip == mined)
     assert_no_complaints(hub, old)
-
-
-def test_upgraded_spare_node_refuses_a_recent_order_of_another_node(start: Start) -> None:
-    """The spare has paid for other accounts, and its old store does not say which deep transfers were its own."""
-
-    def pay(node: DaemonProcess, account: int, key: str, memo: str) -> str:
-        with BlockingClient.connect(datadir=node.datadir) as client:
-            return client.pay(dev_key(account), dev_key(9), 1, memo=memo, idempotency_key=key)
-
-    spare = start("spare", is_old=True)
-    first = start("first", is_old=True, connect=[spare.p2p])
-    miner = encode_address(DEV.hrp, dev_key(8).public_key)
-    rent = sign_transfer(dev_key(1), DEV.genesis_hash, 0, Payment(RECIPIENT, 1, memo=b"rent"))
-    spare.rpc("sendrawtransaction", rent.raw.hex())
-    mine(spare)
-    for node in (spare, first):
-        node.rpc("dev_shiftclock", 4 * 24 * 3600)
-    pay(spare, 2, "monday", "lunch")
-    order = pay(first, 0, "order-1", "order 1")
-    spare.wait_until(lambda: order in spare.rpc("getrawmempool"))
-    spare.rpc("generatetoaddress", 120, miner)
-    assert (first.stop(), spare.stop()) == (0, 0)
-
-    spare = start("spare")
-    with pytest.raises(RefusedError, match=f"idempotency-key-ambiguous.*{order}"):
-        pay(spare, 0, "order-1", "order 1")
-    # The node's own payments go on: an old one without a key, and a recent one.
-    assert {pay(spare, 1, "february", "rent"), pay(spare, 2, "tuesday", "lunch")} == set(spare.rpc("getrawmempool"))
 
 
 class Payer:

@@ -215,7 +215,7 @@ class Origins:
         self._archive.put(f" block {block_hash.hex()}", msgpack.encode(merged))
 
     def is_earlier(self, block_hash: bytes, tracked_blocks: int) -> bool:
-        """Whether all transfers of a block count as local, because it was too deep to be tracked before the archive."""
+        """Whether a block was too deep to be tracked before the archive, so that any of its transfers may be local."""
         earlier_tip, entry = self._tree.get(self._archive.get("")), self._tree.get(block_hash)
         if earlier_tip is None or entry is None:
             return False
