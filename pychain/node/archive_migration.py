@@ -15,6 +15,7 @@ from typing import Final
 from pychain.chain.block import Block, decode_block
 from pychain.ledger.entry import Entry
 from pychain.ledger.ledger import Ledger
+from pychain.ledger.mempool.origins import AccountOrigins
 from pychain.ledger.store import DamagedBlockError
 from pychain.node.idempotency import IdempotencyKeys
 
@@ -24,33 +25,44 @@ RECENT_S: Final = 70 * 3600
 Those versions kept a caller's key for 72 hours from the submission. The difference allows for the time until a transfer
 is mined, so that the node's own recent orders still have their keys.
 """
+_FIRST_TRANSFER: Final = 1
+"""The position of a block's first transfer, which follows the mining reward."""
 
 
 def adopt_earlier_transfers(ledger: Ledger, keys: IdempotencyKeys) -> None:
-    """Adopt each account's transfers up to the first recent one that may have come through another node.
+    """Adopt each account's old transfers, and record its own recent ones as if the archive had existed.
 
-    The later ones are examined at the account's first keyed payment, like those of any account.
+    Recent transfers are not adopted, because a reorganisation may give their sequences to another node's orders. The
+    other recent transfers are examined at the account's first keyed payment.
     """
     local = ledger.transfers.local
-    first_unknown: dict[bytes, int] = {}
+    recent: dict[bytes, AccountOrigins] = {}
     for block in _read_recent_blocks(ledger):
-        tracked, txids = local.positions_in(block.hash), block.txid_list()
-        keyed: list[int] = []
-        for position, (sender_index, _, sequence, _, _) in enumerate(block.moves, 1):  # 0 is the mining reward
-            sender = block.accounts[sender_index]
-            if position in tracked:
-                continue
-            if keys.has_key(sender, sequence, txids[position]):
-                keyed.append(position)
-            else:
-                first_unknown[sender] = min(sequence, first_unknown.get(sender, sequence))
-        if keyed:
+        own = local.positions_in(block.hash)
+        if keyed := set(_find_keyed_positions(block, keys)) - own:
             local.origins.keep_positions(block.hash, keyed)
+            own |= keyed
+        for position, (sender, _, sequence, _, _) in reversed(list(enumerate(block.moves, _FIRST_TRANSFER))):
+            origins = recent.setdefault(block.accounts[sender], AccountOrigins())
+            origins.adopted_below = sequence
+            # The walk goes backwards, so this leaves the last own transfer before the account's first unknown one.
+            if position not in own:
+                origins.examined_below, origins.block = 0, b""
+            elif not origins.block:
+                origins.examined_below, origins.block = sequence + 1, block.hash
 
     for accounts in ledger.store.scan_accounts():
-        for sender, account in accounts.items():
-            if end := first_unknown.get(sender, account.sequence):
-                local.origins.count_as_earlier(sender, end)
+        for key, account in accounts.items():
+            if account.sequence:
+                local.origins.begin_account(key, recent.get(key) or AccountOrigins(adopted_below=account.sequence))
+
+
+def _find_keyed_positions(block: Block, keys: IdempotencyKeys) -> Iterator[int]:
+    """Yields the positions of the transfers whose idempotency keys the node has."""
+    txids = block.txid_list()
+    for position, (sender, _, sequence, _, _) in enumerate(block.moves, _FIRST_TRANSFER):
+        if keys.has_key(block.accounts[sender], sequence, txids[position]):
+            yield position
 
 
 def _read_recent_blocks(ledger: Ledger) -> Iterator[Block]:

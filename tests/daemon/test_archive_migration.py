@@ -80,6 +80,21 @@ def test_spare_refuses_a_recent_order_after_a_deep_reorganisation(start: Start) 
     assert_order_is_refused(spare, order)
 
 
+@pytest.mark.parametrize("depth", [1, DEEP])
+def test_order_that_replaces_an_own_transfer_after_the_upgrade_is_refused(start: Start, depth: int) -> None:
+    spare = start("spare", is_old=True)
+    pay(spare, 0, "monday", "lunch")
+    mine(spare, depth)
+    assert spare.stop() == 0
+    other = start("other")
+    order = pay(other, 0, "order-1", "order 1")
+    mine(other, depth + 2)
+
+    spare = start("spare", connect=[other.p2p])
+    spare.wait_until(lambda: spare.tip == other.tip)
+    assert_order_is_refused(spare, order)
+
+
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_payments_that_equal_own_transfers_are_made(start: Start, is_killed: bool) -> None:
     """The rent is old, the lunch has a key, and the tea is in the last block."""

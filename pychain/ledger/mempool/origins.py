@@ -113,9 +113,9 @@ class Origins:
         self._archive.put("", earlier_tip or bytes(HASH_BYTES))
         self._archive.flush()
 
-    def count_as_earlier(self, sender: bytes, end: int) -> None:
-        """Adopt an account's transfers below the sequence `end`, which were mined before the archive began."""
-        self._put_account(sender, AccountOrigins(adopted_below=end))
+    def begin_account(self, sender: bytes, account: AccountOrigins) -> None:
+        """Record what is known about an account's transfers that were mined before the archive began."""
+        self._put_account(sender, account)
 
     # --- accounts
 
