@@ -21,6 +21,12 @@ DEEP = 120
 FOUR_DAYS_S = 4 * 24 * 3600
 
 
+@pytest.fixture
+def old_release() -> str:
+    """Returns the last release whose store has no archive. The stores of later releases need no migration."""
+    return "0.18.1"
+
+
 def pay(node: DaemonProcess, account: int, key: str | None, memo: str) -> str:
     with BlockingClient.connect(datadir=node.datadir) as client:
         return client.pay(dev_key(account), dev_key(9), 1, memo=memo, idempotency_key=key)

@@ -41,10 +41,15 @@ Start = Callable[..., DaemonProcess]
 
 
 @pytest.fixture
-def start(tmp_path_factory: pytest.TempPathFactory, tmp_path: Path) -> Iterator[Start]:
-    """Returns a function that starts a current node, or one of the last release, on a directory with the given name."""
+def old_release() -> str:
+    return LAST_RELEASE
+
+
+@pytest.fixture
+def start(tmp_path_factory: pytest.TempPathFactory, tmp_path: Path, old_release: str) -> Iterator[Start]:
+    """Returns a function that starts a current node, or one of `old_release`, on a directory with the given name."""
     # Only an environment that differs from this process's prevents a warm start with today's code.
-    environment = os.environ | {"PYTHONPATH": str(extract_release(LAST_RELEASE, tmp_path_factory))}
+    environment = os.environ | {"PYTHONPATH": str(extract_release(old_release, tmp_path_factory))}
     with ExitStack() as stack:
 
         def run(name: str, *, is_old: bool = False, **flags: Any) -> DaemonProcess:
