@@ -22,18 +22,18 @@ from pychain.node.idempotency import IdempotencyKeys
 RECENT_S: Final = 70 * 3600
 """A block is recent if it is at most this much older than the tip.
 
-Those versions kept a caller's key for 72 hours from the submission. The difference allows for the time until a transfer
-is mined, so that the node's own recent orders still have their keys.
+Version 0.18 kept a caller's key for 72 hours from the submission. The two hours less allow for the time until a
+transfer is mined, so that the node's own recent orders still have their keys.
 """
 _FIRST_TRANSFER: Final = 1
 """The position of a block's first transfer, which follows the mining reward."""
 
 
 def adopt_earlier_transfers(ledger: Ledger, keys: IdempotencyKeys) -> None:
-    """Adopt each account's old transfers, and record its own recent ones as if the archive had existed.
+    """Count each account's old transfers as the node's own, and record which recent transfers were submitted here.
 
-    Recent transfers are not adopted, because a reorganisation may give their sequences to another node's orders. The
-    other recent transfers are examined at the account's first keyed payment.
+    A recent transfer is never adopted, because a reorganisation may give its sequence to another node's order. Recent
+    transfers of unknown origin are examined at the account's first keyed payment.
     """
     local = ledger.transfers.local
     recent: dict[bytes, AccountOrigins] = {}
