@@ -5,8 +5,8 @@ from pychain.client.errors import RefusedError as RpcError
 
 __all__ = ["RpcError", "UnansweredError", "WaitError"]
 
-NETWORK_IS_CLOSED = (
-    "the network is closed, because its `with` block or its test has ended, "
+NETWORK_HAS_ENDED = (
+    "the network has ended, because its `with` block or its test is over, "
     "or because its fixture has `return` instead of `yield`"
 )
 
