@@ -6,12 +6,15 @@ to another program, or use it for an outgoing connection.
 
 import socket
 import sys
+from collections import deque
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 
 MAX_PORT = 65_535
 PER_NODE = 3
 """A node has one port each for peers, the API and Stratum."""
+REMEMBERED_PORTS = 1_000
+"""`renew` avoids this many of the ports that it has given up. Linux chooses among several thousand."""
 
 
 class Ports:
@@ -25,6 +28,7 @@ class Ports:
         self._held: dict[int, list[socket.socket]] = {}
         """The sockets that reserve each node's ports, by node index."""
         self._fixed: list[socket.socket] = []
+        self._given_up: deque[int] = deque(maxlen=REMEMBERED_PORTS)
 
     def reserve_fixed(self, ports: Iterable[int]) -> None:
         """Reserve ports that the user has chosen. Call it before `of`, which could otherwise return one of them."""
@@ -43,6 +47,22 @@ class Ports:
         if node not in self._held:
             self._held[node] = [_reserve_port() for _ in range(PER_NODE)]
         return [str(each.getsockname()[1]) for each in self._held[node]]
+
+    def renew(self, node: int) -> list[str]:
+        """Give up a node's ports, which a program may still dial, and return three others as `of` does."""
+        old = self._held.get(node, [])
+        self._given_up += [each.getsockname()[1] for each in old]
+        for position, holder in enumerate(old):
+            with holder:
+                old[position] = self._reserve_other()
+        return self.of(node)
+
+    def _reserve_other(self) -> socket.socket:
+        """Reserve a port that has not been given up lately. Raises OSError if there is none."""
+        with ExitStack() as known:  # they stay reserved meanwhile, so that each try gets another port
+            while (holder := _reserve_port()).getsockname()[1] in self._given_up:
+                known.enter_context(holder)
+            return holder
 
     @property
     def descriptors(self) -> list[int]:

@@ -123,6 +123,11 @@ class BasicAuth:
         equal.
         """
 
+    def replace_passwords(self, users: Mapping[str, Credential]) -> None:
+        """Give these users new passwords."""
+        self._users |= {name.encode(): user for name, user in users.items()}
+        self._accepted.clear()
+
     def allows(self, authorization: bytes | None) -> bool:
         """Returns True if the Authorization header has a valid user name and password."""
         return self._find_user(authorization) is not None

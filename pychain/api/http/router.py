@@ -12,13 +12,13 @@ A request is *secure* if it is local (see `locality.is_local`), came by TLS, or 
 forwarding headers are never read, because any client can send them.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from http import HTTPStatus
 from typing import Protocol
 
 from pychain.api.errors import Code
-from pychain.api.http.guard import BasicAuth, HostGuard
+from pychain.api.http.guard import BasicAuth, Credential, HostGuard
 from pychain.api.http.limiter import RateLimiter
 from pychain.api.http.locality import MAX_HOST_BYTES, has_host, is_local
 from pychain.api.http.message import (
@@ -92,6 +92,11 @@ class Router(Routes):
         It has only locked routes, because a password stays valid and a cookie does not. As in `BasicAuth`, lookup times
         leak nothing about a password.
         """
+
+    def replace_passwords(self, users: Mapping[str, Credential]) -> None:
+        """Give these users new passwords, and forget the calls that were accepted with their old ones."""
+        self._auth.replace_passwords(users)
+        self._cached_routes.clear()
 
     def route(self, request: Request) -> Route:
         """Returns the route for a request. A rejected request gets a route that sends the error and accepts no body."""

@@ -6,8 +6,9 @@ from pychain.base.errors import ConfigError
 from pychain.base.log import get_logger
 from pychain.base.text import shell_path
 from pychain.extras.closed.directory import is_closed
+from pychain.daemon.handover import TEST_USER
 from pychain.daemon.service import Service
-from pychain.daemon.settings import Settings
+from pychain.daemon.settings import LOOPBACK, Settings
 from pychain.system.layout import NOTIFIED_FILE
 from pychain.system.networks import is_spec_path
 
@@ -33,6 +34,10 @@ def services_of(settings: Settings) -> Iterator[type[Service]]:
         from pychain.daemon.optional.stratum import StratumService
 
         yield StratumService
+        if _serves_tests(settings):
+            from pychain.daemon.optional.handover import HandoverService
+
+            yield HandoverService
     # After a crash, the service saves the unfinished work of `walletnotify` even if that setting is gone.
     has_crashed = (settings.datadir / NOTIFIED_FILE).exists()
     if options.blocknotify is not None or options.walletnotify is not None or has_crashed:
@@ -47,6 +52,12 @@ def services_of(settings: Settings) -> Iterator[type[Service]]:
         from pychain.daemon.optional.mdns import MdnsService
 
         yield MdnsService
+
+
+def _serves_tests(settings: Settings) -> bool:
+    """Returns True for a node of `pychain.testing` whose API has only its plain port on loopback."""
+    is_local = settings.options.api_host in LOOPBACK and settings.web.tls_port is None
+    return settings.spec.dev and TEST_USER in settings.api_users and is_local
 
 
 def _may_reveal_address(settings: Settings, setting: str) -> bool:

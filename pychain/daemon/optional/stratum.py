@@ -1,5 +1,6 @@
 """Serves miners on the Stratum port."""
 
+import socket
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
@@ -31,11 +32,24 @@ class StratumService(Service):
         return config
 
     async def load(self, daemon: Daemon) -> None:
-        backend, room = daemon.runtime.backend, descriptor_limit() // STRATUM_SHARE
-        self._server = StratumServer(backend.queries, backend.ask, daemon.runtime.events, backend.clock, room)
+        self._runtime = daemon.runtime
+        self._create_server()
+
+    def _create_server(self) -> None:
+        backend, room = self._runtime.backend, descriptor_limit() // STRATUM_SHARE
+        self._server = StratumServer(backend.queries, backend.ask, self._runtime.events, backend.clock, room)
         backend.process.stratum = self._server
 
     async def serve(self, ready: Ready) -> Ready:
-        self.stack.push_async_callback(self._server.close)
+        self.stack.push_async_callback(self._close_server)
         await self._server.start(self._listener)
         return replace(ready, stratum=local_host_port(self._listener))
+
+    async def move(self, listener: socket.socket) -> None:
+        """Disconnect the miners, forget their shares, and accept miners only on this socket."""
+        await self._close_server()
+        self._create_server()
+        await self._server.start(listener)
+
+    async def _close_server(self) -> None:
+        await self._server.close()

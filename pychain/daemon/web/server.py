@@ -1,6 +1,7 @@
 """The daemon's HTTP server: the API, its access control, the explorer's static files, and the routes for browsers."""
 
-from collections.abc import Callable, Iterator
+import socket
+from collections.abc import Callable, Iterator, Mapping
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -54,7 +55,7 @@ class ApiServer:
         """
         options, web = settings.options, settings.web
         self._context = context
-        self._ports = ports
+        self.ports = ports
         context.serves_web, context.serves_site = web.is_on, web.site is not None
         logins = _create_logins(settings, context)
         readers = dict(settings.api_readers)
@@ -62,7 +63,7 @@ class ApiServer:
             readers[READER_USER] = credential(reader)
         users = {COOKIE_USER: credential(cookie), **settings.api_users, **readers}
         public_hosts = [] if web.public is None else [web.public.host]
-        router = Router(
+        router = self._router = Router(
             HostGuard(options.api_allowed_hosts + public_hosts),
             BasicAuth(users, read_only=readers),
             RateLimiter(options.api_rate_limit),
@@ -93,11 +94,24 @@ class ApiServer:
     async def start(self) -> None:
         """Serve on the bound sockets."""
         self._context.start()
-        for listener in self._ports.plain:
+        for listener in self.ports.plain:
             await self._server.start(listener)
-        if (certificate := self._ports.certificate) is not None:
-            for listener in self._ports.tls:
+        if (certificate := self.ports.certificate) is not None:
+            for listener in self.ports.tls:
                 self._server.start_tls(listener, lambda: certificate.current.context)
+
+    def mount(self, route: RouteDef) -> None:
+        self._router.mount([route])
+
+    async def move(self, listener: socket.socket, passwords: Mapping[str, str]) -> None:
+        """Serve only on this socket, and replace the passwords of these users. Call it from a request's handler.
+
+        All connections except that of the request are aborted.
+        """
+        await self._server.shut_out_others()
+        self._router.replace_passwords({user: credential(password) for user, password in passwords.items()})
+        self.ports.replace_plain(listener)
+        await self._server.start(listener)
 
     async def close(self) -> None:
         self._context.close()
