@@ -67,7 +67,8 @@ class TipChanged(RecordedEvent, tag="tip", frozen=True, gc=False):
 class Carried(RecordedEvent, tag="hop", frozen=True, gc=False):
     """A message that `source` sent at time `sent` reached `target`.
 
-    It brought a block that was new to `target`, or transfers if `block` is None.
+    It brought a block that was new to `target`, or transfers if `block` is None. If it had to wait for a cut link or a
+    stopped node, `sent` is the end of that wait.
     """
 
     sent: float
@@ -137,6 +138,8 @@ class Recording:
         """The last state of each link, by its pair of node numbers."""
         self._states: dict[int, NodeState] = {}
         """The last state of each node, by its number."""
+        self._usable_since: dict[int | tuple[int, int], float] = {}
+        """When each link was last opened and each node last began to run, by the keys of `links` and `_states`."""
 
     def add(self, happening: RecordedEvent) -> None:
         """Append an event, and compact the recording if it has grown too large."""
@@ -151,7 +154,7 @@ class Recording:
         self._run += 1
         self.now_s = 0.0
         self._whole_from = self.count
-        for kept in (self._events, self._blocks, self.links, self._states):
+        for kept in (self._events, self._blocks, self.links, self._states, self._usable_since):
             kept.clear()
 
     def update_link(self, at_s: float, pair: tuple[int, int], state: LinkState) -> None:
@@ -159,12 +162,31 @@ class Recording:
         if self.links.get(pair, "closed") != state:
             self.links[pair] = state
             self.add(LinkChanged(at_s, *pair, state))
+            if state == "open":
+                self._usable_since[pair] = at_s
 
     def update_node(self, at_s: float, node: int, state: NodeState) -> None:
         """Record the state of a node, if it has changed."""
         if self._states.get(node, "running") != state:
             self._states[node] = state
             self.add(NodeChanged(at_s, node, state))
+            if state == "running":
+                self._usable_since[node] = at_s
+
+    def is_running(self, node: int) -> bool:
+        """Returns True unless the node was last recorded as paused or down."""
+        return self._states.get(node, "running") == "running"
+
+    def add_hop(self, at_s: float, ready_s: float, source: int, target: int, block: int | None) -> None:
+        """Record that a block, or transfers if `block` is None, reached `target`.
+
+        ready_s: when `source` was ready to send them. They set out only once the link was open and both nodes ran.
+        """
+        pair = (min(source, target), max(source, target))
+        usable_s = [self._usable_since.get(each, 0.0) for each in (pair, source, target)]
+        # The states of nodes are polled, so a node can receive something before it is recorded as running again.
+        sent_s = max(ready_s, *usable_s) if self.is_running(target) else at_s
+        self.add(Carried(at_s, sent_s, source, target, block))
 
     def knows(self, block_hash: str) -> bool:
         """Returns True if the block has been recorded."""

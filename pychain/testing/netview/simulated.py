@@ -4,7 +4,7 @@ It decodes the bytes between hosts to find which message first brought a block t
 """
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 from typing import Any
 
@@ -23,7 +23,6 @@ from pychain.sim.play import Report, Value, play
 from pychain.sim.scenario import Scenario
 from pychain.sim.world import NO_END, World
 from pychain.testing.netview.recording import (
-    Carried,
     LinkState,
     NodeAdded,
     NodeState,
@@ -105,7 +104,9 @@ class SimulationRecorder:
     def published(self, host: Host, event: Event) -> None:
         """Record a node's new tip if `event` is one, and sample the hosts' states if that is due."""
         self._sample()
+        self._update_state(host)
         if isinstance(event, NewTip):
+            self._record_connected(host, event.connected)
             self._record_tip(host, event.header, event.height, len(event.disconnected))
 
     def found(self, host: Host, block: Block) -> None:
@@ -123,6 +124,9 @@ class SimulationRecorder:
     def closed(self, one: Host, other: Host) -> None:
         """Record that one end of a connection has closed."""
         self._add_ends(one, other, ends=-1)
+        # A host that has gone down publishes nothing, and the next sample may be far away.
+        self._update_state(one)
+        self._update_state(other)
 
     def sent(self, target: Host, end: int, size: int) -> None:
         """Count `size` bytes sent towards connection end `end` of `target`, and remember when they were sent."""
@@ -161,13 +165,21 @@ class SimulationRecorder:
         at_s, sent_s = self._now_s, round_time(sent_ns / NS)
         ends = self._node_number(source), self._node_number(target)
         if payload[0] == MessageType.TXS:
-            self._recording.add(Carried(at_s, sent_s, *ends, None))
+            self._recording.add_hop(at_s, sent_s, *ends, None)
             return
         for header in _headers(payload):
             if (header.hash, ends[1]) not in self._received and source.is_running:
                 self._received[header.hash, ends[1]] = None
                 number = self._record_block(header, source)
-                self._recording.add(Carried(at_s, sent_s, *ends, number))
+                self._recording.add_hop(at_s, sent_s, *ends, number)
+
+    def _record_connected(self, host: Host, hashes: Sequence[bytes]) -> None:
+        """Record the blocks that have joined a host's chain. Neither a miner nor a message shows a submitted block."""
+        node = self._node_number(host)
+        for block_hash in hashes:
+            if (block_hash, node) not in self._received and (entry := host.node.queries.entry(block_hash)) is not None:
+                self._received[block_hash, node] = None
+                self._record_block(entry.header, host, node)
 
     def _record_tip(self, host: Host, header: Header, height: int, left: int) -> None:
         """Record that `host` has a new tip, for which it disconnected `left` blocks."""
@@ -224,9 +236,13 @@ class SimulationRecorder:
             return
         self._sampled_ns = now_ns
         for host in self._world.hosts.values():
-            state: NodeState = "down" if not host.is_running else "paused" if host.is_paused else "running"
-            self._recording.update_node(self._now_s, self._node_number(host), state)
+            self._update_state(host)
         self._recording.add(Traffic(self._now_s, self._bytes))
+
+    def _update_state(self, host: Host) -> None:
+        """Record whether a host is running, paused or down, if that has changed."""
+        state: NodeState = "down" if not host.is_running else "paused" if host.is_paused else "running"
+        self._recording.update_node(self._now_s, self._node_number(host), state)
 
 
 def _headers(payload: bytes) -> list[Header]:

@@ -1,6 +1,7 @@
 """Recordings are complete, agree with the run, and are bounded in size."""
 
 import asyncio
+import math
 from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
@@ -9,9 +10,12 @@ import msgspec
 import pytest
 
 from pychain.cli.netview import serve_devnet_view
+from pychain.consensus.rulebook import Rulebook
+from pychain.devnet.keys import node_address
 from pychain.devnet.network import Devnet, Plan
 from pychain.sim.play import play
 from pychain.sim.scenarios import SCENARIOS
+from pychain.sim.world import World
 from pychain.testing.netview import recording as recordings
 from pychain.testing.netview.devnet import DevnetRecorder
 from pychain.testing.netview.recording import (
@@ -23,6 +27,9 @@ from pychain.testing.netview.recording import (
     Recording,
     TipChanged,
 )
+from pychain.testing.netview.simulated import SimulationRecorder
+from tests.api.node import SPEC
+from tests.api.simulated import START, mine
 from tests.daemon.process import TIMEOUT_S
 from tests.devnet.test_devnet_faults import DEV, generate, on_devnet
 from tests.support.waiting import async_wait_until
@@ -60,6 +67,54 @@ def test_recording_has_each_crash_and_restart() -> None:
     states = [state for _, _, state in run.of_kind("state")]
     assert "down" in states
     assert states.count("down") == states.count("running")
+
+
+def hops_through_outages(recording: Recording) -> list[dict[str, Any]]:
+    """Returns the hops that were under way for a whole second while their link was cut or their target was stopped."""
+    outages: dict[frozenset[str], list[list[float]]] = {}
+    for row in [*recording.rows("link"), *recording.rows("state")]:
+        spans = outages.setdefault(frozenset(row[key] for key in ("one", "other", "node") if key in row), [])
+        if spans:
+            spans[-1][1] = min(spans[-1][1], row["at"])
+        if row["state"] in ("cut", "paused", "down"):
+            spans.append([row["at"], math.inf])
+    return [
+        hop
+        for hop in recording.rows("hop")
+        for subject in ({hop["source"], hop["target"]}, {hop["target"]})
+        for start_s, end_s in outages.get(frozenset(subject), [])
+        if min(end_s, hop["at"]) - max(start_s, hop["sent"]) >= 1
+    ]
+
+
+def two_hosts() -> tuple[World, Recording]:
+    """Returns a recorded simulation of the connected hosts `a` and `b`."""
+    world, recording = World(Rulebook(SPEC), seed=1, start_wall_s=START), Recording("two")
+    world.add("a")
+    world.add("b", connect=["a"])
+    world.start()
+    world.run_for(5)
+    SimulationRecorder(world, recording).start()
+    return world, recording
+
+
+def test_simulated_block_sets_out_only_when_its_link_is_restored() -> None:
+    world, recording = two_hosts()
+    world.network.cut(["a"], ["b"])
+    mine(world.hosts["a"], 3)
+    world.run_for(10)
+    assert [row["height"] for row in recording.rows("block")] == [0, 1, 2, 3]
+    world.network.heal()
+    world.run_for(10)
+
+    assert [row["height"] for row in recording.rows("hop")] == [1, 2, 3]
+    assert hops_through_outages(recording) == []
+
+
+def test_simulated_crash_is_recorded_at_once() -> None:
+    world, recording = two_hosts()
+    world.hosts["a"].crash()
+    assert [(row["node"], row["state"]) for row in recording.rows("state")] == [("a", "down")]
 
 
 def test_long_recording_drops_old_events_but_keeps_every_block(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -150,6 +205,39 @@ def test_devnet_recorder_has_a_hop_for_each_block_that_wins_after_a_partition(tm
 
         hops = {(row["source"], row["target"], row.get("height")) for row in recording.rows("hop")}
         assert hops >= {(*pair, height) for pair in [("node0", "node1"), ("node1", "node2")] for height in range(1, 61)}
+        recorder_task.cancel()
+        await asyncio.gather(recorder_task, return_exceptions=True)
+
+    on_devnet(tmp_path, 3, record_devnet)
+
+
+@pytest.mark.wide
+def test_devnet_blocks_wait_for_a_cut_link_and_for_a_stopped_node(tmp_path: Path) -> None:
+    async def record_devnet(devnet: Devnet) -> None:
+        recording = Recording("devnet", live=True)
+        recorder_task = asyncio.create_task(DevnetRecorder(devnet.plan.directory, DEV, recording).run())
+
+        async def wait_for_heights(*wanted: int) -> None:
+            tips = {f"node{index}": height for index, height in enumerate(wanted)}
+            await async_wait_until(lambda: {row["node"]: row["height"] for row in recording.rows("tip")} == tips)
+
+        await wait_for_heights(0, 0, 0)
+        await devnet.partition([[0]])
+        await devnet.kill(2)
+        await async_wait_until(lambda: recording.rows("state"))
+        # The blocks pay node0, although it cannot have mined them.
+        await devnet.nodes[1].client.call("generatetoaddress", 2, node_address(DEV, 0))
+        await wait_for_heights(0, 2, 0)
+        outage_s = recording.now_s + 1.5
+        await async_wait_until(lambda: recording.now_s > outage_s)
+        await devnet.restart(2)
+        await wait_for_heights(0, 2, 2)
+        await devnet.heal()
+        await wait_for_heights(2, 2, 2)
+
+        assert hops_through_outages(recording) == []
+        assert [row["finder"] for row in recording.rows("block")[1:]] == ["node1", "node1"]
+        assert {row["target"] for row in recording.rows("hop") if row.get("height") == 2} == {"node0", "node2"}
         recorder_task.cancel()
         await asyncio.gather(recorder_task, return_exceptions=True)
 

@@ -2,16 +2,18 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import pairwise
 from pathlib import Path
 from urllib.request import url2pathname
 
 import pytest
 from selenium.webdriver.common.keys import Keys
+from selenium.webdriver.support.ui import Select
 
 from pychain.testing.loop import LoopThread
 from pychain.testing.netview import document as document_module
 from pychain.testing.netview.document import document
-from pychain.testing.netview.recording import LinkChanged, NodeAdded, Recording, TipChanged, Traffic
+from pychain.testing.netview.recording import Carried, LinkChanged, NodeAdded, Recording, TipChanged, Traffic
 from pychain.testing.netview.site import ViewSite
 from tests.integration.explorer.browser import DESKTOP, PHONE, Browser
 from tests.testing.netview.recorded import Recorded, recorded
@@ -26,10 +28,17 @@ PAUSE_AT = """
         requestAnimationFrame(done);
     });
 """
-CLICK_TIP = """
+NEXT_BLOCK = "document.getElementById('step').click(); requestAnimationFrame(arguments[0])"
+CLICK_BLOCK = """
+    const [columnsFromRight, lane] = arguments;
     const tree = document.getElementById('tree');
     const box = tree.getBoundingClientRect();
-    tree.dispatchEvent(new MouseEvent('click', {clientX: box.right - 26, clientY: box.top + 34, bubbles: true}));
+    const place = {clientX: box.right - 26 - 34 * columnsFromRight, clientY: box.top + 34 + 44 * lane};
+    tree.dispatchEvent(new MouseEvent('click', {...place, bubbles: true}));
+"""
+HAS_MOVING_MARKS = """
+    const canvas = document.getElementById('moving');
+    return canvas.toDataURL() !== canvas.cloneNode().toDataURL();
 """
 FREEZE = """
     const [fetch, timeout] = [window.fetch, AbortSignal.timeout];
@@ -103,7 +112,7 @@ def test_single_file_shows_a_whole_run(browser: Browser, page: str) -> None:
     assert len(browser.find(".branches li")) == 2
     pause_at(browser, 1)
     browser.wait_for_text("All nodes agree")
-    browser.js(CLICK_TIP)
+    browser.js(CLICK_BLOCK, 0, 0)
     browser.wait_for_text("all after")
     assert len(browser.find(".spread li")) == 5
     browser.one("#close").click()
@@ -199,6 +208,104 @@ def test_blocks_of_a_killed_leader_are_not_stale(browser: Browser) -> None:
     with showing(browser, recording):
         browser.wait_for_text("height 1")
         assert "stale blocks0" in browser.texts("#figures div")
+
+
+def forked() -> Recording:
+    """Returns a live recording in which the link is cut at 10 s, and node0 then mines the blocks a1 and a2."""
+    recording = Recording("live", live=True)
+    for node in range(2):
+        recording.add(NodeAdded(0, f"node{node}", ""))
+        recording.add(TipChanged(0, node, recording.block(0, "a0", 0, ""), 0))
+    recording.update_link(0, (0, 1), "open")
+    recording.update_link(10, (0, 1), "cut")
+    grow(recording, 20, 0, ["a0", "a1", "a2"])
+    return recording
+
+
+def grow(recording: Recording, at_s: float, node: int, chain: list[str]) -> None:
+    """Let a node mine the blocks after the first of `chain`, whose names end with their heights. Then time goes on."""
+    for parent, name in pairwise(chain):
+        recording.add(TipChanged(at_s, node, recording.block(at_s, name, int(name[1:]), parent, node), 0))
+    recording.add(Traffic(at_s + 10, 0))
+
+
+def wait_for_lanes(browser: Browser, *lanes: int) -> None:
+    """Wait until the listed tips are in these lanes, of which 0 is the main chain."""
+    script = "return [...document.querySelectorAll('.branches canvas')].map(each => Number(each.dataset.lane))"
+    browser.until(lambda: browser.js(script) == list(lanes))
+
+
+def read_card(browser: Browser, columns_from_right: int, lane: int) -> list[str]:
+    """Click a block in the tree, and return the status and the hash on its card."""
+    browser.js(CLICK_BLOCK, columns_from_right, lane)
+    browser.one("#close")
+    card = browser.texts("#details :is(.badge, .hex)")
+    browser.one("#close").click()
+    browser.until(lambda: not browser.find("#close"))
+    return card
+
+
+def test_live_page_draws_the_branch_that_loses_after_a_partition_as_lost(browser: Browser) -> None:
+    recording = forked()
+    with showing(browser, recording):
+        wait_for_lanes(browser, 0, 0)
+        grow(recording, 40, 1, ["a0", "b1", "b2", "b3"])
+        wait_for_lanes(browser, 1, 0)
+
+        # No new block comes with the reorganisation.
+        recording.update_link(60, (0, 1), "open")
+        recording.add(TipChanged(60, 0, recording.block(60, "b3", 3, "b2"), 2))
+        recording.add(Traffic(70, 0))
+        browser.wait_for_text("All nodes agree")
+        wait_for_lanes(browser, 0)
+        assert "stale blocks2" in browser.texts("#figures div")
+        assert read_card(browser, 0, lane=0) == ["active", "b3"]
+        assert read_card(browser, 1, lane=1) == ["stale", "a2"]
+
+
+def test_branch_of_a_killed_leader_is_lost_once_the_others_compete(browser: Browser) -> None:
+    recording = forked()
+    with showing(browser, recording):
+        wait_for_lanes(browser, 0, 0)
+        recording.update_node(35, 0, "down")
+        grow(recording, 40, 1, ["a0", "b1"])
+        browser.wait_for_text("height 1 · b1")
+        wait_for_lanes(browser, 0)
+        assert read_card(browser, 0, lane=1) == ["stale", "a2"]
+
+        # The end of the devnet does not revive that branch, even on a page that opens later.
+        recording.update_node(60, 1, "down")
+        recording.add(Traffic(70, 0))
+        browser.reload()
+        browser.wait_for_text("All nodes are down")
+        assert read_card(browser, 1, lane=0) == ["active", "b1"]
+
+
+def test_nothing_is_drawn_on_a_cut_link(browser: Browser, tmp_path: Path) -> None:
+    """One message arrives just before the cut, and a fast replay animates it for many seconds."""
+    recording = forked()
+    recording.add(Carried(9, 8, 0, 1, None))
+    recording.add(Traffic(100, 0))
+    (tmp_path / "cut.html").write_bytes(document(recording.since(0)))
+    browser.driver.get((tmp_path / "cut.html").as_uri())
+    Select(browser.one("#speed")).select_by_value("10")
+    pause_at(browser, 0.095)
+    assert browser.js(HAS_MOVING_MARKS)
+    pause_at(browser, 0.11)
+    assert not browser.js(HAS_MOVING_MARKS)
+
+
+def test_next_block_shows_its_height_and_no_stale_block_before_a_fork(browser: Browser, tmp_path: Path) -> None:
+    run = recorded("churn", blocks=8, transfers=0)
+    heights = [height for at_s, _, height, *_ in run.of_kind("block") if at_s]
+    assert heights[:4] == [1, 2, 3, 4], "the run must begin without a fork"
+    (tmp_path / "churn.html").write_bytes(document(run.recording.since(0)))
+    browser.driver.get((tmp_path / "churn.html").as_uri())
+    pause_at(browser, 0)
+    for height in heights[:4]:
+        browser.driver.execute_async_script(NEXT_BLOCK)
+        shown = browser.texts("#figures div")
+        assert (shown[0], shown[2]) == (f"height{height}", "stale blocks0")
 
 
 def test_file_that_is_saved_from_a_live_network_is_a_replay(browser: Browser, tmp_path: Path) -> None:

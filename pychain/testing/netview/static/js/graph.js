@@ -45,7 +45,7 @@ export class Graph {
       this.#drawHops(context, state.time, speed, colours);
     }
     const hops = chosen && countUntil(chosen.hops, state.time);
-    const key = [state.changes, this.#placesOf, width, height, colours.text, chosen?.number, hops, this.#model.main?.number].join();
+    const key = [state.changes, state.known, this.#placesOf, width, height, colours.text, chosen?.number, hops, this.#model.lanesKey].join();
     if (key === this.#drawn) return;
     this.#drawn = key;
     this.#drawStill(state, colours, chosen);

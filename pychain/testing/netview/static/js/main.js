@@ -21,6 +21,7 @@ const LATE_S = 0.8;
 const ENDED = " (ended)";
 /** The maximum number of node names listed for a tip. */
 const NAMES = 14;
+const BADGES = { active: "badge good", competing: "badge warn", stale: "badge bad" };
 const PLAY = "M8 5l11 7-11 7z";
 const PAUSE = "M8 5v14M16 5v14";
 
@@ -99,10 +100,10 @@ function showFigures(state) {
 }
 
 function showDetails(state) {
-  const key = [shown.chosen?.number, shown.chosen && countUntil(shown.chosen.hops, state.time), ...[...state.on].flatMap(([tip, nodes]) => [tip.number, ...nodes]), state.states, isEnded && shown.following, colours.text].join();
+  const key = [shown.chosen?.number, shown.chosen && countUntil(shown.chosen.hops, state.time), ...[...state.on].flatMap(([tip, nodes]) => [tip.number, ...nodes]), state.states, state.known, model.lanesKey, isEnded && shown.following, colours.text].join();
   if (key === listed) return;
   listed = key;
-  patch(part("details"), shown.chosen ? spread(shown.chosen, state.time) : branches(state));
+  patch(part("details"), shown.chosen ? spread(shown.chosen, state) : branches(state));
   for (const canvas of part("details").querySelectorAll("canvas")) drawMark(canvas);
 }
 
@@ -143,10 +144,11 @@ function drawMark(canvas) {
   if (!("behind" in canvas.dataset)) context.fill();
 }
 
-/** Returns the list of the messages by which a block has spread, with their times. */
-function spread(block, time) {
+/** Returns a block's hash and status, and the list of the messages by which it has spread, with their times. */
+function spread(block, state) {
+  const status = model.statusOf(block, state);
   const name = (each) => model.nodes[each].name;
-  const hops = block.hops.slice(0, countUntil(block.hops, time));
+  const hops = block.hops.slice(0, countUntil(block.hops, state.time));
   const after = (hop) => seconds(Math.max(0, hop.at - block.at));
   const others = model.nodes.length - 1;
   const half = hops[Math.ceil(others / 2) - 1];
@@ -156,7 +158,11 @@ function spread(block, time) {
     hops.length >= others && others > 0 ? `all after ${after(hops.at(-1))}` : `${hops.length} of ${others} others have it`,
   ];
   return [
-    h("header", null, h("h2", null, `Block ${number(block.height)}`), h("button", { class: "close", type: "button", id: "close" }, "Close")),
+    h("header", null,
+      h("h2", null, `Block ${number(block.height)}`),
+      h("span", { class: BADGES[status] ?? "badge" }, status),
+      h("button", { class: "close", type: "button", id: "close" }, "Close")),
+    h("p", { class: "summary hex" }, block.hash),
     h("p", { class: "summary quiet" }, facts.filter(Boolean).join(", ")),
     h("ol", { class: "spread" }, hops.map((hop) => h("li", null, `${name(hop.source)} → ${name(hop.target)}`, h("span", { class: "ms quiet" }, after(hop))))),
   ];

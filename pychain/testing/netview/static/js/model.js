@@ -4,6 +4,10 @@ import { lanesOf } from "../explorer/js/tree.js";
 
 /** Blocks below the highest one that get a lane of their own. */
 const TREE_BLOCKS = 2_000;
+/** Nodes that stop within this many seconds count as stopped together, as by `devnet down`. */
+const TOGETHER_S = 2;
+/** The kinds of event that can change which chain is the main one. */
+const CHAIN_EVENTS = new Set(["block", "tip", "state"]);
 
 /** The number of entries of a list in the order of `at` that are not later than `time`. */
 export function countUntil(list, time) {
@@ -22,6 +26,11 @@ export function lastUntil(list, time) {
   return list[countUntil(list, time) - 1];
 }
 
+/** The first of the highest blocks, or null if there is none. */
+function highest(blocks) {
+  return blocks.reduce((best, block) => (best && best.height >= block.height ? best : block), null);
+}
+
 export class Model {
   constructor() {
     this.#clear();
@@ -33,7 +42,7 @@ export class Model {
     this.run = null;
     this.now = 0;
     this.count = 0;
-    /** {number, name, url, tips: [{at, block}], states: [{at, state}]} */
+    /** {number, name, url, tips: [{at, block}], states: [{at, state}], mined: [block]}. No tip has had the blocks in `mined` yet. */
     this.nodes = [];
     /** {number, hash, height, previousblockhash, finder, at, lane, hops: [hop]}, in the order in which they were known. */
     this.blocks = [];
@@ -45,6 +54,8 @@ export class Model {
     /** {at, sent, source, target, block}, by arrival; `block` is null for transfers. */
     this.hops = [];
     this.reorganisations = [];
+    /** The blocks below the first one. The blocks in between are not recorded, so they count as its ancestors. */
+    this.earlyBlocks = [];
     this.traffic = [];
     /** The first blocks of competing branches. */
     this.forks = [];
@@ -56,30 +67,47 @@ export class Model {
   /** Adds the events of a server response, or a whole recording. */
   append(news) {
     if (news.whole) this.#clear();
-    const known = this.blocks.length;
     this.title = news.title;
     this.live = news.live;
     this.run = news.run;
     this.now = news.now;
     this.count = news.count;
     for (const [kind, ...fields] of news.happenings) this[`_${kind}`](...fields);
-    if (this.blocks.length > known) this.#draw();
+    if (news.happenings.some(([kind]) => CHAIN_EVENTS.has(kind))) this.#assignLanes();
+  }
+
+  /** Changes whenever the lane of a block may have changed. */
+  get lanesKey() {
+    return `${this.blocks.length} ${this.main?.number}`;
   }
 
   _node(at, name, url) {
-    this.nodes.push({ number: this.nodes.length, name, url, tips: [], states: [] });
+    this.nodes.push({ number: this.nodes.length, name, url, tips: [], states: [], mined: [] });
   }
 
   _block(at, hash, height, previousblockhash, finder) {
     const block = { number: this.blocks.length, at, hash, height, previousblockhash, finder, lane: 0, hops: [] };
     this.blocks.push(block);
     this.byHash.set(hash, block);
+    this.nodes[finder]?.mined.push(block);
+    if (this.#isEarly(block)) this.earlyBlocks.push(block);
   }
 
   _tip(at, node, block, left) {
+    this.#backdateMinedBlocks(this.nodes[node], this.blocks[block]);
     this.nodes[node].tips.push({ at, block: this.blocks[block] });
     this.nodeChanges.push({ at });
     if (left) this.reorganisations.push({ at, node, left });
+  }
+
+  /** A node reports a tip only once it has stored it, but it has been on its own blocks since it mined them. */
+  #backdateMinedBlocks(node, tip) {
+    const { tips, mined } = node;
+    for (const block of mined.filter((each) => this.#descends(tip, each))) {
+      while (tips.at(-1)?.at > block.at && this.#descends(block, tips.at(-1).block)) tips.pop();
+      tips.push({ at: Math.max(block.at, tips.at(-1)?.at ?? 0), block });
+    }
+    node.mined = mined.filter((each) => each !== tip && this.#descends(each, tip));
   }
 
   _hop(at, sent, source, target, block) {
@@ -107,15 +135,13 @@ export class Model {
 
   /**
    * Give each block its lane: 0 for the main chain, and one for each competing branch. The main chain stays the same as
-   * long as some node is on it, so that colours do not change each time that two halves overtake each other.
+   * long as a running node is on it, so that colours do not change each time that two halves overtake each other.
    */
-  #draw() {
-    const tips = this.nodes.map((node) => node.tips.at(-1)?.block).filter(Boolean);
-    const onMain = this.main ? tips.filter((tip) => this.#descends(tip, this.main)) : [];
-    const highest = (blocks) => blocks.reduce((best, block) => (block.height > best.height ? block : best));
-    if (onMain.length) this.main = highest(onMain);
-    else if (tips.length && !tips.includes(this.main)) this.main = highest(tips);
-    const active = new Set();
+  #assignLanes() {
+    const deciding = this.#decidingTips(Infinity);
+    const onMain = this.main ? deciding.filter((tip) => this.#descends(tip, this.main)) : [];
+    this.main = this.#extend(highest(onMain) ?? highest(deciding), Infinity);
+    const active = new Set(this.earlyBlocks);
     for (let block = this.main; block; block = this.byHash.get(block.previousblockhash)) active.add(block);
     const recent = this.blocks.slice(-TREE_BLOCKS);
     for (const block of recent) block.status = active.has(block) ? "active" : "valid-fork";
@@ -130,13 +156,38 @@ export class Model {
     this.forks.sort((one, other) => one.at - other.at);
   }
 
+  /** The tips of the nodes that run at a moment. If none does, the tips of those that ran last. */
+  #decidingTips(time) {
+    const nodes = this.nodes.filter((node) => lastUntil(node.tips, time));
+    const stopTimes = nodes.map((node) => {
+      const change = lastUntil(node.states, time);
+      return change && change.state !== "running" ? change.at : Infinity;
+    });
+    const latest = Math.max(...stopTimes);
+    return nodes.filter((_, index) => stopTimes[index] >= latest - TOGETHER_S).map((node) => lastUntil(node.tips, time).block);
+  }
+
+  /** The highest tip that continues the chain of `block`. The blocks of a stopped node are not lost until others compete. */
+  #extend(block, time) {
+    const tips = this.nodes.map((node) => lastUntil(node.tips, time)?.block);
+    return block && highest(tips.filter((tip) => tip && this.#descends(tip, block)));
+  }
+
+  #isEarly(block) {
+    return block.height < this.blocks[0].height;
+  }
+
   #descends(block, ancestor) {
+    if (this.#isEarly(ancestor)) return block.height >= ancestor.height;
     let each = block;
     while (each && each.height > ancestor.height) each = this.byHash.get(each.previousblockhash);
     return each === ancestor;
   }
 
-  /** The network at a moment. `on` maps each tip to its nodes that are not down, and `best` is the highest of these tips. */
+  /**
+   * The network at a moment. `on` maps each tip to its nodes that are not down, and `best` is the highest of these tips.
+   * `head` ends the longest chain through `best`, and `stale` counts the blocks outside that chain.
+   */
   at(time) {
     const on = new Map();
     const tips = this.nodes.map((node) => lastUntil(node.tips, time)?.block ?? null);
@@ -148,24 +199,36 @@ export class Model {
       on.get(tip).push(number);
       if (!best || tip.height > best.height || (tip.height === best.height && tip.lane < best.lane)) best = tip;
     });
-    // A node that is down still has its chain, which wins after a restart if it is the longest.
-    const height = Math.max(0, ...tips.map((tip) => tip?.height ?? 0));
-    best ??= tips.find((tip) => tip?.height === height) ?? null;
+    const head = this.#extend(best ?? highest(this.#decidingTips(time)), time);
     const known = countUntil(this.blocks, time);
-    const lowest = this.blocks[0]?.height ?? 0;
+    const chainLength = head && countUntil(this.earlyBlocks, time) + Math.max(0, head.height - this.blocks[0].height + 1);
     return {
       time,
       tips,
       states,
       on,
-      best,
+      best: best ?? head,
+      head,
       known,
-      stale: best ? Math.max(0, known - (height - lowest + 1)) : 0,
+      stale: head ? Math.max(0, known - chainLength) : 0,
       reorganisations: countUntil(this.reorganisations, time),
       bytes: lastUntil(this.traffic, time)?.total ?? 0,
       /** Changes whenever the drawing of the nodes and links changes. */
       changes: countUntil(this.linkChanges, time) + countUntil(this.nodeChanges, time),
     };
+  }
+
+  /**
+   * The fate of a block in a state from `at`: `not mined yet`, `active`, `competing` while the nodes that are not down
+   * disagree about it, or `stale`.
+   */
+  statusOf(block, { known, on, head }) {
+    if (block.number >= known) return "not mined yet";
+    const tips = [...on.keys()];
+    const holders = tips.filter((tip) => this.#descends(tip, block));
+    const hasRival = tips.some((tip) => !holders.includes(tip) && !this.#descends(block, tip));
+    if (holders.length) return hasRival ? "competing" : "active";
+    return head && this.#descends(head, block) ? "active" : "stale";
   }
 
   /** Whether a tip is an ancestor of another, so that its nodes only lack blocks. */
@@ -183,14 +246,19 @@ export class Model {
     return found;
   }
 
-  /** The messages that are visible at a moment, if each is shown for `least` seconds or more. */
+  /** The messages that are visible at a moment, if each is shown for `least` seconds or more, but only until its link is cut. */
   hopsAt(time, least) {
     const shown = [];
     for (let index = countUntil(this.hops, time - least); index < this.hops.length; index += 1) {
       const hop = this.hops[index];
       if (hop.at > time + this.longest) break;
-      if (hop.sent <= time && time < Math.max(hop.at, hop.sent + least)) shown.push(hop);
+      if (hop.sent <= time && time < Math.max(hop.at, hop.sent + least) && !this.#isCut(hop, time)) shown.push(hop);
     }
     return shown;
+  }
+
+  #isCut({ source, target }, time) {
+    const link = this.links.get(`${Math.min(source, target)}-${Math.max(source, target)}`);
+    return lastUntil(link?.states ?? [], time)?.state === "cut";
   }
 }

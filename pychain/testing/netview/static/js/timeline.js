@@ -14,8 +14,8 @@ export class Strip {
 
   draw(end, colours) {
     const { context, width, height } = fit(this.#canvas);
-    const { blocks, forks, linkChanges } = this.#model;
-    const key = [blocks.length, forks.length, linkChanges.length, end, width, colours.text].join();
+    const { blocks, lanesKey, linkChanges } = this.#model;
+    const key = [lanesKey, linkChanges.length, end, width, colours.text].join();
     if (key === this.#drawn) return;
     this.#drawn = key;
     context.clearRect(0, 0, width, height);
