@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator
 from typing import Annotated, Any, Literal
+from urllib.parse import urljoin
 
 import jsonschema_rs
 import msgspec
@@ -207,6 +208,13 @@ def test_schemas_keep_a_declared_format_and_example() -> None:
     schemas, _ = schemas_of([narrow, column])
     assert schemas[0]["format"] == "int32"
     assert schemas[1]["examples"] == [{"type": "integer"}]
+
+
+@pytest.mark.parametrize("root", ["https://example.org/", "https://example.org/chain/"])
+def test_server_urls_stay_below_the_path_of_a_proxy(openapi: Any, openrpc: Any, root: str) -> None:
+    assert urljoin(f"{root}openapi.json", openapi["servers"][0]["url"]) == root
+    for source in ("openrpc.json", "rpc"):
+        assert urljoin(root + source, openrpc["servers"][0]["url"]) == f"{root}rpc"
 
 
 def test_openapi_describes_raw_bodies_as_binary(openapi: Any) -> None:
