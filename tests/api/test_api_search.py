@@ -1,5 +1,6 @@
 """Search: whatever people paste finds the block, transaction or account that it names."""
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from statistics import mode
@@ -92,6 +93,38 @@ def test_search_for_unknown_text_finds_nothing(targets: SearchTargets, text: str
 def test_search_accepts_the_end_of_a_hash(targets: SearchTargets) -> None:
     assert search(targets, targets.block[-8:])["hash"] == targets.block
     assert search(targets, targets.mined[-6:])["txid"] == targets.mined
+
+
+def test_digits_with_a_leading_zero_are_a_part_of_a_hash(targets: SearchTargets) -> None:
+    hashes = [targets.host.api.call("getblockhash", height) for height in range(BLOCKS)]
+    block = next(each for each in hashes if re.match(r"0\d{3}", each))
+    found = search(targets, block[:4])
+    assert {each["hash"][:4] for each in found.get("matches", [found])} == {block[:4]}
+    assert search(targets, "00000023") == {"kind": "nothing"}
+    assert search(targets, "#00000023")["height"] == 23
+
+
+def test_height_that_also_begins_a_hash_lists_both_blocks(targets: SearchTargets) -> None:
+    hashes = [targets.host.api.call("getblockhash", height) for height in range(BLOCKS)]
+    block = next(each for each in hashes if re.match(r"1[01]\d\d", each))
+    at_height = hashes[int(block[:4])]
+
+    found = search(targets, block[:4])
+    assert (found["kind"], found["hash"], found["matches"][0]["hash"]) == ("block", at_height, at_height)
+    assert block in [each.get("hash") for each in found["matches"]]
+    assert "matches" not in search(targets, f"#{block[:4]}")
+
+
+def test_odd_prefix_finds_its_blocks_among_many_with_the_same_first_bytes(
+    targets: SearchTargets, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """About ten blocks share each first byte, as nearly all blocks of a mined chain share their first bytes."""
+    monkeypatch.setattr(search_service, "MAX_CANDIDATES", 3)
+    monkeypatch.setattr("pychain.api.rest.find.MIN_HEX_DIGITS", 2)
+    for height in range(1, BLOCKS, 100):
+        block = targets.host.api.call("getblockhash", height)
+        found = search(targets, f"0x{block[:3]}")
+        assert block in [each.get("hash") for each in found.get("matches", [found])]
 
 
 def test_search_says_what_is_wrong_with_an_address(targets: SearchTargets) -> None:

@@ -22,8 +22,9 @@ MIN_END_DIGITS = 6
 """Lists show this many last digits of a hash. With fewer, a height above the tip would often match some hash."""
 MIN_WHOLE_ADDRESS_CHARACTERS = 50
 """A text of this length that is not hex was probably meant as a whole address."""
-_HEIGHT = re.compile(r"#?([0-9]+|[0-9]{1,3}(?:[,.'_\u2019][0-9]{3})+)")
-"""Matches heights in common notations: 12345, 12,345, 12.345, 12'345 and #12345."""
+_HEIGHT = re.compile(r"0|[1-9][0-9]*|#[0-9]+|#?[0-9]{1,3}(?:[,.'_\u2019][0-9]{3})+")
+"""Matches heights in common notations: 12345, 12,345, 12.345, 12'345 and #12345. 00012345 begins a hash instead."""
+_HEX_DIGITS = "0123456789abcdef"
 _HEX = re.compile(r"[0-9a-f]*")
 _GAP = re.compile(r"\u2026|\.{2,3}")
 """Matches the ellipsis in an abbreviated hash or address."""
@@ -40,7 +41,10 @@ class Match(Struct, kw_only=True):
 
 
 class Found(Struct, kw_only=True):
-    """A search result. `kind` is the type of the single match, `several` if there are more, or `nothing`."""
+    """A search result. `kind` is the type of the single match, `several` if there are more, or `nothing`.
+
+    If a height is also an abbreviated hash, the result is the block at that height, and `matches` has all candidates.
+    """
 
     kind: Literal["block", "transaction", "account", "several", "nothing"]
     hash: HashHex | UnsetType = UNSET
@@ -57,24 +61,24 @@ async def search(context: Context, q: Annotated[str, Meta(max_length=256, descri
 
     Spaces, quotes, `0x` and thousands separators are ignored. You can abbreviate a hash to its first four or its
     last six digits, and an address to its network's prefix and four more characters. You can also leave out the middle
-    (`3f9a...07c2`). An abbreviated txid is searched only in the mempool and the last 1,000 blocks.
+    (`3f9a...07c2`). Digits with a leading zero, such as `00000023`, are a part of a hash and not a height. An
+    abbreviated txid is searched only in the mempool and the last 1,000 blocks.
     """
     text = clean_pasted(q)
-    height = _HEIGHT.fullmatch(text)
-    entry = None if height is None else _block_at_height(context, re.sub("[^0-9]", "", height[1]))
-    if entry is not None:
-        return _search_result([_block(entry)])
     name = text.lower().removeprefix("0x")
+    entry = _block_at_height(context, re.sub("[^0-9]", "", text)) if _HEIGHT.fullmatch(text) else None
+    if entry is not None:
+        block = _block(entry)
+        others = [each for each in await _by_either_end(context, name) if each != block]
+        matches = [block, *others][:MAX_MATCHES]
+        return Found(kind="block", hash=block.hash, height=block.height, matches=matches if others else UNSET)
     if len(name) == 2 * HASH_BYTES and _HEX.fullmatch(name):
         return _search_result(_by_hash(context, parse_hash_hex(name)))
     try:
         return _search_result([_account(encode_address(context.spec.hrp, decode_address(context.spec.hrp, text)))])
     except DecodeError as error:
         problem = str(error)
-    matches = await _by_abbreviation(context, name)
-    if not matches and len(name) >= MIN_END_DIGITS and _HEX.fullmatch(name):
-        # Block hashes all begin with zeros, so they are often named by their ends.
-        matches = await _by_abbreviation(context, f"...{name}")
+    matches = await _by_either_end(context, name)
     if not matches:
         return Found(kind="nothing", reason=_explain_address(context.spec.hrp, name, problem))
     return _search_result(matches)
@@ -106,6 +110,15 @@ def _by_hash(context: Context, wanted: bytes) -> list[Match]:
     return [_transaction(wanted)] if is_known else []
 
 
+async def _by_either_end(context: Context, name: str) -> list[Match]:
+    """Returns the matches of an abbreviation, which may also be the end of a hash."""
+    matches = await _by_abbreviation(context, name)
+    if len(name) >= MIN_END_DIGITS and _HEX.fullmatch(name):
+        # Block hashes all begin with zeros, so they are often named by their ends.
+        matches += [each for each in await _by_abbreviation(context, f"...{name}") if each not in matches]
+    return matches[:MAX_MATCHES]
+
+
 async def _by_abbreviation(context: Context, name: str) -> list[Match]:
     """Returns the blocks, transactions or accounts that match an abbreviated hash or address."""
     beginning, *ends = _GAP.split(name, maxsplit=1)
@@ -113,9 +126,25 @@ async def _by_abbreviation(context: Context, name: str) -> list[Match]:
     if _HEX.fullmatch(part.beginning + part.end):
         if max(map(len, part)) < MIN_HEX_DIGITS:
             return []
-        blocks, transactions = await context.finder.blocks(part), await context.finder.transactions(part)
+        blocks, transactions = await _find_blocks(context, part), await context.finder.transactions(part)
         return [*map(_block, blocks), *map(_transaction, transactions)][:MAX_MATCHES]
     return [_account(address) for address in await context.finder.accounts(part)]
+
+
+async def _find_blocks(context: Context, part: Abbreviation) -> list[Entry]:
+    """Returns the blocks that match an abbreviated hash.
+
+    The finder compares whole bytes first, and keeps a limited number of candidates. A prefix such as 0000002 would lose
+    its last digit and then fit most blocks, so it is completed with each possible next digit.
+    """
+    if len(part.beginning) % 2 == 0 or len(part.end) >= MIN_HEX_DIGITS:
+        return await context.finder.blocks(part)
+    found: list[Entry] = []
+    for digit in _HEX_DIGITS:
+        found += await context.finder.blocks(Abbreviation(part.beginning + digit, part.end))
+        if len(found) >= MAX_MATCHES:
+            break
+    return found
 
 
 def _search_result(matches: list[Match]) -> Found:

@@ -1,5 +1,8 @@
 """Search results, and paging of long lists."""
 
+import re
+from pathlib import Path
+
 import pytest
 from selenium.webdriver.common.keys import Keys
 
@@ -47,6 +50,38 @@ def test_search_accepts_a_height_with_separators(node: ApiNode, browser: Browser
     browser.until(lambda: browser.texts("h1") == ["Block 12"])
 
 
+def mine_block_like(node: ApiNode, pattern: str) -> str:
+    """Mine until the chain has a block whose hash begins with a match of `pattern`, and return that hash."""
+    while not (found := [each for each in node.generate(50) if re.match(pattern, each)]):
+        pass
+    return found[0]
+
+
+def test_digits_that_begin_a_hash_find_that_block(chromium: Browser, tmp_path: Path) -> None:
+    with ApiNode(tmp_path / "node") as node:
+        chromium.base = node.base
+        node.generate(100)
+        block = mine_block_like(node, r"00\d\d")
+        link = f"a[href$='{block}']"  # A list has it if another hash begins with the same digits.
+        for route in (f"/search?q={block[:4]}", f"/block/{block[:4]}"):
+            chromium.open(route)
+            chromium.until(lambda: block in chromium.texts(".facts dd .long") or chromium.find(f".feed {link}"))
+
+        # These digits are a height too.
+        block = mine_block_like(node, r"1[01]\d\d")
+        node.generate(1_200)
+        search_for(chromium, block[:4])
+        chromium.wait_for_text("This is a height, and also a part of a hash")
+        assert chromium.find(f".feed a[href$='{block}']")
+        assert chromium.find(f".feed a[href$='{node.call('getblockhash', int(block[:4]))}']")
+
+
+def test_digits_in_place_of_a_txid_are_not_a_height(node: ApiNode, browser: Browser) -> None:
+    node.generate(5)
+    browser.visit("/tx/5")
+    browser.until(lambda: browser.texts("h1") == ["Nothing found"])
+
+
 def test_stale_block_is_marked_as_inactive(node: ApiNode, browser: Browser) -> None:
     (stale,) = node.generate(1)
     node.call("invalidateblock", stale)
@@ -87,6 +122,7 @@ def test_transactions_of_a_stale_block_are_called_stale(node: ApiNode, chromium:
     chromium.one("tbody td.key a").click()
     chromium.wait_for_text("in a stale block")
     assert chromium.find(f".facts a[href='#/block/{stale}']")
+    chromium.get("about:blank")  # Each event would cause another 404 in the console of the next test.
 
 
 def test_pending_transfer_has_an_expected_time_only_while_blocks_come(node: ApiNode, browser: Browser) -> None:

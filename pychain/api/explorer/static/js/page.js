@@ -71,7 +71,9 @@ export class Page {
 
   /** Replaces this page with a search for its name, which is no whole hash. It may be the beginning of one. */
   searchInstead() {
-    location.replace(`#/search?${new URLSearchParams({ q: this.name })}`);
+    // Without `0x`, the search would take such digits for a height.
+    const q = /^[1-9]\d*$/.test(this.name) ? `0x${this.name}` : this.name;
+    location.replace(`#/search?${new URLSearchParams({ q })}`);
   }
 
   /** Reads a REST resource. The request is cancelled when the page ends. */

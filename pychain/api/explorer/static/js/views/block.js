@@ -18,17 +18,18 @@ const COLUMNS = [
 ];
 
 export function block(page) {
-  if (!/^(\d{1,10}|[0-9a-fA-F]{64}|tip)$/.test(page.name)) return page.searchInstead();
+  // Digits with a leading zero begin a hash, and are no height.
+  if (!/^(0|[1-9]\d{0,9}|[0-9a-fA-F]{64}|tip)$/.test(page.name)) return page.searchInstead();
   const offset = Number(page.parameters.get("offset") ?? 0);
   let content = null; // size, transactions, tx and next: they never change
-  let name = page.name;
+  let hash = null; // the shown block, which stays if a reorganisation gives its height to another one
   const refresh = page.refresher(async () => {
-    let header;
+    let header = hash && (await page.get(`header/${hash}`).catch((error) => (error.status === 404 ? null : Promise.reject(error))));
+    // After a revert, or on a new chain, the node no longer has the shown block. Another one may get its height.
+    if (!header) [hash, content] = [null, null];
     if (content === null) {
-      [header, content] = await read(page, name, offset);
-      name = header.hash; // after a reorganisation another block may have this height
-    } else {
-      header = await page.get(`header/${name}`);
+      [header, content] = await read(page, hash ?? page.name, offset);
+      hash = header.hash;
     }
     page.show(`Block ${number(header.height)}`, top(header), content ? figures(header, content) : missing(), content && transactions(header, content, offset), details(header, content));
   });
