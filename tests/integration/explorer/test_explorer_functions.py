@@ -58,6 +58,10 @@ FORMAT_CASES = [
     ("memoText", ["07"], None),
     ("memoText", ["78e2808c79"], "x\u200cy"),
     ("memoText", ["610d0a62"], "a\r\nb"),
+    ("memoText", ["61e2808fd89ce2808b0962"], "a\u200f\u061c\u200b\tb"),
+    ("memoText", ["e2808f20"], None),
+    ("memoText", ["a\U000e0067\U000e0062\U000e0073\U000e007f".encode().hex()], None),
+    ("visible", ["a\u200f\u202eb\u2067\U000e0067"], "a\u200f\\u{202e}b\\u{2067}\\u{e0067}"),
 ]
 """The name of a function in format.js, its arguments, and the expected text."""
 

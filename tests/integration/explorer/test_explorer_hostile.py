@@ -23,7 +23,8 @@ XSS_PAYLOADS = (
 )
 UNPRINTABLE_MEMOS = (b"\xff\xfe", b"\x00", "abc\u202edef".encode(), b"a\x1bb", "\u2066x".encode(), b"   ")
 """Memos that are not UTF-8, or that have invisible or bidirectional control characters."""
-PRINTABLE_MEMOS = ("naïve café", "two\nlines", "支払い", "مرحبا", "👩‍🚀 ok", "a" * 512)
+SCOTLAND = "\U0001f3f4\U000e0067\U000e0062\U000e0073\U000e0063\U000e0074\U000e007f"
+PRINTABLE_MEMOS = ("naïve café", "two\nlines", "支払い", "مرحبا", "👩‍🚀 ok", "a" * 512, "תודה!\u200f", SCOTLAND)
 
 
 OWN_LINK = re.compile(r"#.*|docs|openapi\.json|api/v1/[\w/]+")

@@ -122,11 +122,22 @@ export function count(value, noun) {
   return `${number(value)} ${noun}${Number(value) === 1 ? "" : "s"}`;
 }
 
-/**
- * Matches characters that are not printable. These are control and format characters, including those that change the
- * direction of text. Line ends, the soft hyphen, and the joiners of Persian, Hindi and emoji count as printable.
- */
-const UNPRINTABLE = /(?![\r\n\u00ad\u200c\u200d])[\p{C}\p{Zl}\p{Zp}]/gu;
+/** The parts of ordinary writing that Unicode counts as control, format or unassigned characters. */
+const WRITING = [
+  /[\t\r\n]/u,
+  // The soft hyphen, the word breaks of Thai and Mongolian, and the joiners of Persian, Hindi and emoji.
+  /[\u00ad\u180e\u200b-\u200d\u2060]/u,
+  // A direction mark acts like one letter. Unlike an override, it cannot reverse a word or a number.
+  /[\u061c\u200e\u200f]/u,
+  // Arabic and Syriac signs that span the following digits or letters.
+  /[\u0600-\u0605\u06dd\u070f\u0890\u0891\u08e2]/u,
+  // The flag of a region, such as Scotland. Elsewhere its tag characters would be hidden text.
+  /\u{1f3f4}[\u{e0030}-\u{e0039}\u{e0061}-\u{e007a}]{3,7}\u{e007f}/u,
+  // This includes emoji that are newer than the browser.
+  /\p{Extended_Pictographic}/u,
+];
+/** Matches a part of `WRITING`, or else captures a character that is not printable, such as a direction override. */
+const UNPRINTABLE = new RegExp([...WRITING, /([\p{C}\p{Zl}\p{Zp}])/u].map((each) => each.source).join("|"), "gu");
 
 /** Decodes UTF-8 from hex. Throws on invalid bytes if `fatal` is set, and replaces them otherwise. */
 export function utf8Text(hex, { fatal }) {
@@ -138,7 +149,7 @@ export function utf8Text(hex, { fatal }) {
 export function memoText(hex) {
   try {
     const text = utf8Text(hex, { fatal: true });
-    return text.search(UNPRINTABLE) < 0 && /[^\s\u00ad\u200c\u200d]/.test(text) ? text : null;
+    return visible(text) === text && /[^\s\p{Cf}]/u.test(text) ? text : null;
   } catch {
     return null;
   }
@@ -148,7 +159,7 @@ const escape = (character) => `\\u{${character.codePointAt(0).toString(16)}}`;
 
 /** Returns a text with its unprintable characters written as escapes, such as \u{202e}. */
 export function visible(text) {
-  return text.replace(UNPRINTABLE, escape);
+  return text.replace(UNPRINTABLE, (found, character) => (character ? escape(character) : found));
 }
 
 /** Matches every character that leaves no mark, except a single space between words. */
