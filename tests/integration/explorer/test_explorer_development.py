@@ -3,6 +3,7 @@
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 import pytest
 from selenium.webdriver.support.ui import Select
@@ -10,6 +11,7 @@ from selenium.webdriver.support.ui import Select
 from pychain.wallet.keys import PrivateKey, dev_key
 from tests.api.node import ApiNode, address
 from tests.integration.explorer.browser import Browser, same_document
+from tests.support.ports import reserve_port
 
 
 def click_control(browser: Browser, text: str) -> None:
@@ -113,6 +115,36 @@ def test_switching_automatic_blocks_off_says_that_the_miner_goes_on(node: ApiNod
     browser.open()
     Select(browser.one(".controls select")).select_by_value("off")
     browser.wait_for_text("Automatic blocks: off. The node's own miner goes on.")
+
+
+@pytest.mark.usefixtures("restored")
+def test_card_follows_settings_that_another_program_changes(node: ApiNode, browser: Browser) -> None:
+    browser.open()
+    browser.one(".controls input[name=address]").send_keys("half typed")
+    Select(browser.one(".controls select")).select_by_value("10")
+    browser.wait_for_text("Automatic blocks: every 10 s.")
+    node.call("dev_automine", "off")
+    browser.wait_for_text("Automatic blocks: off.")
+
+    click_control(browser, "+1 h")
+    browser.wait_for_text("The node's clock is 1 h ahead.")
+    node.call("dev_shiftclock", 600)
+    browser.wait_for_text("The node's clock is 10 min ahead.")
+    assert browser.one(".controls input[name=address]").get_property("value") == "half typed"
+
+
+def test_card_forgets_its_outcome_when_the_node_restarts(chromium: Browser, tmp_path: Path) -> None:
+    """This does not use the fixture `browser`, because the failed connections appear as console errors."""
+    port = reserve_port()
+    with ApiNode(tmp_path / "node", api_port=port) as first:
+        chromium.base = first.base
+        chromium.open()
+        Select(chromium.one(".controls select")).select_by_value("10")
+        chromium.wait_for_text("Automatic blocks: every 10 s.")
+    with ApiNode(tmp_path / "node", api_port=port):
+        chromium.wait_for_text("only on request")
+        assert "every 10 s" not in chromium.texts(".controls .outcome")[0]
+        chromium.get("about:blank")
 
 
 @pytest.mark.usefixtures("restored")

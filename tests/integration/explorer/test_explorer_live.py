@@ -1,13 +1,16 @@
 """The node's events are shown without a reload."""
 
+import time
 from pathlib import Path
 
 from pychain import __version__
 from pychain.wallet.keys import dev_key
 from tests.api.node import ApiNode, address
+from tests.integration.explorer.bad_link import Fault, bad_link
 from tests.integration.explorer.browser import Browser, same_document
 from tests.support.ports import reserve_port
 from tests.support.stratum import Miner
+from tests.support.waiting import wait_until
 
 
 def test_mined_block_appears_without_a_reload(node: ApiNode, browser: Browser) -> None:
@@ -63,6 +66,7 @@ def test_mempool_page_fills_and_empties(node: ApiNode, browser: Browser) -> None
     node.generate(1)
     browser.open("/mempool")
     browser.wait_for_text("The mempool is empty")
+    assert browser.texts(".empty code")[0] == "pychain wallet send ADDRESS 1.5 --wallet devnet"
     with same_document(browser):
         fees = (1_000, 1_000, 40_000)
         sent = [
@@ -125,6 +129,64 @@ def test_page_catches_up_after_a_node_restart(chromium: Browser, tmp_path: Path)
                 (mined,) = second.generate(1)
                 chromium.until(lambda: chromium.find(f"#latest-blocks li[data-key='{mined}']"))
                 assert chromium.find("#away[hidden]")
+
+
+def test_header_has_a_block_that_arrives_just_before_the_stream_opens(node: ApiNode, chromium: Browser) -> None:
+    with bad_link(node.base) as link:
+        chromium.base = link.base
+        link.fail(Fault.HOLD_REQUEST, b"/events")
+        chromium.get(f"{link.base}/#/block/0")
+        wait_until(lambda: link.faulted, "the request for the stream")
+        node.generate(1)
+        link.heal()
+        chromium.until(lambda: chromium.texts("#pulse-text") == [str(node.call("getblockcount"))])
+        chromium.get("about:blank")
+
+
+def test_block_page_waits_for_its_height_also_after_a_revert(node: ApiNode, chromium: Browser) -> None:
+    """This does not use the fixture `browser`, because the 404 responses appear as console errors."""
+    chromium.base = node.base
+    snapshot = node.call("dev_snapshot")
+    chromium.open(f"/block/{node.call('getblockcount') + 2}")
+    with same_document(chromium):
+        chromium.wait_for_text("Block not found")
+        _, first = node.generate(2)
+        chromium.until(lambda: first in chromium.texts(".facts dd .long"))
+
+        node.call("dev_revert", snapshot)
+        chromium.wait_for_text("Block not found")
+        _, second = node.generate(2, dev_key(8))
+        chromium.until(lambda: second in chromium.texts(".facts dd .long"))
+
+
+def test_block_page_waits_for_a_hash_that_arrives_as_a_stale_block(node: ApiNode, chromium: Browser) -> None:
+    """This does not use the fixture `browser`, because the 404 responses appear as console errors."""
+    chromium.base = node.base
+    snapshot = node.call("dev_snapshot")
+    (late,) = node.generate(1)
+    raw, (coinbase,) = node.call("getblock", late, 0), node.call("getblock", late)["tx"]
+    for route, text in (f"/block/{late}", "stale: not in the active chain"), (f"/tx/{coinbase}", "in a stale block"):
+        node.call("dev_revert", snapshot)
+        snapshot = node.call("dev_snapshot")
+        node.generate(2, dev_key(8))
+        chromium.open(route)
+        chromium.wait_for_text("Nothing here")
+        time.sleep(2)  # The page's first reads must be over, so that only a later one can find the block.
+        node.call("submitblock", raw)
+        chromium.wait_for_text(text)
+    chromium.get("about:blank")  # Each event would cause another 404 in the console of the next test.
+
+
+def test_transaction_page_waits_for_its_transfer(node: ApiNode, chromium: Browser) -> None:
+    """This does not use the fixture `browser`, because the 404 responses appear as console errors."""
+    chromium.base = node.base
+    raw = node.transfer(dev_key(7), dev_key(1), 5)
+    chromium.open(f"/tx/{node.call('decoderawtransaction', raw)['txid']}")
+    chromium.wait_for_text("Nothing here")
+    node.call("sendrawtransaction", raw)
+    chromium.wait_for_text("pending")
+    node.generate(1)
+    chromium.wait_for_text("1 confirmation")
 
 
 def test_page_advises_a_reload_if_a_script_does_not_arrive(chromium: Browser, node: ApiNode) -> None:

@@ -12,17 +12,46 @@ import { sendOrder } from "./tray.js";
 const MODES = { off: "off", transaction: "for each transfer", 1: "every second", 10: "every 10 s" };
 /** Seconds by which the clock can be moved at once. */
 const STEPS = [600, 3_600, 86_400];
+const REWARDS = "Block rewards go to the node's mining address, or else to development key 0.";
 
-/** A button that calls the node; the result is written into `outcome`. */
-const control = (text, outcome, act) => button(text, () => perform(outcome, act));
+/** The line of a card that shows the outcome of its last action. */
+class Outcome {
+  /** The outcome, as a text or as a function that describes a setting in the node's status. */
+  #content;
+  #status = null;
 
-async function perform(outcome, act) {
-  try {
-    outcome.textContent = await act();
-  } catch (error) {
-    outcome.textContent = `Failed: ${error.message}`;
+  constructor(text) {
+    this.element = h("p", { class: "quiet outcome", role: "status" });
+    this.show(text);
+  }
+
+  show(content) {
+    this.#content = content;
+    const text = typeof content !== "function" ? content : this.#status ? content(this.#status) : "Done.";
+    // A screen reader announces each assignment, even of the same text.
+    if (this.element.textContent !== text) this.element.textContent = text;
+  }
+
+  /** Keeps the description of a setting true, because other programs and a restart change settings too. */
+  update(status) {
+    this.#status = status;
+    this.show(this.#content);
+  }
+
+  /** Runs `act`, and shows the content that it returns, or its failure. */
+  async perform(act) {
+    try {
+      const content = await act();
+      if (typeof content === "function") this.#status = await get("status").catch(() => null);
+      this.show(content);
+    } catch (error) {
+      this.show(`Failed: ${error.message}`);
+    }
   }
 }
+
+/** A button that calls the node, and shows the result in `outcome`. */
+const control = (text, outcome, act) => button(text, () => outcome.perform(act));
 
 /** Returns the overview's tiles for the block time, the source of blocks, and the node's clock. */
 export function developmentTiles(status, latest) {
@@ -41,9 +70,22 @@ function miningTile({ mining, mining_paused: paused, development: { automine, cl
   const isAutomatic = automine.mode !== "off";
   if (isAutomatic && lag > 0) return tile("Mining", "paused", "while the clock is behind the chain");
   if (!isAutomatic && paused) return tile("Mining", "paused", paused);
-  const automatic = automine.mode === "interval" ? `every ${duration(automine.interval)}` : MODES[automine.mode];
-  const sources = [mining && "this node mines", isAutomatic && `automatic blocks: ${automatic}`].filter(Boolean);
+  const sources = [mining && "this node mines", isAutomatic && `automatic blocks: ${nameOfMode(automine)}`].filter(Boolean);
   return sources.length ? tile("Mining", "on", sources.join("; ")) : tile("Mining", "off", "only on request");
+}
+
+function nameOfMode({ mode, interval }) {
+  return mode === "interval" ? (MODES[interval] ?? `every ${duration(interval)}`) : MODES[mode];
+}
+
+function describeAutomatic({ mining, development: { automine } }) {
+  const isMining = automine.mode === "off" && mining;
+  return `Automatic blocks: ${nameOfMode(automine)}.${isMining ? " The node's own miner goes on. To stop it, run: pychain rpc setmining null" : ""}`;
+}
+
+function describeClock({ development: { clock_offset: offset, clock_frozen: isFrozen } }) {
+  if (isFrozen) return "The node's clock is frozen.";
+  return offset ? `The node's clock is ${duration(Math.abs(offset))} ${offset > 0 ? "ahead" : "behind"}.` : "The node's clock is reset.";
 }
 
 /** Returns a warning if the clock is so far behind the chain that no block can be valid. */
@@ -53,7 +95,7 @@ export function clockWarning({ clock_lag: lag, clock_frozen: isFrozen }) {
 }
 
 /**
- * Moves the node's clock forward by `seconds`, or resets it if they are null. Returns the outcome as text.
+ * Moves the node's clock forward by `seconds`, or resets it if they are null.
  *
  * The call sets an absolute offset, so it does no harm if the browser repeats it. The lock keeps another tab from
  * changing the offset between the read and the call. A page without locks is not local, and the node refuses its call.
@@ -62,23 +104,25 @@ function shiftClock(seconds) {
   const shift = async () => {
     const { development } = await get("status");
     if (development.clock_frozen) throw new Error("the clock is frozen. Let it run with: pychain rpc setmocktime 0");
-    const offset = seconds === null ? 0 : development.clock_offset + seconds;
-    await call("dev_shiftclock", offset);
-    return offset ? `The node's clock is ${duration(Math.abs(offset))} ${offset > 0 ? "ahead" : "behind"}.` : "The node's clock is reset.";
+    await call("dev_shiftclock", seconds === null ? 0 : development.clock_offset + seconds);
+    return describeClock;
   };
   return navigator.locks ? navigator.locks.request("pychain-clock", shift) : shift();
 }
 
-/** Sets the mode of automatic blocks. Returns the outcome as text. */
 async function setAutomatic(mode) {
   await call("dev_automine", Number(mode) || mode);
-  const isMining = mode === "off" && (await get("status")).mining;
-  return `Automatic blocks: ${MODES[mode]}.${isMining ? " The node's own miner goes on. To stop it, run: pychain rpc setmining null" : ""}`;
+  return describeAutomatic;
 }
 
-/** Returns the card with the buttons. It is drawn only once, so typed text stays. `changed` is called after a change. */
-export function controls(changed) {
-  const outcome = h("p", { class: "quiet outcome", role: "status" }, "Block rewards go to the node's mining address, or else to development key 0.");
+/**
+ * Returns a function that gives the card with the buttons for a status. The card is drawn only once, so typed text stays.
+ * `changed` is called after a change.
+ */
+export function controls(page, changed) {
+  const outcome = new Outcome(REWARDS);
+  // The node may come back with another chain, to which no earlier outcome applies.
+  page.on("state", () => page.live.state === "away" && outcome.show(REWARDS));
   const mine = (blocks) => async () => {
     const { payee } = (await get("status")).development;
     const hashes = await call("generatetoaddress", blocks, payee);
@@ -89,16 +133,21 @@ export function controls(changed) {
   modes.addEventListener("change", () => {
     const mode = modes.value;
     modes.value = "";
-    if (mode) perform(outcome, () => setAutomatic(mode)).then(changed);
+    if (mode) outcome.perform(() => setAutomatic(mode)).then(changed);
   });
-  return h(
+  const card = h(
     "section",
-    { class: "card controls", "data-live": "controls", "aria-label": "Development" },
+    { class: "card controls", "data-key": "controls", "data-live": "controls", "aria-label": "Development" },
     h("div", null, control("Mine a block", outcome, mine(1)), control("Mine 10", outcome, mine(10)), modes),
     funding(outcome),
     h("div", null, STEPS.map((step) => control(`+${duration(step)}`, outcome, shift(step))), control("Reset clock", outcome, shift(null))),
-    outcome,
+    outcome.element,
   );
+  return (status) => {
+    outcome.update(status);
+    // For an empty copy, `patch` leaves the card in place.
+    return card.isConnected ? card.cloneNode() : card;
+  };
 }
 
 function funding(outcome) {
@@ -112,7 +161,7 @@ function funding(outcome) {
   };
   form.addEventListener("submit", (event) => {
     event.preventDefault();
-    whileBusy(send, () => perform(outcome, fund));
+    whileBusy(send, () => outcome.perform(fund));
   });
   return form;
 }
@@ -120,7 +169,7 @@ function funding(outcome) {
 /** The card of a pending transaction with a button that drops it, and with it the sender's `later` transfers. */
 export function dropping(txid, later) {
   const followers = later > 0 ? `This also drops the sender's ${count(later, "later transfer")}. ` : "";
-  const outcome = h("p", { class: "quiet outcome", role: "status" }, `${followers}Only this node drops it, so its peers may still mine it.`);
+  const outcome = new Outcome(`${followers}Only this node drops it, so its peers may still mine it.`);
   const drop = async () => (await call("dev_droptransaction", txid), "It has left the mempool.");
-  return h("section", { class: "card controls", "data-live": `drop-${txid}-${later}`, "aria-label": "Development" }, h("div", null, control("Drop it", outcome, drop)), outcome);
+  return h("section", { class: "card controls", "data-live": `drop-${txid}-${later}`, "aria-label": "Development" }, h("div", null, control("Drop it", outcome, drop)), outcome.element);
 }

@@ -105,21 +105,32 @@ export class Live extends EventTarget {
 
   /** Keeps the pages current until the connection fails or `signal` is aborted. */
   async #follow(signal) {
-    let status = await get("status", {}, signal);
+    const getStatus = () => get("status", {}, signal);
+    // This read may have to wait for a login, for which a stream has no time.
+    const first = await getStatus();
     // This stream will probably fail too, so the pages do not wait for it.
-    if (this.#isPolling) this.#onOpen(status);
+    if (this.#isPolling) this.#onOpen(first);
     const poll = async () => {
-      status = await get("status", {}, signal);
+      const status = await getStatus();
       this.#isPolling = true;
       if (this.#isOpen) this.#onPoll(status);
       else this.#onOpen(status);
     };
-    const onOpen = () => {
-      this.#isPolling = false;
-      this.#onOpen(status);
-    };
-    const onEvents = (events) => events.forEach((event) => this.#onEvent(event));
-    await followEvents((options) => read(`events?types=${this.#types}`, options), poll, { signal, onOpen, onEvents });
+    // No event reports what has happened before the stream opened. So the status is read then, and the events wait for it.
+    await new Promise((resolve, reject) => {
+      let queue = Promise.resolve();
+      const enqueue = (step) => {
+        queue = queue.then(() => signal.aborted || step());
+        queue.catch(reject);
+      };
+      const onOpen = () => enqueue(async () => {
+        const status = await getStatus();
+        this.#isPolling = false;
+        this.#onOpen(status);
+      });
+      const onEvents = (events) => enqueue(() => events.forEach((event) => this.#onEvent(event)));
+      followEvents((options) => read(`events?types=${this.#types}`, options), poll, { signal, onOpen, onEvents }).then(resolve, reject);
+    });
   }
 
   #onPoll(status) {

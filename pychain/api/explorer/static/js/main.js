@@ -109,6 +109,7 @@ function showNode() {
   const { status } = live;
   const { name } = status.development ?? {};
   if (name && name !== status.network) document.body.dataset.node = name;
+  else delete document.body.dataset.node;
   const chip = document.getElementById("network");
   chip.textContent = [status.network, document.body.dataset.node].filter(Boolean).join(" · ");
   chip.hidden = false;

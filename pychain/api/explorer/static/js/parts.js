@@ -210,6 +210,13 @@ export function heading(title, ...more) {
   return h("div", { class: "heading" }, h("h1", { tabindex: "-1" }, title), more);
 }
 
+/** Returns the hints for `empty` that show how to send a transfer. Only `race` and development networks have a devnet's wallet. */
+export function paymentHints({ network, dev }) {
+  const command = "pychain wallet send ADDRESS 1.5";
+  const own = ["Pay from your own wallet: ", h("code", null, command)];
+  return dev || network === "race" ? [["Pay on a devnet: ", h("code", null, `${command} --wallet devnet`)], own] : [own];
+}
+
 /** Explains why a page cannot be shown. */
 export function failure(error) {
   if (error.status === 404) return empty(`Nothing here: ${error.message}.`, "It may be on another network, or this node may not have received it yet.");

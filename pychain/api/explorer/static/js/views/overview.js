@@ -6,7 +6,7 @@ import { h, quiet } from "../dom.js";
 import { bytes, coins, count, duration, hashRate, number, percent, quantity } from "../format.js";
 import { memoLine } from "../memos.js";
 import { agreeing } from "../page.js";
-import { accountLink, badge, blockLink, card, empty, fullness, heading, long, since, tile, tiles } from "../parts.js";
+import { accountLink, badge, blockLink, card, empty, fullness, heading, long, paymentHints, since, tile, tiles } from "../parts.js";
 import { drawTree } from "../tree.js";
 
 const BLOCKS = 8;
@@ -21,13 +21,14 @@ const IDLE_POLL_S = 10;
 
 export function overview(page) {
   let status = null;
+  const controlsFor = controls(page, () => read());
   const read = page.refresher(async () => {
     const width = page.width - FRAME_PX;
     const depth = Math.max(8, Math.floor(width / PITCH_PX[page.width < 600 ? 1 : 0]) - 2);
     const parts = () => Promise.all([page.get("status"), page.get("blocks", { limit: BLOCKS }), page.get("tree", { depth, contents: true }), page.get("transfers", { limit: TRANSFERS })]);
     const [node, { blocks }, tree, transfers] = await agreeing(parts, ([{ tip }, { blocks: [newest] }, branches]) => tip === newest.hash && tip === branches.tip);
     status = node;
-    page.show("Overview", ...content({ status, blocks, tree, transfers }, width, read));
+    page.show("Overview", ...content({ status, blocks, tree, transfers }, width, controlsFor));
     page.at(status.height);
     // The node searches a limited number of blocks for each request, so ask again until its search is complete.
     if (!transfers.complete) read();
@@ -44,17 +45,17 @@ export function overview(page) {
 
 const summarise = (status) => status && [status.mining, status.mining_paused, status.sync.behind, ...status.warnings].join();
 
-function content({ status, blocks: latest, tree, transfers }, width, changed) {
+function content({ status, blocks: latest, tree, transfers }, width, controlsFor) {
   return [
     heading("Overview", h("p", { class: "sub" }, tipLine(status))),
     ...status.warnings.map((line) => h("p", { class: "card warning" }, line)),
     status.sync.behind && sync(status),
     figures(status, latest),
-    status.development && controls(changed),
+    status.development && controlsFor(status),
     // The clock buttons raise and end this warning, so it must not move them.
     status.development && clockWarning(status.development),
     card("Chain", [h("span", { class: "quiet method" }, "transfers in each block"), h("a", { href: "#/forks" }, "Forks")], h("div", { class: "canvas" }, drawTree(tree, width).drawing)),
-    h("div", { class: "columns" }, blocks(latest, status), transactions(transfers)),
+    h("div", { class: "columns" }, blocks(latest, status), transactions(transfers, status)),
   ];
 }
 
@@ -117,11 +118,11 @@ function mineHint(status) {
   return ["Mine one: ", h("code", null, how)];
 }
 
-function transactions({ transfers, complete, pruned }) {
+function transactions({ transfers, complete, pruned }, status) {
   const all = h("a", { href: "#/mempool" }, "Mempool");
   const gap = complete ? pruned && "Transfers in pruned blocks are not listed." : "Searching older blocks …";
   if (!transfers.length) {
-    return card("Latest transfers", all, gap ? empty(gap) : empty("No transfers yet.", ["Send one: ", h("code", null, "pychain wallet send ADDRESS 1.5")]));
+    return card("Latest transfers", all, gap ? empty(gap) : empty("No transfers yet.", ...paymentHints(status)));
   }
   const rows = transfers.map((tx) =>
     h(
