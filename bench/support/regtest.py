@@ -2,6 +2,7 @@
 
 import hashlib
 import struct
+import subprocess
 import time
 from collections.abc import Iterator
 from itertools import count, cycle, islice
@@ -108,3 +109,18 @@ def write(directory: Path, shape: Shape, spare_transfers: int) -> list[bytes]:
     with (directory / "chain.dat").open("wb") as out:
         write_chain(out, MAGIC, blocks(holders, shape))
     return [holder.pay()[1] for holder in holders * spare_transfers]
+
+
+def write_funded_datadir(bitcoind: str, datadir: Path) -> bytes:
+    """Create a data directory whose chain has a mature coin. Returns a transaction that spends the coin."""
+    holder, chain = Holder(0, SUBSIDY), datadir.with_name("funded.dat")
+    with chain.open("wb") as out:
+        write_chain(out, MAGIC, blocks([holder], Shape(accounts=0, transfers=0)))
+    datadir.mkdir()
+    # `-fastprune` makes the block files small. A copy would otherwise fill the 17 MB that the node has reserved.
+    command = [bitcoind, "-regtest", "-fastprune", f"-datadir={datadir}", "-disablewallet"]
+    command += [
+        f"-{name}=0" for name in ("connect", "dnsseed", "listen", "server", "checkblockindex", "printtoconsole")
+    ]
+    subprocess.run([*command, "-stopafterblockimport", f"-loadblock={chain}"], check=True)
+    return holder.pay()[1]
