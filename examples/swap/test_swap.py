@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 import swap
-from swap import Swap, Terms, offer, read_terms, secret_of
+from swap import RemoteNode, Swap, Terms, offer, read_terms, secret_of
 
+from pychain.client import ClientError
 from pychain.testing import Network, Node, network
 from pychain.wallet import Payment, dev_key, sign_shared_transfer
 
@@ -134,6 +135,26 @@ def chains() -> Iterator[Chains]:
 def test_honest_parties_exchange_the_agreed_amounts(chains: Chains, reorg_after: int | None, min_fee: int) -> None:
     chains.run({name: chains.party(name) for name in ("alice", "bob")}, reorg_after, min_fee)
     assert chains.changes() == SWAPPED
+
+
+def test_parties_swap_through_the_api(chains: Chains) -> None:
+    """With `--pychain-faults=all`, this test also gets undone blocks, failed calls and lost answers."""
+    nodes = [RemoteNode(node.url, node.login, node.spec) for node in (chains.node_1, chains.node_2)]
+    parties = [Swap(chains.terms, key, *nodes) for key in (ALICE, BOB)]
+    for node in [chains.node_1, chains.node_2] * TOTAL_BLOCKS:
+        node.mine()
+        states = [try_to_act(party) for party in parties]
+        if states == ["done", "done"]:
+            break
+    assert chains.changes() == SWAPPED
+
+
+def try_to_act(party: Swap) -> str:
+    """Performs a party's step as the program does, which tries again after a node's error."""
+    try:
+        return party.act()
+    except ClientError:
+        return "trying again"
 
 
 CONDITIONS = [(None, 0), (None, 5_000), *[(block, 0) for block in range(1, 30, 4)]]

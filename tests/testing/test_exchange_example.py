@@ -1,6 +1,7 @@
 """Runs the tests of the exchange example as a user would."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -26,6 +27,21 @@ def test_exchange_example_passes_its_tests(world: str, selection: str, passed: i
     result = run_pytest(project, f"--pychain-world={world}", "-k", selection)
     assert result.returncode == 0, result.stdout
     assert f"{passed} passed" in result.stdout
+
+
+@pytest.mark.parametrize(
+    ("selection", "count", "kinds"),
+    [
+        pytest.param("after_three_confirmations", 1, "undone-block other-txid failed-call", marks=pytest.mark.wide),
+        pytest.param("", 21, "undone-block failed-call lost-answer restart", marks=pytest.mark.long),
+    ],
+)
+def test_exchange_example_survives_all_faults(selection: str, count: int, kinds: str, tmp_path: Path) -> None:
+    project = shutil.copytree(PROJECT, tmp_path / "exchange", ignore=shutil.ignore_patterns("__pycache__"))
+    result = run_pytest(project, "--pychain-faults=all", "-k", selection, timeout_s=3600)
+    assert f"pychain explore: {count} passed with faults\n" in result.stdout, result.stdout
+    for kind in kinds.split():
+        assert re.search(rf": survived [^;]*\d+ {kind}[,;\n]", result.stdout), kind
 
 
 @pytest.mark.foreign

@@ -1,5 +1,6 @@
 """Runs the tests of the atomic swap example."""
 
+import re
 import shutil
 import subprocess
 import sys
@@ -25,7 +26,7 @@ RESTART_CASES = "late_restart or parts or activation or peers or (bob-alice_clai
             marks=pytest.mark.wide,
         ),
         pytest.param(RESTART_CASES, 7, "virtual", marks=pytest.mark.wide),
-        pytest.param("", 277, "virtual", marks=pytest.mark.long),
+        pytest.param("", 278, "virtual", marks=pytest.mark.long),
         pytest.param("cheats and None or agreed and None", 5, "real", marks=pytest.mark.long),
     ],
 )
@@ -35,6 +36,14 @@ def test_swap_example_passes_its_tests(selection: str, passed: int, world: str, 
     result = run_pytest(project, f"--pychain-world={world}", "-k", selection, timeout_s=3600)
     assert result.returncode == 0, result.stdout
     assert f"{passed} passed" in result.stdout
+
+
+@pytest.mark.long
+def test_swap_example_survives_all_faults(tmp_path: Path) -> None:
+    project = shutil.copytree(PROJECT, tmp_path / "swap", ignore=shutil.ignore_patterns("__pycache__"))
+    result = run_pytest(project, "--pychain-faults=all", "-k", "through_the_api", timeout_s=3600)
+    assert "pychain explore: 1 passed with faults\n" in result.stdout, result.stdout
+    assert re.search(r": survived \d+ undone-block, \d+ failed-call, \d+ lost-answer", result.stdout)
 
 
 @pytest.mark.parametrize("arguments", [["--help"], ["terms.json", "key.txt"]])

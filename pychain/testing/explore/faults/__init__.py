@@ -1,0 +1,12 @@
+"""Exploring with faults: pytest repeats a test that mentions no fault, with one fault in each run.
+
+A fault is something that a correct program survives, such as an undone block or a failed call. It keeps the test's
+final heights, balances and fees, so the test's own assertions judge the program.
+
+- `kinds` names the faults, and parses the text that chooses them.
+- `search` plans the runs and judges their results.
+- `injection` holds the fault of one run, and lets the program see each state that the fault causes.
+- `traffic` records the program's calls, and knows when the program has caught up.
+- `statements` follows the test's statements, and can repeat one that has called the program.
+- `network` places the faults among the test's steps, and `changes` makes them on the nodes.
+"""

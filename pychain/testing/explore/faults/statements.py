@@ -1,0 +1,103 @@
+"""Follows the statements of a test and of its fixtures, and repeats one on request.
+
+A service calls its `poll` again and again, but a test that calls `poll` itself does so only as often as the happy path
+needs. A correct program would then fail after any fault, just because it has had no further turn. So the statement that
+has called the program runs again, by the jump that debuggers use.
+"""
+
+import ast
+import inspect
+import linecache
+import sys
+import warnings
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import cache
+from types import CodeType
+from typing import NamedTuple
+
+_REPEATABLE = (ast.Expr, ast.Assign, ast.AnnAssign)
+_ENDS_OF_ITERATION = (StopIteration, StopAsyncIteration)
+_TOOL_IDS = (4, 3, 5, 2, 1, 0)
+"""The ids of `sys.monitoring`, beginning with those that are not meant for debuggers, coverage and profilers."""
+
+
+class Statement(NamedTuple):
+    """A statement of a test. Only a plain call or assignment can be repeated."""
+
+    code: CodeType
+    lines: range
+    is_repeatable: bool
+
+
+class Statements:
+    """Calls `on_end` after each statement of the followed functions, and repeats the statement if that returns True."""
+
+    def __init__(self, on_end: Callable[[Statement], bool]) -> None:
+        self.current: Statement | None = None
+        self.has_raised = False
+        """Whether the current statement has raised an exception."""
+        self._on_end = on_end
+        self._first_line = 0
+        """The line at which the current statement has begun to run, which need not be its first one."""
+        self._tool = 0
+        self._followed: list[CodeType] = []
+
+    @contextmanager
+    def following(self) -> Iterator[None]:
+        """Let `follow` be used during the block."""
+        self._tool = next(tool for tool in _TOOL_IDS if sys.monitoring.get_tool(tool) is None)
+        sys.monitoring.use_tool_id(self._tool, "pychain")
+        sys.monitoring.register_callback(self._tool, sys.monitoring.events.LINE, self._on_line)
+        sys.monitoring.register_callback(self._tool, sys.monitoring.events.RAISE, self._on_raise)
+        sys.monitoring.set_events(self._tool, sys.monitoring.events.RAISE)  # Python 3.14 has it only for all code
+        try:
+            yield
+        finally:
+            sys.monitoring.set_events(self._tool, 0)
+            while self._followed:
+                sys.monitoring.set_local_events(self._tool, self._followed.pop(), 0)
+            sys.monitoring.free_tool_id(self._tool)
+            ended, self.current = self.current, None
+            if ended is not None:
+                self._on_end(ended._replace(is_repeatable=False))
+
+    def follow(self, function: Callable[..., object]) -> None:
+        """Follow the statements of a function, but not of those that it calls."""
+        if code := getattr(inspect.unwrap(function), "__code__", None):
+            self._followed.append(code)
+            sys.monitoring.set_local_events(self._tool, code, sys.monitoring.events.LINE)
+
+    def _on_raise(self, code: CodeType, offset: int, error: BaseException) -> None:
+        if self.current is not None and code is self.current.code and not isinstance(error, _ENDS_OF_ITERATION):
+            self.has_raised = True
+
+    def _on_line(self, code: CodeType, line: int) -> None:
+        ended = self.current
+        statement = Statement(code, *_statements_of(code.co_filename).get(line, (range(line, line + 1), False)))
+        if statement == ended:
+            return
+        if ended is not None:
+            can_jump = ended.code is code and not self.has_raised  # a jump would swallow the exception
+            if self._on_end(ended if can_jump else ended._replace(is_repeatable=False)):
+                # Python gives each unbound local the value None, and warns of that.
+                with warnings.catch_warnings(action="ignore"):
+                    sys._getframe(1).f_lineno = self._first_line  # type: ignore[misc]
+                return
+        self.current = statement
+        self.has_raised = False
+        self._first_line = line
+
+
+@cache
+def _statements_of(filename: str) -> dict[int, tuple[range, bool]]:
+    """Returns the lines of the innermost statement at each line of a file, and whether it can be repeated."""
+    statements: dict[int, tuple[range, bool]] = {}
+    with warnings.catch_warnings(action="ignore"):  # the import has reported them already
+        tree = ast.parse("".join(linecache.getlines(filename)))
+    for node in ast.walk(tree):  # the outer statements come first
+        if isinstance(node, ast.stmt):
+            lines = range(node.lineno, (node.end_lineno or node.lineno) + 1)
+            yields = any(isinstance(each, (ast.Yield, ast.YieldFrom)) for each in ast.walk(node))
+            statements |= dict.fromkeys(lines, (lines, isinstance(node, _REPEATABLE) and not yields))
+    return statements

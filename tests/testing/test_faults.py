@@ -1,0 +1,232 @@
+"""`pytest --pychain-faults` in a user's project: it finds bugs, fails no twin, and says what it has not done."""
+
+import re
+import shlex
+import shutil
+from pathlib import Path
+
+import pytest
+
+from pychain.testing.explore.faults.kinds import ALL, KINDS, Fault, parse_selection
+from tests.testing.runtimes import run_pytest
+
+PROGRAMS = Path(__file__).with_name("faulty")
+wide = pytest.mark.wide
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Path:
+    folder = shutil.copytree(PROGRAMS, tmp_path / "project", ignore=shutil.ignore_patterns("__pycache__"))
+    (folder / "fixtures.py").rename(folder / "conftest.py")
+    return folder
+
+
+def pytest_output(folder: Path, *arguments: str) -> str:
+    done = run_pytest(folder, "-q", "-W", "ignore::pytest.PytestUnknownMarkWarning", *arguments, timeout_s=280)
+    return done.stdout + done.stderr
+
+
+def run_tests(folder: Path, tests: str, *arguments: str) -> str:
+    (folder / "test_it.py").write_text(f"import pytest\nfrom json_rpc import *\nfrom shapes import Ledger\n{tests}")
+    return pytest_output(folder, "test_it.py", *arguments)
+
+
+@pytest.mark.parametrize(
+    ("test", "kind", "cause"),
+    [
+        ("send_screen.py", "lost-answer", r"call of sendrawtransaction on node 0 with \[.* but its answer is lost"),
+        ("shapes.py::test_called_directly", "undone-block", r"block at height 1, from shapes.py:\d+ \(mine\)"),
+        pytest.param("address_index.py", "other-txid", "other txids for the same payments", marks=wide),
+        pytest.param("confirming_job.py", "failed-call", "getrawtransaction .* gets an error", marks=wide),
+        pytest.param("block_watcher.py", "cut-stream", "event stream from node 0 is cut", marks=wide),
+        pytest.param("block_watcher.py", "restart", "node 0 restarts", marks=wide),
+        pytest.param("halting_indexer.py", "undone-block", "automatic block at height 1", marks=wide),
+        pytest.param("payers.py::test_sender_repeats_a_dropped_transfer", "dropped-transfer", "drop", marks=wide),
+        pytest.param("payers.py::test_wallet_forgets_a_replaced_transfer", "fee-bump", "lower fee", marks=wide),
+        pytest.param("payers.py::test_wallet_forgets_a_replaced_transfer", "fee-bump-later", "higher fee", marks=wide),
+        pytest.param("halting_indexer.py", "other-txid", "other txids", marks=wide),
+        pytest.param("shapes.py::test_crash_inside_a_with_block", "undone-block", "height 1", marks=wide),
+        pytest.param("shapes.py::test_called_in_a_wait", "undone-block", "height 1", marks=wide),
+        pytest.param("shapes.py::test_called_in_an_asynchronous_wait", "undone-block", "height 1", marks=wide),
+        pytest.param("shapes.py::test_with_sleep", "undone-block", "height 1", marks=wide),
+    ],
+)
+def test_fault_fails_the_buggy_program_and_not_its_twin(project: Path, test: str, kind: str, cause: str) -> None:
+    output = pytest_output(project, "-p", "pytest_asyncio.plugin", test, f"--pychain-faults={kind}")
+    assert "pychain explore: 1 failed with a fault, 1 passed with faults\n" in output, output
+    assert re.search(rf"^The test fails if .*{cause}.*\. Without that fault, it passes\.$", output, re.M), output
+    assert re.search(rf"\[twin\]: survived \d+ {kind}", output), output
+    assert re.search(r"^FAILED .*\[buggy\]", output, re.M), output
+
+
+@wide
+@pytest.mark.parametrize(
+    "test",
+    [
+        "test_called_directly",
+        "test_called_in_an_asynchronous_wait",
+        "test_automatic_blocks and transaction",
+        "test_automatic_blocks and interval",
+        "test_automatic_blocks and miner",
+        "test_closed_network_that_restarts_a_node",
+        "test_snapshot",
+    ],
+)
+def test_all_faults_find_the_bug_and_spare_the_twin(project: Path, test: str) -> None:
+    output = pytest_output(project, "-p", "pytest_asyncio.plugin", "shapes.py", "-k", test, "--pychain-faults=all")
+    assert "pychain explore: 1 failed with a fault, 1 passed with faults\n" in output, output
+    assert re.search(r"twin\S*: survived \d+ undone-block, .*\d+ failed-call", output), output
+
+
+PAYMENT = """
+def test_payment(node, rpc):
+    ledger = Ledger(rpc, node.wallet("shop").address, buggy=True)
+    node.wallet(0).send(ledger.address, 500)
+    node.mine()
+    ledger.poll()
+    assert ledger.total == 500
+"""
+
+
+@wide
+def test_each_advice_of_the_report_works(project: Path) -> None:
+    output = run_tests(project, PAYMENT, "--pychain-faults=undone-block,failed-call")
+    (command,) = re.findall(r"^repeat it: pytest (.*)$", output, re.M)
+    keep, leave_out = re.findall(r"@pytest\.mark\.pychain\(.*\)$", output, re.M)
+
+    assert "1 failed with a fault" in pytest_output(project, *shlex.split(command))
+    assert "1 failed with a fault" in run_tests(project, keep + PAYMENT)
+    assert "1 passed in" in run_tests(project, leave_out + PAYMENT, "--pychain-faults=undone-block,failed-call")
+    assert "pychain explore" not in run_tests(project, leave_out + PAYMENT)
+
+
+def test_marker_needs_no_option_and_leaves_other_tests_alone(project: Path) -> None:
+    unmarked = """
+runs = []
+
+def test_unmarked(pychain_node):
+    runs.append(pychain_node.network.world)
+    assert runs == ["real"]
+"""
+    output = run_tests(project, f'@pytest.mark.pychain(faults="undone-block"){PAYMENT}{unmarked}')
+    assert "pychain explore: 1 failed with a fault\n" in output, output
+    assert "1 failed, 1 passed" in output
+
+
+@wide
+@pytest.mark.parametrize("option", [[], ["--pychain-faults=undone-block"]])
+def test_xdist_shows_the_report_and_the_summary(project: Path, option: list[str]) -> None:
+    marker = "" if option else '@pytest.mark.pychain(faults="undone-block")'
+    output = run_tests(project, marker + PAYMENT, "-p", "xdist.plugin", "-n", "1", *option)
+    assert "pychain explore: 1 failed with a fault\n" in output, output
+    assert "--pychain-faults=undone-block@2.1" in output
+
+
+@wide
+def test_timings_and_faults_are_both_tried(project: Path) -> None:
+    output = run_tests(project, PAYMENT, "--pychain-explore=1", "--pychain-faults=undone-block")
+    assert "pychain explore: 1 failed with a fault\n" in output, output
+
+
+@wide
+def test_summary_claims_no_fault_that_was_not_injected(project: Path) -> None:
+    tests = """
+def test_without_a_program(node):
+    node.mine()
+
+def test_without_nodes():
+    pass
+
+@pytest.mark.pychain(world="real")
+def test_real(node, rpc):
+    rpc("getblockcount")
+
+def test_error_reaches_the_test(rpc):
+    assert rpc("getblockcount") == 0
+
+runs = []
+
+def test_with_state(rpc):
+    runs.append(rpc("getblockcount"))
+    assert len(runs) == 1
+
+def test_partition(pychain_network):
+    net = pychain_network(2)
+    ledger = Ledger(JsonRpc(net[0].url, net[0].login), "", buggy=True)
+    net.partition([0], [1])
+    net[0].mine()
+    ledger.poll_quietly()
+
+@pytest.mark.pychain(faults="-all")
+def test_left_out():
+    pass
+"""
+    output = run_tests(project, tests, "--pychain-faults=all")
+    (summary,) = re.findall(r"^pychain explore: (.*)$", output, re.M)
+    assert re.findall(r"1 not explored \((.*?)\)", summary) == [
+        "left out by its marker, or no test function",
+        "no fault could be judged",
+        "no network",
+        "no program called node.url",
+        "pauses or a second run fail it",
+        "real nodes",
+    ], output
+    assert "test_error_reaches_the_test: not judged: 1 whose error reached the test" in output
+    assert re.search(r"test_partition: survived \d+ failed-call; no place for undone-block, .* at 1 step, ", output)
+    assert "7 passed" in output
+
+
+@wide
+def test_statement_that_cannot_be_repeated_is_not_blamed_on_the_fault(project: Path) -> None:
+    test = """
+def test_counts_its_polls(node, rpc):
+    heights = []
+    node.mine()
+    heights.append(rpc("getblockcount"))
+    assert heights == [1]
+"""
+    output = run_tests(project, test, "--pychain-faults=undone-block")
+    assert "not judged: 1 whose pauses or repeated statements alone fail the test" in output, output
+    assert "1 passed in" in output
+
+
+@wide
+def test_program_that_blocks_until_the_final_block_does_not_hang(project: Path) -> None:
+    test = """
+def test_waits_for_its_block(node, rpc):
+    def wait_for(block):
+        while rpc("getbestblockhash") != block:
+            pass
+
+    (mined,) = node.mine()
+    wait_for(mined)
+    assert node.tip.hash == mined
+"""
+    assert "1 passed in" in run_tests(project, test, "--pychain-faults=undone-block")
+
+
+@pytest.mark.parametrize(
+    ("option", "marker"),
+    [(["--pychain-faults=undone-blocks"], ""), pytest.param([], "undone-blocks", marks=wide)],
+)
+def test_unknown_kind_gets_one_message_with_the_kinds(project: Path, option: list[str], marker: str) -> None:
+    decorator = f"@pytest.mark.pychain(faults={marker!r})\n" if marker else ""
+    output = run_tests(project, f"{decorator}def test_it(): pass", *option)
+    assert "there is no kind of fault 'undone-blocks' (did you mean 'undone-block'?)" in output
+    assert ", ".join(KINDS) in output
+    assert "passed" not in output
+
+
+def test_selection_combines_kinds_single_faults_and_exceptions() -> None:
+    single = Fault("failed-call", 3, 2, "GET_/api/v1/block/*")
+    selection = parse_selection(f"all, -restart,{single}", "fee-bump-later,-cut-stream")
+    assert selection.wanted_kinds == [kind for kind in KINDS if kind not in ("restart", "cut-stream")]
+    assert selection.wanted_faults == [single]
+    assert parse_selection("all").wanted_kinds == [*ALL]
+    assert parse_selection(f"{single},fee-bump-later", "-all").is_empty
+
+
+@pytest.mark.parametrize("text", ["", "all,", "restart@", "restart@1", "all@1.1", "-restart@1.1", True, ["all"]])
+def test_invalid_selection_is_refused(text: object) -> None:
+    with pytest.raises(ValueError, match=r"no kind of fault|not a single fault|write a text"):
+        parse_selection(text)
