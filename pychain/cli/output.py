@@ -44,6 +44,11 @@ def print_lines(*lines: str, err: bool = False) -> None:
         click.echo(escape_controls(line), err=err)
 
 
+def print_text(text: str) -> None:
+    """Print untrusted text that may have several lines. Its other control codes, except for tabs, are escaped."""
+    click.echo(re.sub(r"[^\n\t]+", lambda part: escape_controls(part[0]), text))
+
+
 def print_error(line: str) -> None:
     """Print an error as one line on standard error, with terminal control characters made harmless."""
     say_to(sys.stderr, f"pychain: {printable(line)}\n")
@@ -55,7 +60,7 @@ def print_json(value: object, *, err: bool = False) -> None:
         data = msgspec.json.encode(value)
     except UnicodeEncodeError:
         data = msgspec.json.encode(_encodable(msgspec.to_builtins(value)))
-    text = _CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", msgspec.json.format(data, indent=2).decode())
+    text = escape_json(msgspec.json.format(data, indent=2).decode())
     encoding = getattr(sys.stderr if err else sys.stdout, "encoding", None) or "utf-8"  # the stream may be a StringIO
     try:
         text.encode(encoding)
@@ -64,6 +69,11 @@ def print_json(value: object, *, err: bool = False) -> None:
 
         text = dumps(loads(text), indent=2)
     click.echo(text, err=err)
+
+
+def escape_json(text: str) -> str:
+    """Returns equivalent JSON without characters that could control the terminal."""
+    return _CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
 def _encodable(value: object) -> object:
@@ -89,7 +99,7 @@ def report_file(path: Path, facts: Mapping[str, object], line: str, *, json: boo
 
 def print_hint(context: Context, *lines: str) -> None:
     """Print lines for people, with the common options added to the commands that they quote."""
-    click.echo(context.add_options_to_hints("\n".join(lines)))
+    print_text(context.add_options_to_hints("\n".join(lines)))
 
 
 def print_result(context: Context, result: object, *lines: str) -> None:
@@ -138,7 +148,8 @@ def print_facts(facts: Iterable[tuple[str, object]]) -> None:
     """Print names and values in two aligned columns."""
     from pychain.cli.table import facts_lines
 
-    _print_styled(facts_lines([(name, escape_controls(str(value))) for name, value in facts], screen_width()))
+    rows = [(escape_controls(name), escape_controls(str(value))) for name, value in facts]
+    _print_styled(facts_lines(rows, screen_width()))
 
 
 def print_table(

@@ -2,7 +2,7 @@
 
 A command that is not listed works on the data directory that --network, --datadir and --config select. It loads
 --plugin if it needs the network's rules, and otherwise accepts it silently, so that one set of options serves all
-commands for a node.
+commands for a node. `node_url` has the rules for --node-url.
 """
 
 from collections.abc import Mapping, Sequence
@@ -44,5 +44,10 @@ def unused_options(words: Sequence[str]) -> Mapping[str, str | None]:
 
     words: the command line after `pychain`.
     """
+    return find_row(_UNUSED, words) or {}
+
+
+def find_row[T](table: Mapping[str, T], words: Sequence[str]) -> T | None:
+    """Returns the row of a command line's command, or else that of its nearest group, or else None."""
     names = (" ".join(words[:length]) for length in range(len(words), 0, -1))
-    return next((_UNUSED[name] for name in names if name in _UNUSED), {})
+    return next((table[name] for name in names if name in table), None)

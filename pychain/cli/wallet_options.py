@@ -60,7 +60,8 @@ max_fee_option = click.option(
     "--max-fee",
     callback=to_base_units,
     metavar="COINS",
-    help="Refuse a higher fee (default: 0.1 coins, or 10 % of the amount if that is more).",
+    help="Refuse a higher fee (default: 0.1 coins, or 10 % of the amount if that is more and the fee is not suggested "
+    "by a node at a URL).",
 )
 key_option = click.option(
     "--idempotency-key",
@@ -113,7 +114,7 @@ class PaymentOptions:
 
     @property
     def fees(self) -> FeeChoice:
-        return FeeChoice(self.fee, self.target, self.max_fee)
+        return FeeChoice(self.fee, self.target, self.max_fee, trusts_node=not self.context.is_by_url)
 
     def load_wallet(self) -> SealedWallet:
         return self.context.keystore.load(self.name)
