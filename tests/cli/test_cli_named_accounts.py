@@ -303,3 +303,59 @@ def test_command_that_needs_the_room_of_revoked_accounts_prints_them(
 def test_advice_to_use_a_host_name_keeps_the_path_of_a_proxy(shell: Shell) -> None:
     result = shell("network", "link", "proxied", "--url", "https://192.0.2.1:8443/class")
     assert "--url https://HOST:8443/class" in result.err
+
+
+@pytest.fixture
+def school(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shell]:
+    """A shell on a closed network of its own, whose node runs `echo`."""
+    monkeypatch.chdir(tmp_path)
+    Path("office.toml").write_text(SPEC_TEXT)
+    Path("echo.py").write_text(APP)
+    shell = Shell(capsys, "--datadir", "school")
+    shell.ok("network", "close", "--network", "./office.toml")
+    with Daemon(tmp_path / "school", apps=[str(tmp_path / "echo.py")]).wait_ready():
+        yield shell
+
+
+def lend(shell: Shell, number: int, borrower: str) -> None:
+    shell.ok("app", "call", "echo", "lend", f'key=[{number},"{borrower}"]', 'value=[[],""]', "--dev-key", "0")
+
+
+def export_keys(shell: Shell) -> list[str]:
+    shell.ok("app", "table", "echo", "loans", "--names", "--csv", "loans.csv")
+    return [",".join(line.split(",")[:2]) for line in Path("loans.csv").read_text("utf-8-sig").splitlines()[1:]]
+
+
+def test_export_gives_a_name_of_the_network_to_its_participant_and_not_to_an_own_account(school: Shell) -> None:
+    teacher = school.ok("wallet", "create", "--kdf", "interactive", "--json").json["address"]
+    school.ok("network", "name", "main", address(1))
+    lend(school, 1, address(1))
+    lend(school, 2, teacher)
+    school.ok("mine")
+
+    assert export_keys(school) == ["1,main", "2,default/main"]
+
+    # Elsewhere `main` means the teacher, so the file must not give the participant's row to the teacher.
+    assert address(1) in school.fails(2, "app", "import", "echo", "lend", "loans.csv", "--dev-key", "0", "--again")
+
+
+def test_rows_with_names_are_ordered_by_name_within_the_other_parts_of_the_key(school: Shell) -> None:
+    for number, name in enumerate(["dora", "anna", "carl", "ben"], 1):
+        school.ok("network", "name", name, address(number))
+        lend(school, 10, name)
+    lend(school, 10, address(5))
+    lend(school, 9, "dora")
+    school.ok("mine")
+
+    assert export_keys(school) == ["9,dora", "10,anna", "10,ben", "10,carl", "10,dora", f"10,{address(5)}"]
+
+
+def test_export_warns_of_calls_that_are_not_mined(school: Shell) -> None:
+    lend(school, 1, address(1))
+    lend(school, 2, address(1))
+
+    result = school("app", "table", "echo", "loans", "--csv", "loans.csv")
+    assert (result.code, "2 calls" in result.err) == (0, True)
+
+    school.ok("mine")
+    assert len(export_keys(school)) == 2

@@ -18,6 +18,17 @@ def replace_names(arguments: dict[str, Any], fields: Fields, find: FindAddress) 
     }
 
 
+def rank_named_key(key: Any, declared: ValueType, name_of: FindAddress) -> tuple[Any, ...]:
+    """Returns what sorts a table's key as it is shown with names. Addresses without a name come after all names."""
+    match declared, key:
+        case AddressType(), str():
+            name = name_of(key)
+            return name is None, (name or key).casefold()
+        case TupleType(parts=parts), list():
+            return tuple(rank_named_key(each, part, name_of) for each, part in zip(key, parts, strict=True))
+    return (key,)
+
+
 def replace_names_in(data: Any, declared: ValueType, find: FindAddress) -> Any:
     """Like `replace_names`, for one value. With a `find` that returns names, it replaces addresses by names."""
     match declared, data:
