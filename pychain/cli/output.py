@@ -15,7 +15,7 @@ import click
 import msgspec
 
 from pychain.base.text import escape_controls, is_safe_line, printable
-from pychain.base.units import format_coins
+from pychain.base.units import COIN, format_coins
 from pychain.system.files import is_standard_output
 from pychain.system.streams import write_without_blocking as say_to
 
@@ -194,6 +194,11 @@ def _print_styled(lines: Iterable[str]) -> None:
 def coins(amount: int) -> str:
     """Format an amount in base units as coins."""
     return format_coins(amount)
+
+
+def counted_coins(amount: int) -> str:
+    """Format an amount in base units with its noun, such as "1 coin" or "2.5 coins"."""
+    return f"{format_coins(amount)} {'coin' if amount == COIN else 'coins'}"
 
 
 def format_local_time(unix_s: int) -> str:

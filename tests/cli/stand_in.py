@@ -1,4 +1,4 @@
-"""Servers on loopback that stand in for the node at a URL: one that alters a node's answers, and one that is no node."""
+"""Servers on loopback for the tests of --node-url: a relay that alters a node's answers, and any other server."""
 
 import json
 import threading

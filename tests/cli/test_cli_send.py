@@ -354,3 +354,8 @@ def test_new_account_has_an_empty_history(online: Shell, node: Daemon) -> None:
     online.ok("wallet", "create", "fresh", "--kdf", "interactive")
     assert online.ok("wallet", "history", "--wallet", "fresh").out == "Nothing yet.\n"
     assert online.ok("wallet", "history", "--wallet", "fresh", "--json").json == []
+
+
+@pytest.mark.parametrize(("amount", "text"), [("1", "sent 1 coin:"), ("1.5", "sent 1.5 coins:")])
+def test_faucet_counts_a_single_coin_in_the_singular(online: Shell, amount: str, text: str) -> None:
+    assert online.ok("faucet", PAYEE, amount).out.startswith(text)
