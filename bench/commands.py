@@ -1,6 +1,6 @@
 """The wall time and CPU time of common commands, of the start of a node and of a devnet, and of the client's jobs.
 
-    python bench/commands.py [--rounds N] [--against PYTHON] [--only commands node devnet client]
+    python bench/commands.py [--rounds N] [--against PYTHON] [--only commands url node devnet client]
 
 The commands run on a new development network, and are compared with `python -c pass`. A command is measured until it
 exits, and a node until its API answers. The CPU time includes all descendants, also those that keep running. A devnet's
@@ -34,6 +34,8 @@ COMMANDS = {
     "pychain wallet balance": ["-m", "pychain", "wallet", "balance"],
     "a first test with pychain_node": ["-m", "pytest", "-q", "-p", "no:cacheprovider", "test_first.py"],
 }
+BY_URL = ("pychain getblockcount", "pychain status", "pychain wallet balance")
+"""The commands that are also measured with a node's URL in place of its data directory."""
 BALLOT = Path(__file__).absolute().parents[1] / "examples" / "ballot" / "ballot.py"
 PRINT_DIRECTORIES = "import pychain, site; print(*pychain.__path__, *site.getsitepackages(), sep='\\n')"
 
@@ -53,6 +55,7 @@ class Installation:
         datadir.parent.mkdir(parents=True)
         stack.enter_context(run_node(datadir, "dev", python=python, variables=variables))
         self.run([python, "-m", "pychain", "wallet", "create", "--kdf", "interactive"])
+        self.datadir = datadir
 
     def run(self, command: list[str], environment: Mapping[str, str] | None = None) -> tuple[float, float]:
         """Run a command. Returns its wall time, and the CPU time of it and its ended descendants, in seconds."""
@@ -94,6 +97,19 @@ def measure_command(arguments: list[str], side: Installation, _: Path) -> Result
         for rewritten in Path(side.environment["PYTHONPYCACHEPREFIX"]).rglob("*-pytest-*.pyc"):
             rewritten.unlink()
     return name_times(*times)
+
+
+def measure_by_url(arguments: list[str], side: Installation, laptop: Path) -> Results:
+    """Run a command by data directory and then by URL, so that both meet the same load."""
+    shutil.copytree(side.datadir / "wallets", laptop / "wallets")
+    variables = {
+        "PYCHAIN_NODE_URL": json.loads((side.datadir / "ready.json").read_bytes())["api"],
+        "PYCHAIN_NODE_LOGIN": (side.datadir / ".cookie").read_text("utf-8"),
+        "PYCHAIN_DATADIR": str(laptop),
+    }
+    _, local_s = side.run([side.python, *arguments])
+    _, remote_s = side.run([side.python, *arguments], side.environment | variables)
+    return {"CPU time by data directory, ms": 1000 * local_s, "CPU time by URL, ms": 1000 * remote_s}
 
 
 def measure_node(side: Installation, datadir: Path) -> Results:
@@ -152,6 +168,7 @@ def measure_receipts(payments: int, side: Installation, datadir: Path) -> Result
 
 PARTS: dict[str, dict[str, Measure]] = {
     "commands": {name: partial(measure_command, arguments) for name, arguments in COMMANDS.items()},
+    "url": {f"{name}, by URL": partial(measure_by_url, COMMANDS[name]) for name in BY_URL},
     "node": {"pychain node": measure_node},
     "devnet": {
         "pychain devnet up -n 3 --detach": partial(measure_devnet, 3),
@@ -182,12 +199,13 @@ def main() -> None:
         cache_bytecode(Path(temporary, "bytecode"))
         sides = [Installation(name, python, Path(temporary, name), stack) for name, python in programs.items()]
         for part in arguments.only:
+            measured = sides[-1:] if part == "url" else sides  # it compares two ways of the same installation
             for name, measure in PARTS[part].items():
                 print(f"# {name}", flush=True)
-                for side in sides:
+                for side in measured:
                     with tempfile.TemporaryDirectory() as directory:
                         measure(side, Path(directory))  # an unmeasured run compiles the modules
-                compare(sides, measure, arguments.rounds)
+                compare(measured, measure, arguments.rounds)
 
 
 if __name__ == "__main__":

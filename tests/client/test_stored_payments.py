@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -11,6 +12,7 @@ from pychain.testing import Network, network
 from pychain.wallet import dev_key
 from tests.client.test_exactly_once import KEY, lose_response
 from tests.client.test_pay_many import SHOP, pending, start_program
+from tests.daemon.process import Daemon
 
 
 @pytest.fixture
@@ -143,3 +145,14 @@ def test_pruned_node_tells_a_mined_payment_from_a_lost_one() -> None:
         assert client.send_payment(mined.raw) == mined.txid
         with pytest.raises(DroppedError):
             client.send_payment(lost.raw)
+
+
+def test_repeated_payment_is_logged_once(tmp_path: Path) -> None:
+    with Daemon(tmp_path / "node", network="dev").wait_ready() as node:
+        with BlockingClient.connect(datadir=node.datadir) as client:
+            signed = client.sign_payment(KEY, SHOP, 5, sequence=0)
+            for _ in range(3):
+                client.send_payment(signed.raw)
+        assert node.stop() == 0
+
+    assert node.log.count("transfer submitted here") == 1

@@ -71,7 +71,7 @@ def test_nodes_mine_take_a_payment_and_outlive_the_first_node(compose: Compose) 
     wait_for_full_mesh(compose)
 
     compose.run_script(payment)
-    payee = compose.run_script("docker compose exec node3 pychain wallet address").strip()
+    payee = compose.run_script("pychain wallet address --network dev").strip()
     wait_for_balance(compose, payee, AMOUNT)
     wait_for_new_common_block(compose)
     check_explorer(compose, payee)

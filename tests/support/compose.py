@@ -20,6 +20,7 @@ from tests.support.nat import Internet, NatHost
 
 _KNOWN_KEYS = {"build", "command", "environment", "healthcheck", "init", "ports", "stop_grace_period", "volumes"}
 """A service with any other key is refused, because Docker might run it differently."""
+_PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
 _USE_HOSTS_FILE = """
 mount --bind "$0/hosts" /etc/hosts
 mount --bind "$0/nsswitch.conf" /etc/nsswitch.conf
@@ -66,7 +67,7 @@ class Container:
         self.volume = directory / volume_name
         self.volume.mkdir(mode=0o700, exist_ok=True)
         variables["PYCHAIN_DATADIR"] = str(self.volume)
-        variables["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+        variables["PATH"] = _PATH
 
         self.inside = [*host.inside, "sh", "-ec", _USE_HOSTS_FILE, str(directory), "env"]
         """The start of a command that runs in this container."""
@@ -117,10 +118,14 @@ class Compose:
         return self._members[name].call(self.nodes[name].rpc, method, *params)
 
     def run_script(self, script: str) -> str:
-        """Run shell commands in which `docker compose exec` enters these containers. Returns the standard output."""
-        functions = [f'in_{name}() {{ {shlex.join(each.inside)} "$@"; }}' for name, each in self.containers.items()]
+        """Run shell commands on the host, where `docker compose exec` enters these containers. Returns the output."""
+        functions = [
+            f'in_{name}() {{ {shlex.join(each.inside)} "${{@/#\\/data/{each.volume}}}"; }}'
+            for name, each in self.containers.items()
+        ]
         done = subprocess.run(
-            ["sh", "-ec", "\n".join([*functions, _DOCKER, script])],
+            [*self.host.inside, "bash", "-ec", "\n".join([*functions, _DOCKER, script])],
+            env=os.environ | {"PATH": _PATH, "XDG_DATA_HOME": str(self._directory / "host")},
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
