@@ -327,7 +327,7 @@ def export_keys(shell: Shell) -> list[str]:
 
 
 def test_export_gives_a_name_of_the_network_to_its_participant_and_not_to_an_own_account(school: Shell) -> None:
-    teacher = school.ok("wallet", "create", "--kdf", "interactive", "--json").json["address"]
+    teacher = school("wallet", "create", "--json").json["address"]
     school.ok("network", "name", "main", address(1))
     lend(school, 1, address(1))
     lend(school, 2, teacher)
@@ -336,7 +336,8 @@ def test_export_gives_a_name_of_the_network_to_its_participant_and_not_to_an_own
     assert export_keys(school) == ["1,main", "2,default/main"]
 
     # Elsewhere `main` means the teacher, so the file must not give the participant's row to the teacher.
-    assert address(1) in school.fails(2, "app", "import", "echo", "lend", "loans.csv", "--dev-key", "0", "--again")
+    Path("voters.csv").write_text("voter\ndefault/main\nmain\n")
+    assert address(1) in school.fails(2, "app", "import", "echo", "admit", "voters.csv", "--dev-key", "0")
 
 
 def test_rows_with_names_are_ordered_by_name_within_the_other_parts_of_the_key(school: Shell) -> None:

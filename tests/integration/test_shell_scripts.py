@@ -40,7 +40,7 @@ def test_script_pays_once_and_meets_the_tests_faults(world: str, tmp_path: Path)
         paid = run_script(node, tmp_path, "pychain wallet create payroll >&2" + PAYOUT, ann.address)
         assert paid.returncode == 0, paid.stderr
         node.mine()
-        assert node.rpc.getaccount(ann.address)["balance"] == 2.5 * COIN
+        assert ann.balance() == 2.5 * COIN
 
         node.misbehave(rpc_errors=1)
         assert run_script(node, tmp_path, "pychain getblockcount").returncode == 1
