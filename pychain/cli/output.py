@@ -30,7 +30,8 @@ def warn(*lines: str) -> None:
     """Print each line as a warning on standard error, with the common options added to its hints."""
     ctx = click.get_current_context(silent=True)
     for line in lines:
-        note(f"warning: {line if ctx is None or ctx.obj is None else ctx.obj.add_options_to_hints(line)}")
+        shown = line if ctx is None or ctx.obj is None else ctx.obj.hide_login(ctx.obj.add_options_to_hints(line))
+        note(f"warning: {shown}")
 
 
 def note(*lines: str) -> None:
