@@ -1,4 +1,4 @@
-"""Mining in C and in Python. Each row tries the same nonces of Bitcoin's genesis header, and the last one is valid."""
+"""Mining in C and in Python. Each row searches Bitcoin's genesis header, and its last nonce is valid."""
 
 from hashlib import sha256
 
@@ -17,8 +17,13 @@ VALID_NONCE = 2_083_236_893
 NONCES = 2**11
 """Few enough that some rounds in Python are undisturbed, and enough that the call is a small part of a round in C."""
 FIRST_NONCE = VALID_NONCE - NONCES + 1
+ROLLED_NONCES = 2**8
+"""Enough that preparing the versions is a small part of a round."""
+KERNELS = [name for name in native.kernels() if name.startswith("sha256:")] if native.compiled else []
 
 pytestmark = pytest.mark.benchmark(group=f"search of {NONCES:,} nonces")
+# A row that names no kernel would time the one that was chosen at import, which varies on a busy machine.
+for_each_kernel = pytest.mark.parametrize("kernel", KERNELS)
 
 
 def search_with_hashlib(header: bytes, target: int, first: int, count: int) -> tuple[int | None, int]:
@@ -31,8 +36,9 @@ def search_with_hashlib(header: bytes, target: int, first: int, count: int) -> t
     return None, count
 
 
-@pytest.mark.skipif(not native.compiled, reason=str(native.fallback_reason))
-def test_c_core(benchmark: BenchmarkFixture) -> None:
+@for_each_kernel
+def test_c_core(benchmark: BenchmarkFixture, kernel: str) -> None:
+    native.use(kernel)
     assert benchmark(native.search, HEADER, TARGET, FIRST_NONCE, NONCES) == (VALID_NONCE, NONCES)
 
 
@@ -42,3 +48,19 @@ def test_python_fallback(benchmark: BenchmarkFixture) -> None:
 
 def test_python_hashlib_loop(benchmark: BenchmarkFixture) -> None:
     assert benchmark(search_with_hashlib, HEADER, TARGET, FIRST_NONCE, NONCES) == (VALID_NONCE, NONCES)
+
+
+@pytest.mark.benchmark(group=f"search of {ROLLED_NONCES} nonces with {native.MAX_VERSIONS} versions")
+@for_each_kernel
+def test_version_rolling(benchmark: BenchmarkFixture, kernel: str) -> None:
+    native.use(kernel)
+    versions, first = range(native.MAX_VERSIONS, 0, -1), VALID_NONCE - ROLLED_NONCES + 1
+    found = benchmark(native.search_rolling, HEADER, versions, TARGET, first, ROLLED_NONCES)
+    assert found == ((VALID_NONCE, 1), ROLLED_NONCES * len(versions))
+
+
+@pytest.mark.benchmark(group="search of one nonce: the cost of a call")
+@for_each_kernel
+def test_call(benchmark: BenchmarkFixture, kernel: str) -> None:
+    native.use(kernel)
+    assert benchmark(native.search, HEADER, TARGET, VALID_NONCE, 1) == (VALID_NONCE, 1)

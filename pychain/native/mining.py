@@ -60,10 +60,14 @@ def rolling_kernel() -> str:
 
 
 @contextmanager
-def using_kernel(name: str) -> Iterator[None]:
-    """Force a kernel of any kind inside the `with` block, and restore the previous choice afterwards."""
+def using_kernel(name: str | None) -> Iterator[None]:
+    """Force a kernel of any kind inside the `with` block, and restore the previous choice afterwards.
+
+    With None, it only undoes what the block itself forces.
+    """
     forced, signature_kernels = forced_kernel(), native.kernel.split(",")[1:]
-    native.use(name)
+    if name is not None:
+        native.use(name)
     try:
         yield
     finally:

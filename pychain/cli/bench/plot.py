@@ -1,8 +1,8 @@
-"""Plots benchmark results with matplotlib: the fastest kernel and the baselines, as bars on a linear scale."""
+"""Plots benchmark results with matplotlib: one kernel, the user's miners and Python, as bars on a linear scale."""
 
 import re
 import textwrap
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import groupby
 from pathlib import Path
 
@@ -12,20 +12,21 @@ from matplotlib.ticker import FuncFormatter
 
 from pychain.cli.bench import labels
 from pychain.cli.bench.labels import format_si
-from pychain.cli.bench.reliability import Result
+from pychain.cli.bench.reliability import Result, choose_rows
 from pychain.cli.bench.rows import Row
-from pychain.cli.picture import save
+from pychain.cli.picture import default_style, save
 
 WIDTH_IN, LINE_IN, MARGIN_IN = 9.0, 0.27, 0.5
-COLOURS = {labels.C_CORE: "#2f6db3", labels.FALLBACK: "#e08a2e", labels.OTHER: "#b4bac4"}
+COLOURS = {labels.C_CORE: "#2f6db3", labels.MINER: "#3f9a5c", labels.FALLBACK: "#e08a2e", labels.OTHER: "#b4bac4"}
 GRID, INK, FAINT = "#b4bac4", "#1f2430", "#6b7280"
 SMALL = 8.5
 LINE_CHARACTERS = 100
 
 
+@default_style()
 def draw(path: Path, rows: list[Row], results: Sequence[Result], notes: Sequence[str]) -> None:
     """Save a bar chart to `path`, with the sentences of the results above it, and the notes below it."""
-    suites = groupby(_choose_rows(rows, results), key=lambda row: (row.benchmark.partition(",")[0], row.unit))
+    suites = groupby(choose_rows(rows, results), key=lambda row: (row.benchmark.partition(",")[0], row.unit))
     panels = [(unit, _lines(list(group))) for (_, unit), group in suites]
     headlines = _wrap(dict.fromkeys(result.text for result in reversed(results)))
     footnotes = _wrap(notes)
@@ -42,18 +43,6 @@ def draw(path: Path, rows: list[Row], results: Sequence[Result], notes: Sequence
 
 def _wrap(sentences: Iterable[str]) -> list[str]:
     return [line for each in sentences for line in textwrap.wrap(each, LINE_CHARACTERS, break_on_hyphens=False)]
-
-
-def _choose_rows(rows: list[Row], results: Sequence[Result]) -> Iterator[Row]:
-    """Yields each benchmark's rows without the C core, its fastest kernel, and any other kernel that a result names."""
-    named = {(result.benchmark, result.name) for result in results}
-    for _, group in groupby(rows, key=lambda row: row.benchmark):
-        candidates = list(group)
-        kernels = [row for row in candidates if labels.row_kind(row) == labels.C_CORE]
-        fastest = max(kernels, key=lambda row: row.median, default=None)
-        yield from (
-            row for row in candidates if row not in kernels or row is fastest or (row.benchmark, row.name) in named
-        )
 
 
 def _lines(rows: list[Row]) -> list[Row | str]:
@@ -80,12 +69,12 @@ def _draw_panel(axes: Axes, unit: str, lines: list[Row | str]) -> None:
     axes.spines[:].set_visible(False)
     for position, row in rows.items():
         text = format_si(row.median)
-        if labels.row_kind(row) == labels.C_CORE:
-            text += f", {labels.format_factor(labels.speedup(row, list(rows.values())))}x the fallback"
+        if labels.row_kind(row) in (labels.C_CORE, labels.MINER):
+            text += f", {labels.format_factor(labels.speedup(row, list(rows.values())))}x Python"
         axes.annotate(
             text, (row.max, position), (6, 0), textcoords="offset points", va="center", fontsize=SMALL, color=INK
         )
     heading = {"transform": axes.get_yaxis_transform(), "va": "center", "weight": "bold", "fontsize": 9.5, "color": INK}
     for position, line in enumerate(lines):
         if not isinstance(line, Row):
-            axes.text(0, position, labels.benchmark_label(line).replace("\n", " "), heading)
+            axes.text(0, position, labels.benchmark_label(line), heading)

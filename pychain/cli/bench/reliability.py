@@ -1,20 +1,33 @@
 """Decides which results of a benchmark are unreliable, and marks the sentences that give them."""
 
+import re
 import sys
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
+from itertools import groupby, pairwise
 from typing import NamedTuple
 
 from msgspec import Struct
 
-from pychain.cli.bench.labels import Conclusion, benchmark_label, conclusions, row_label, speedup
+from pychain.cli.bench.labels import (
+    C_CORE,
+    Conclusion,
+    benchmark_label,
+    conclusions,
+    find_baseline,
+    find_fallback,
+    row_kind,
+    row_label,
+    speedup,
+)
 from pychain.cli.bench.rows import Row
 
 LEAST_RELIABLE_S = 0.1
 """Shorter rows have too few turns to find undisturbed slices, and starting threads takes much of each run."""
 MOST_RELIABLE_SPREAD = 0.25
+NAMED_ROWS = 2
+"""The caveat names this many noisy rows, because a busy machine can disturb dozens."""
 LEAST_RELIABLE_CPU_SHARE = 0.8
 SHORTEST_SAMPLE_S = 0.1
 """In a shorter time, a thread can have a whole core even on a busy machine."""
@@ -60,10 +73,14 @@ def find_doubt(seconds: float, load: LoadMeter) -> str | None:
 
 
 class Result(Struct):
-    """A speedup of the C core that a closing sentence gives. `benchmark` and `name` identify its row."""
+    """A speedup that a closing sentence gives. `benchmark` and `name` identify its row."""
 
     benchmark: str
     name: str
+    ratio: float
+    """The speedup over the fastest Python row, which the sentence gives."""
+    baseline: str
+    """The name of that row."""
     ratio_to_fallback: float
     reliable: bool
     text: str
@@ -76,7 +93,9 @@ def find_caveat(rows: Sequence[Row], doubt: str | None) -> str | None:
     noisy = [row for row in rows if row.spread > MOST_RELIABLE_SPREAD]
     if not noisy:
         return None
-    names = "; ".join(f"{row_label(row)} ({benchmark_label(row.benchmark).splitlines()[0]})" for row in noisy)
+    names = "; ".join(f"{row_label(row)} ({benchmark_label(row.benchmark)})" for row in noisy[:NAMED_ROWS])
+    if len(noisy) > NAMED_ROWS:
+        names += f"; and {len(noisy) - NAMED_ROWS} more"
     return f"The spread exceeds {MOST_RELIABLE_SPREAD:.0%} for {names}. Close other programs, or increase --seconds."
 
 
@@ -89,7 +108,7 @@ def _mark(conclusion: Conclusion, doubt: str | None) -> str:
     if _is_reliable(conclusion, doubt):
         return conclusion.text
     # The mark replaces a detail, so that it fits on the line.
-    return f"{conclusion.text.removesuffix('.').partition(' (')[0]} (unreliable)."
+    return re.sub(r"( \([^()]*\))?\.$", " (unreliable).", conclusion.text)
 
 
 def closing_sentences(rows: Sequence[Row], doubt: str | None) -> Iterator[str]:
@@ -101,11 +120,27 @@ def closing_sentences(rows: Sequence[Row], doubt: str | None) -> Iterator[str]:
 
 
 def list_results(rows: Sequence[Row], doubt: str | None) -> list[Result]:
-    """Returns the speedups of the closing sentences. The last one is the headline of the report's last line."""
+    """Returns the speedups of the closing sentences. The last one is the headline."""
     return [
         Result(
-            row.benchmark, row.name, float(f"{speedup(row, rows):.4g}"), _is_reliable(each, doubt), _mark(each, doubt)
+            benchmark=row.benchmark,
+            name=row.name,
+            ratio=float(f"{speedup(row, rows):.4g}"),
+            baseline=find_baseline(row, rows).name,
+            ratio_to_fallback=float(f"{row.median / find_fallback(row, rows).median:.4g}"),
+            reliable=_is_reliable(each, doubt),
+            text=_mark(each, doubt),
         )
         for each in conclusions(rows)
         for row in reversed(each.compared)
     ]
+
+
+def choose_rows(rows: Sequence[Row], results: Sequence[Result]) -> Iterator[Row]:
+    """Yields the rows with only one kernel for each benchmark: the kernel that a result names, or else the fastest."""
+    named = {(result.benchmark, result.name) for result in results}
+    for _, group in groupby(rows, key=lambda row: row.benchmark):
+        candidates = list(group)
+        kernels = [row for row in candidates if row_kind(row) == C_CORE]
+        chosen = max(kernels, key=lambda row: ((row.benchmark, row.name) in named, row.median), default=None)
+        yield from (row for row in candidates if row is chosen or row_kind(row) != C_CORE)

@@ -5,7 +5,7 @@ Each suite measures the native kernels and the baselines that they are compared 
 
 from array import array
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager
 from hashlib import sha256
 from struct import pack
 from types import ModuleType
@@ -16,12 +16,12 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from pychain import native
 from pychain.cli.bench import python_sha256
 from pychain.cli.bench.blocks import Sample, one_by_one, verify_as_batch
+from pychain.cli.bench.turns import HEADER
 from pychain.native import reference
 from pychain.native.mining import using_kernel
 from pychain.system.cpus import usable_cpus
 from pychain.wallet.keys import PrivateKey
 
-HEADER = bytes(range(80))
 MESSAGE_BYTES = 200
 """The size of a transfer with a short memo."""
 BATCH = 64
@@ -33,11 +33,17 @@ REFERENCE_BLOCK_TRANSFERS = 8
 LEAVES = 10_000
 """Transactions of the largest blocks."""
 HASHLIB, REFERENCE, PYTHON, LIBSODIUM, OPENSSL = "hashlib", "reference", "python", "libsodium", "openssl"
+MINING = "mining"
+"""The suite, and its benchmark with one header version."""
 VERSION_ROLLING = f"mining, {native.MAX_VERSIONS} versions"
 """The benchmark that tries many header versions for each nonce, as the node's miner does."""
 ALL_CORES = "mining, all cores"
 """The benchmark that rolls versions in one Python thread for each core. Only the C core releases the GIL."""
 HASHING, LARGE_BATCH, ONE_HEADER = "hashing", f"hashing, {LEAVES:,} a call", "hashing, one header"
+MERKLE = f"merkle root of {LEAVES:,}"
+SIGNATURES = "signatures"
+SMALL_SIGNATURE_BATCH, LARGE_SIGNATURE_BATCH = f"signatures, {BATCH} a call", f"signatures, {BLOCK_TRANSFERS:,} a call"
+BAD_SIGNATURE = f"signatures, one of {BLOCK_TRANSFERS:,} bad"
 CHAIN = f"chain, a block of {BLOCK_TRANSFERS:,} transfers"
 
 type Work = Callable[[int], object]
@@ -56,10 +62,12 @@ class Case(NamedTuple):
     searches: bool = False
     """Whether the kernel searches for nonces. Such a case also reports its CPU cycles per hash."""
     threads: int = 1
+    forces: str | None = None
+    """The kernel that a user's miner has forced for itself."""
 
     def select_kernel(self) -> AbstractContextManager[None]:
         """Returns a context in which the case's kernel is forced, if it has one."""
-        return using_kernel(self.name) if self.kernel else nullcontext()
+        return using_kernel(self.name if self.kernel else self.forces)
 
 
 class Suite(NamedTuple):
@@ -94,10 +102,10 @@ def _mining() -> Iterator[Case]:
     def rolling_workload(backend: ModuleType) -> Work:
         return lambda count: backend.search_rolling(HEADER, range(native.MAX_VERSIONS), 0, 0, count)
 
-    yield Case("mining", HASHLIB, "hashes/s", loop(_hashlib_double))
-    yield Case("mining", REFERENCE, "hashes/s", search_workload(reference.search))
-    yield Case("mining", PYTHON, "hashes/s", loop(_python_double))
-    for case in _kernel_cases("sha256:", "mining", "hashes/s", search_workload(native.search)):
+    yield Case(MINING, HASHLIB, "hashes/s", loop(_hashlib_double))
+    yield Case(MINING, REFERENCE, "hashes/s", search_workload(reference.search))
+    yield Case(MINING, PYTHON, "hashes/s", loop(_python_double))
+    for case in _kernel_cases("sha256:", MINING, "hashes/s", search_workload(native.search)):
         yield case._replace(searches=True)
     rolling = [
         Case(VERSION_ROLLING, REFERENCE, "hashes/s", rolling_workload(reference), native.MAX_VERSIONS),
@@ -125,7 +133,7 @@ def _hashing() -> Iterator[Case]:
         buffer, offsets = bytes(size * MESSAGE_BYTES), array("I", range(0, size * MESSAGE_BYTES + 1, MESSAGE_BYTES))
         return _repeated(backend.sha256d_many, buffer, offsets)
 
-    leaves, merkle = b"".join(i.to_bytes(32, "little") for i in range(LEAVES)), f"merkle root of {LEAVES:,}"
+    leaves = b"".join(i.to_bytes(32, "little") for i in range(LEAVES))
     yield Case(HASHING, HASHLIB, "hashes/s", loop(_hashlib_double))
     yield Case(HASHING, REFERENCE, "hashes/s", batch_workload(reference, BATCH), BATCH)
     yield Case(HASHING, PYTHON, "hashes/s", loop(_python_double))
@@ -135,8 +143,8 @@ def _hashing() -> Iterator[Case]:
     yield Case(ONE_HEADER, REFERENCE, "hashes/s", loop(reference.header_hash, HEADER))
     yield Case(ONE_HEADER, PYTHON, "hashes/s", loop(_python_double, HEADER))
     yield from _kernel_cases("sha256:", ONE_HEADER, "hashes/s", loop(native.header_hash, HEADER))
-    yield Case(merkle, HASHLIB, "leaves/s", _repeated(reference.merkle_root, leaves), LEAVES)
-    yield from _kernel_cases("sha256:", merkle, "leaves/s", _repeated(native.merkle_root, leaves), LEAVES)
+    yield Case(MERKLE, HASHLIB, "leaves/s", _repeated(reference.merkle_root, leaves), LEAVES)
+    yield from _kernel_cases("sha256:", MERKLE, "leaves/s", _repeated(native.merkle_root, leaves), LEAVES)
 
 
 def _signatures() -> Iterator[Case]:
@@ -170,14 +178,14 @@ def _signatures() -> Iterator[Case]:
 
         return work
 
-    yield Case("signatures", LIBSODIUM, "checks/s", one_by_one(native.verify_strict))
-    yield Case("signatures", OPENSSL, "checks/s", one_by_one(_verify_with_openssl))
-    yield Case("signatures", REFERENCE, "checks/s", one_by_one(reference.verify))
+    yield Case(SIGNATURES, LIBSODIUM, "checks/s", one_by_one(native.verify_strict))
+    yield Case(SIGNATURES, OPENSSL, "checks/s", one_by_one(_verify_with_openssl))
+    yield Case(SIGNATURES, REFERENCE, "checks/s", one_by_one(reference.verify))
     for benchmark, work, units in (
-        ("signatures", one_by_one(native.verify), 1),
-        (f"signatures, {BATCH} a call", batch_workload(BATCH, signed), BATCH),
-        (f"signatures, {BLOCK_TRANSFERS:,} a call", batch_workload(BLOCK_TRANSFERS, signed), BLOCK_TRANSFERS),
-        (f"signatures, one of {BLOCK_TRANSFERS:,} bad", batch_workload(BLOCK_TRANSFERS, damaged), BLOCK_TRANSFERS),
+        (SIGNATURES, one_by_one(native.verify), 1),
+        (SMALL_SIGNATURE_BATCH, batch_workload(BATCH, signed), BATCH),
+        (LARGE_SIGNATURE_BATCH, batch_workload(BLOCK_TRANSFERS, signed), BLOCK_TRANSFERS),
+        (BAD_SIGNATURE, batch_workload(BLOCK_TRANSFERS, damaged), BLOCK_TRANSFERS),
     ):
         yield from _kernel_cases("ed25519:", benchmark, "checks/s", work, units)
 
@@ -196,9 +204,9 @@ def _chain() -> Iterator[Case]:
 
 
 SUITES = {
-    "mining": Suite(_mining, HASHLIB, PYTHON),
-    "hashing": Suite(_hashing, HASHLIB, PYTHON),
-    "signatures": Suite(_signatures, LIBSODIUM, REFERENCE),
+    MINING: Suite(_mining, HASHLIB, PYTHON),
+    HASHING: Suite(_hashing, HASHLIB, PYTHON),
+    SIGNATURES: Suite(_signatures, LIBSODIUM, REFERENCE),
     "chain": Suite(_chain, LIBSODIUM, REFERENCE),
 }
 

@@ -102,27 +102,39 @@ def measure_in_turns(cases: Sequence[Case], seconds: float, report: Callable[[fl
     report: is called a few times a second, with the part of the work that is done.
     """
     timed = [_TimedCase(case, seconds) for case in cases]
-    moves = count()
-    next_move_ns = time.perf_counter_ns()
+    visits = visit_cores(lambda: report(min(map(_TimedCase.progress, timed))))
     while True:
         # The case that is furthest behind runs next, so the few turns of a slow case are spread over the whole time.
         behind = min(timed, key=_TimedCase.progress)
         if behind.progress() >= 1:
             return [each.rate() for each in timed]
-        if time.perf_counter_ns() >= next_move_ns:
-            report(behind.progress())
-            _move_to_core(next(moves))
-            next_move_ns = time.perf_counter_ns() + STAY_NS
+        next(visits)
         behind.run_turn()
 
 
-def _move_to_core(number: int) -> None:
-    """Move this thread to one of its allowed cores, if the system can. The scheduler stays free to move it away."""
+def visit_cores(on_move: Callable[[], None]) -> Iterator[None]:
+    """Yields for ever. When it is resumed after STAY_NS, it calls `on_move` and moves this thread to the next core."""
+    for number in count():
+        on_move()
+        # The scheduler stays free to move the thread away, and the threads that it starts may use all cores.
+        if allowed := confine_to_core(0, number):
+            os.sched_setaffinity(0, allowed)
+        next_move_ns = time.perf_counter_ns() + STAY_NS
+        while time.perf_counter_ns() < next_move_ns:
+            yield
+
+
+def confine_to_core(pid: int, number: int) -> list[int]:
+    """Confine a process, or this thread if `pid` is 0, to one of the cores that this thread may use.
+
+    Returns those cores, or an empty list if the system cannot confine a process.
+    """
     if hasattr(os, "sched_setaffinity"):
         with suppress(OSError):  # a sandbox may forbid it
             allowed = sorted(os.sched_getaffinity(0))
-            os.sched_setaffinity(0, [allowed[number % len(allowed)]])
-            os.sched_setaffinity(0, allowed)
+            os.sched_setaffinity(pid, [allowed[number % len(allowed)]])
+            return allowed
+    return []
 
 
 def _time_call(work: Work, amount: int) -> int:

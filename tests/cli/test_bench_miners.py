@@ -1,0 +1,222 @@
+"""`pychain bench --miner`: which functions it accepts, how it refuses the others, and what it reports."""
+
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from pychain import native
+from pychain.cli.bench.miner_files import MinerFiles
+from pychain.cli.bench.miners import Miner, compare_miners
+from pychain.cli.bench.timing import measure_in_turns
+from pychain.native import reference
+from pychain.native.mining import forced_kernel
+from tests.cli.run import EXIT_USAGE, Shell
+
+needs_core = pytest.mark.skipif(not native.compiled, reason="needs the C core")
+
+
+@pytest.fixture
+def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
+    monkeypatch.chdir(tmp_path)
+    return Shell(capsys, "--seconds", "0.005")
+
+
+def write_miner(path: str | Path, body: str = "return right(header, target, start, count)", top: str = "") -> str:
+    """Write a file whose function `search` has this body from line 4 on. Returns the value for `--miner`."""
+    Path(path).parent.mkdir(exist_ok=True)
+    lines = ["from pychain.native import search as right", top, "def search(header, target, start, count):"]
+    Path(path).write_text("\n".join([*lines, *(f"    {line}" for line in body.splitlines())]), encoding="utf-8")
+    return f"{path}:search"
+
+
+def test_miners_get_rows_and_each_further_one_is_compared_with_the_first(shell: Shell) -> None:
+    names = [write_miner(f"{name}.py") for name in ("first", "second", "third")]
+
+    report = shell.ok("bench", "--json", *(f"--miner={name}" for name in names)).json
+
+    assert all(row["benchmark"].startswith("mining") for row in report["rows"])
+    assert [row["name"] for row in report["rows"] if row["benchmark"] == "mining"][-3:] == names
+    assert [(each["benchmark"], each["name"]) for each in report["comparisons"]] == [("mining", n) for n in names[1:]]
+    for each in report["comparisons"]:
+        assert list(each) == ["benchmark", "name", "ratio", "low", "high", "verdict"]
+        assert 0 < each["low"] <= each["ratio"] <= each["high"]
+    results = {each["name"]: each for each in report["results"]}
+    assert all(results[name]["baseline"] in ("hashlib", "reference") for name in names)
+
+
+def test_table_and_picture_name_a_miner_as_typed(shell: Shell) -> None:
+    first, second = write_miner("a.py"), write_miner("copy (1) of $a_$.py", top="print('loading')")
+
+    result = shell("bench", "--miner", first, "--miner", second, "--plot", "rates.svg")
+
+    assert (result.code, result.err) == (0, "loading\n")
+    shown = " ".join(result.out.split())
+    assert f"Mining with {second}: " in shown
+    # Five milliseconds are too short for eight pairs.
+    assert f"{second} compared with {first}: unclear" in shown
+    assert "repeat the command with --seconds " in shown
+    assert f"<!-- {second} -->" in Path("rates.svg").read_text(encoding="utf-8")
+
+
+SEARCH = "nonce, tried = right(header, target, start, count)\n"
+WRONG = {
+    "finds nothing": "return None, count",
+    "ignores the start": "return right(header, target, 0, count)",
+    "misses the last nonce": SEARCH + "return (nonce if tried < count else None), tried",
+    "goes past the end": "return right(header, target, start, min(count + 1, 2**32 - start))[0], count",
+    "misses a hash that equals the target": "return right(header, max(0, target - 1), start, count)",
+    "compares only 64 bits": "return right(header, target | 2**192 - 1, start, count)",
+    "takes the nonce 0 for none": SEARCH + "return nonce or None, tried",
+    "has signed nonces": SEARCH + "return nonce and nonce % 2**31, tried",
+    "skips a lane": SEARCH + "return (None, count) if tried == 38 else (nonce, tried)",
+    "finds nothing late in a long range": SEARCH + "return (None, count) if tried > 250 else (nonce, tried)",
+    "counts too many": SEARCH + "return nonce, 2 * count",
+    "returns only the nonce": SEARCH + "return nonce",
+}
+
+
+@pytest.mark.parametrize("fault", WRONG)
+def test_wrong_miner_is_refused_with_a_call_that_shows_it(shell: Shell, fault: str) -> None:
+    message = shell.fails(EXIT_USAGE, "bench", "--miner", write_miner("wrong.py", WRONG[fault]))
+
+    assert "wrong.py:search is wrong" in message
+    call, module = message.rpartition(" for ")[2], {}
+    exec(Path("wrong.py").read_text(), module)
+    assert eval(call, module) != eval(call, {"search": reference.search})
+
+
+def test_miner_that_does_not_search_for_an_impossible_target_is_refused(shell: Shell) -> None:
+    name = write_miner("lazy.py", "return right(header, target, start, count) if target else (None, count)")
+    assert "skips nonces" in shell.fails(EXIT_USAGE, "bench", "--miner", name)
+
+
+@pytest.mark.parametrize(
+    ("name", "source", "expected"),
+    [
+        ("absent.py:search", "", "no file absent.py"),
+        ("mine.py", "", "as in miner.py:search"),
+        ("mine.py:", "", "as in miner.py:search"),
+        ("mine.py:serach", "def search(): pass", "mine.py has no function 'serach'; it defines search"),
+        ("mine.py:search", "search = 5", "mine.py has no function 'search'"),
+        ("mine.py:search", "\ndef search(", "mine.py:2: SyntaxError"),
+        ("mine.py:search", "import absent_library", "mine.py:1: ModuleNotFoundError"),
+        ("mine.py:search", "def search(header): pass", "mine.py:search fails: mine.py:1: TypeError"),
+        ("mine.py:search", "def search(*_):\n    1 / 0", "mine.py:search fails: mine.py:2: ZeroDivisionError"),
+        ("mine.py:search", "def search(*_):\n    raise SystemExit(0)", "mine.py:2: SystemExit"),
+    ],
+)
+def test_unusable_miner_gets_one_message(shell: Shell, name: str, source: str, expected: str) -> None:
+    Path("mine.py").write_text(source)
+    assert expected in shell.fails(EXIT_USAGE, "bench", "--miner", name)
+
+
+def test_miner_that_raises_only_while_it_is_timed_gets_one_message(shell: Shell, monkeypatch) -> None:
+    name = write_miner("late.py", "assert not sys.is_timing\nreturn right(header, target, start, count)", "import sys")
+    monkeypatch.setattr(sys, "is_timing", False, raising=False)
+
+    def begin_timing(*arguments):
+        sys.is_timing = True
+        return measure_in_turns(*arguments)
+
+    monkeypatch.setattr("pychain.cli.bench.rows.measure_in_turns", begin_timing)
+
+    assert "late.py:4: AssertionError" in shell.fails(EXIT_USAGE, "bench", "--miner", name)
+
+
+def test_miner_needs_the_mining_suite(shell: Shell) -> None:
+    assert "mining" in shell.fails(EXIT_USAGE, "bench", "hashing", "--miner", write_miner("mine.py"))
+
+
+def test_miner_may_return_numpy_integers_and_count_all_its_lanes(tmp_path: Path) -> None:
+    body = "nonce, _ = right(header, target, start, count)\nreturn nonce and numpy.uint32(nonce), numpy.int64(count)"
+    name = write_miner(tmp_path / "numpy.py", body, "import numpy")  # its file must not hide the library
+    with MinerFiles() as files:
+        assert Miner(name, files).as_case().name == name
+
+
+def test_versions_in_two_folders_import_their_own_modules(tmp_path: Path) -> None:
+    for version in ("old", "new"):
+        write_miner(tmp_path / version / "miner.py", top="from rounds import VERSION")
+        (tmp_path / version / "rounds.py").write_text(f"VERSION = {version!r}")
+    search_path = [*sys.path]
+
+    with MinerFiles() as files:
+        found = [files.import_file(str(tmp_path / version / "miner.py")).VERSION for version in ("old", "new")]
+
+    assert found == ["old", "new"]
+    assert sys.path == search_path
+    assert not {"miner", "rounds"} & {*sys.modules}
+
+
+@pytest.mark.wide
+def test_miner_may_send_its_functions_to_other_processes(tmp_path: Path) -> None:
+    top = "import concurrent.futures as f\npool = f.ProcessPoolExecutor(1)\ndef part(*call): return right(*call)"
+    path = tmp_path / "processes.py"
+    name = write_miner(path, "return pool.submit(part, header, target, start, count).result()", top)
+    with MinerFiles() as files, files.import_file(str(path)).pool:
+        assert Miner(name, files).as_case().name == name
+
+
+@needs_core
+def test_kernel_that_a_miner_forces_applies_only_to_its_own_turns(shell: Shell) -> None:
+    body = "assert native.kernel.startswith('sha256:portable')\nreturn right(header, target, start, count)"
+    forcing = write_miner("forcing.py", body, "from pychain import native; native.use('sha256:portable')")
+    before = forced_kernel()
+
+    shown = shell.ok("bench", "--miner", write_miner("plain.py"), "--miner", forcing).out
+
+    assert forced_kernel() == before
+    assert ("PYCHAIN_KERNEL" in shown) is (before is not None)
+
+
+class ScriptedMiners:
+    """Makes miners on a clock that advances only by their calls. A busy machine interrupts them every 3 ms."""
+
+    def __init__(self, folder: Path, files: MinerFiles) -> None:
+        self.now_ns = 0
+        self.is_busy = False
+        self._folder = folder
+        self._files = files
+
+    def make(self, call_ns: int, nonce_ns: int) -> Miner:
+        def spend(count: int) -> None:
+            cost_ns = call_ns + count * nonce_ns
+            self.now_ns += cost_ns + self.is_busy * (cost_ns // 3_000_000) * 3_000_000
+
+        path = self._folder / f"miner_{call_ns}_{nonce_ns}.py"
+        name = write_miner(
+            path, "spend(count)\nreturn right(header, target, start, count) if target else (None, count)"
+        )
+        self._files.import_file(str(path)).spend = spend
+        return Miner(name, self._files)
+
+
+@pytest.fixture
+def scripted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    with MinerFiles() as files:
+        miners = ScriptedMiners(tmp_path, files)
+        monkeypatch.setattr(time, "perf_counter_ns", lambda: miners.now_ns)
+        yield miners
+
+
+@pytest.mark.parametrize(("call_ns", "least"), [(20_000, 0.99), (5_000_000, 0.95)], ids=["numba", "numpy"])
+def test_cost_of_a_call_does_not_lower_the_rate(scripted: ScriptedMiners, call_ns: int, least: float) -> None:
+    (rate,) = measure_in_turns([scripted.make(call_ns, 1_000).as_case()], 0.01, lambda _: None)
+    assert least * 1e6 <= rate.median <= 1e6
+
+
+@pytest.mark.parametrize(("nonce_ns", "verdict"), [(1_000, "same"), (1_025, "slower"), (975, "faster")])
+def test_verdict_is_on_the_further_miner(scripted: ScriptedMiners, nonce_ns: int, verdict: str) -> None:
+    [(comparison, _)] = compare_miners([scripted.make(2_000, 1_000), scripted.make(2_001, nonce_ns)], 0.1)
+    assert (comparison.verdict, comparison.ratio) == (verdict, pytest.approx(1_000 / nonce_ns, abs=0.001))
+
+
+def test_load_does_not_favour_the_miner_with_the_cheaper_call(scripted: ScriptedMiners) -> None:
+    miners = [scripted.make(2_000, 1_000), scripted.make(150_000, 1_000)]
+    scripted.is_busy = True
+
+    [(comparison, _)] = compare_miners(miners, 1)
+
+    assert comparison.verdict == "same"
