@@ -9,7 +9,7 @@ import msgspec
 
 from pychain.api.http.message import JSON, Request, Response, RouteDef, text_response
 from pychain.daemon.datadir import Ready
-from pychain.daemon.handover import HANDOVER_PATH, TEST_USER, Handover
+from pychain.daemon.handover import FORGET_FAILURES_PATH, HANDOVER_PATH, TEST_USER, Handover
 from pychain.daemon.net.listeners import bind_listeners
 from pychain.daemon.optional.stratum import StratumService
 from pychain.daemon.ready_file import describe_daemon
@@ -28,14 +28,20 @@ _HOSTS: Final = ("127.0.0.1",)
 
 
 class HandoverService(Service):
-    """Serves the request, on a node that listens only on loopback and has a Stratum port, as a test's node does."""
+    """Serves the requests, on a node that listens only on loopback and has a Stratum port, as a test's node does."""
 
     async def load(self, daemon: Daemon) -> None:
         self._daemon = daemon
 
     async def serve(self, ready: Ready) -> Ready:
-        self._daemon.api.mount(RouteDef("POST", HANDOVER_PATH, self._hand_over, locked=True, body_limit=MAX_BODY_BYTES))
+        for path, handler in ((HANDOVER_PATH, self._hand_over), (FORGET_FAILURES_PATH, self._forget_failures)):
+            self._daemon.api.mount(RouteDef("POST", path, handler, locked=True, body_limit=MAX_BODY_BYTES))
         return ready
+
+    async def _forget_failures(self, request: Request) -> Response:
+        if (plugins := self._daemon.runtime.engine.node._parts.optional.subprotocols) is not None:
+            plugins.forget_failures()
+        return Response(HTTPStatus.NO_CONTENT, b"", ())
 
     async def _hand_over(self, request: Request) -> Response:
         """Move to the new ports and passwords. After a refusal, nothing has changed."""
