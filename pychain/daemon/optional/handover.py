@@ -11,7 +11,6 @@ from pychain.api.http.message import JSON, Request, Response, RouteDef, text_res
 from pychain.daemon.datadir import Ready
 from pychain.daemon.handover import FORGET_FAILURES_PATH, HANDOVER_PATH, TEST_USER, Handover
 from pychain.daemon.net.listeners import bind_listeners
-from pychain.daemon.optional.stratum import StratumService
 from pychain.daemon.ready_file import describe_daemon
 from pychain.daemon.service import Service
 from pychain.daemon.settings import COOKIE_USER
@@ -59,8 +58,7 @@ class HandoverService(Service):
         await daemon.api.move(api, {TEST_USER: handover.password, COOKIE_USER: daemon.renew_cookie()})
         await self._move_peers(p2p)
         for service in daemon.services:
-            if isinstance(service, StratumService):
-                await service.move(stratum)
+            await service.move_miners(stratum)
         ready = describe_daemon(self.settings, daemon.runtime, daemon.api.ports)
         ready = msgspec.structs.replace(ready, stratum=local_host_port(stratum))
         daemon.replace_ready_file(ready)

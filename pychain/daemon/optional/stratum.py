@@ -45,8 +45,7 @@ class StratumService(Service):
         await self._server.start(self._listener)
         return replace(ready, stratum=local_host_port(self._listener))
 
-    async def move(self, listener: socket.socket) -> None:
-        """Disconnect the miners, forget their shares, and accept miners only on this socket."""
+    async def move_miners(self, listener: socket.socket) -> None:
         await self._close_server()
         self._create_server()
         await self._server.start(listener)
