@@ -24,6 +24,14 @@ if TYPE_CHECKING:
 
 _CONTROLS = re.compile("[\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 """Characters that JSON need not escape, although they control a terminal or the direction of its text."""
+_WRITING = re.compile(
+    "[\t\u0600-\u0605\u061c\u06dd\u070f\u0890\u0891\u08e2\u180e\u200b\u200e\u200f\u2060]"
+    "|\U0001f3f4[\U000e0030-\U000e0039\U000e0061-\U000e007a]{3,7}\U000e007f"
+)
+"""Tabs, word breaks, direction marks, Arabic number signs and regions' flags, as in the explorer's `format.js`.
+
+A memo with them is text. They are printed as escapes, because a terminal cannot confine their effect to one cell.
+"""
 
 
 def warn(*lines: str) -> None:
@@ -218,4 +226,4 @@ def memo_text(memo_hex: str) -> str:
         decoded = bytes.fromhex(memo_hex).decode("utf-8")
     except UnicodeDecodeError:
         return memo_hex
-    return decoded if all(map(is_safe_line, decoded.splitlines())) else memo_hex
+    return decoded if all(map(is_safe_line, _WRITING.sub("", decoded).splitlines())) else memo_hex

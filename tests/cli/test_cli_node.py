@@ -14,6 +14,7 @@ from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import packaged_spec
 from pychain.cli.mempool import fetch_top_transfers
+from pychain.cli.output import memo_text
 from pychain.client import Client
 from pychain.client.results import MempoolPage, PagedEntry
 from pychain.wallet.keys import dev_key
@@ -59,6 +60,14 @@ def test_chain_block_accepts_a_height_hash_or_alias(shell: Shell, node: Daemon) 
     assert shell.ok("chain", "block", f"0x{block_hash.upper()}").out == shown
     assert "Block height out of range" in shell.fails(EXIT_FAILURE, "chain", "block", "999")
     assert "Block not found" in shell.fails(EXIT_FAILURE, "chain", "block", "00" * 32)
+    assert "00000003" in shell.fails(EXIT_USAGE, "chain", "block", "00000003")
+
+
+def test_memo_with_a_direction_mark_or_a_flag_is_text_but_an_override_is_not() -> None:
+    for text in ("thanks\u200f", "\U0001f3f4\U000e0067\U000e0062\U000e0073\U000e0063\U000e0074\U000e007f"):
+        assert memo_text(text.encode().hex()) == text
+    for text in ("abc\u202edef", "a\U000e0067"):
+        assert memo_text(text.encode().hex()) == text.encode().hex()
 
 
 def test_chain_tx_shows_transfers_and_coinbases(shell: Shell, node: Daemon) -> None:
