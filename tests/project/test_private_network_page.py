@@ -4,9 +4,14 @@ The machines are network namespaces on one switch, each with an empty home.
 """
 
 import json
+import socket
+import ssl
+from base64 import b64encode
 from contextlib import ExitStack
 from pathlib import Path
-from urllib.request import ProxyHandler, build_opener
+from urllib.error import HTTPError
+from urllib.parse import urlsplit
+from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
 import pytest
 
@@ -16,12 +21,34 @@ from tests.support.nat import internet
 from tests.support.output import Shown
 from tests.support.waiting import wait_until
 
-PAGES = ("extras/private-networks/README.md", "extras/private-networks/administer.md")
+GUIDE = "extras/private-networks/README.md"
+ADMINISTRATION = "extras/private-networks/administer.md"
 
 
-def fetch(url: str) -> str:
-    with build_opener(ProxyHandler({})).open(url, timeout=TIMEOUT_S) as response:
-        return str(response.read().decode())
+def fetch(url: str, login: str | None = None, certificate: Path | None = None) -> str:
+    """Returns the body of the answer, or the status of a refusal. `login` is USER:PASSWORD."""
+    headers = {"Authorization": f"Basic {b64encode(login.encode()).decode()}"} if login else {}
+    context = ssl.create_default_context(cafile=certificate)
+    context.check_hostname = False  # The certificate is pinned, as by a reader who compares its fingerprint.
+    opener = build_opener(ProxyHandler({}), HTTPSHandler(context=context))
+    try:
+        with opener.open(Request(url, headers=headers), timeout=TIMEOUT_S) as response:
+            return str(response.read().decode())
+    except HTTPError as error:
+        with error:
+            return str(error.code)
+
+
+def is_listening(host: str, port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex((host, port)) == 0
+
+
+def read_explorer(output: str) -> dict[str, str]:
+    """Returns the lines of `pychain explorer` by their labels, with its first line as "url" and a "login"."""
+    url, *lines = output.splitlines()
+    facts = dict(line.split(": ", 1) for line in lines)
+    return facts | {"url": url, "login": f"{facts['user']}:{facts['password']}"}
 
 
 class Reader:
@@ -31,6 +58,16 @@ class Reader:
         self._machines = {"Administrator": admin, "Anna": anna}
         self.outputs: dict[str, str] = {}
         """The last output of each command, by its machine and its first words, such as "Anna wallet send"."""
+        self.last_start = ""
+        """The last `pychain node` command."""
+
+    def follow(self, page: str) -> None:
+        """Type all commands of a page, and compare their output with the page's."""
+        for who, commands, shown in STEP.findall(Document(page).text):
+            output = "".join(self.type(who, line) for line in commands.splitlines())
+            print(commands, output, sep="")
+            difference = Shown(shown or "...", numbers_vary=True).find_difference(output)
+            assert difference is None, difference
 
     def type(self, who: str, line: str) -> str:
         machine = self._machines[who]
@@ -40,6 +77,7 @@ class Reader:
         name = " ".join(line.partition(" --")[0].split()[1:3])
         if name == "node":
             machine.start_node(line)
+            self.last_start = line
             return ""
         if name == "status":
             wait_until(lambda: machine.count_peers() == 1)
@@ -57,19 +95,37 @@ class Reader:
 @pytest.mark.wide
 @pytest.mark.needs("ip")
 @pytest.mark.timeout(600)
-def test_page_leads_to_a_payment_visible_on_another_machine(tmp_path: Path) -> None:
+def test_pages_lead_to_a_payment_that_only_a_login_shows(tmp_path: Path) -> None:
     with internet() as lan, ExitStack() as stack:
-        admin, anna = (Machine(lan.public(), tmp_path / name, stack) for name in ("admin", "anna"))
-        projector, reader = lan.public(), Reader(admin, anna)
-        for who, commands, shown in STEP.findall("".join(Document(page).text for page in PAGES)):
-            output = "".join(reader.type(who, line) for line in commands.splitlines())
-            print(commands, output, sep="")
-            difference = Shown(shown or "...", numbers_vary=True).find_difference(output)
-            assert difference is None, difference
-            if commands.startswith("pychain explorer"):
-                url, txid = output.split()[-1], reader.outputs["Anna wallet send"].split()[-1]
-                assert "<html" in projector.call(fetch, url)
-                history = f"{url}api/v1/account/{reader.outputs['Anna wallet address'].strip()}/history?limit=1000"
-                wait_until(lambda page=history, txid=txid: txid in projector.call(fetch, page))  # type: ignore[misc]
-        assert "Administrator explorer" in reader.outputs
+        server, projector = lan.public(), lan.public()
+        admin, anna = Machine(server, tmp_path / "admin", stack), Machine(lan.public(), tmp_path / "anna", stack)
+        reader = Reader(admin, anna)
+
+        reader.follow(GUIDE)
+        explorer = read_explorer(reader.outputs["Administrator explorer"])
+        txid = reader.outputs["Anna wallet send"].split()[-1]
+        history = f"api/v1/account/{reader.outputs['Anna wallet address'].strip()}/history?limit=1000"
+        wait_until(lambda: txid in server.call(fetch, explorer["url"] + history, explorer["login"]))
+        assert server.call(fetch, explorer["url"] + history) == "401"
+        # The guide leaves the API on loopback.
+        port = urlsplit(explorer["url"]).port
+        assert not projector.call(is_listening, server.address, port)
+
+        reader.follow(ADMINISTRATION)
         wait_until(lambda: anna.count_peers() == 0)
+        assert projector.call(is_listening, server.address, port)
+        shared = read_explorer(reader.outputs["Administrator explorer"])
+        url = shared["by HTTPS from other machines"] + history
+        (certificate,) = (tmp_path / "admin").rglob("api.crt")
+        assert txid in projector.call(fetch, url, shared["login"], certificate)
+        assert projector.call(fetch, url, None, certificate) == "401"
+        assert projector.call(fetch, shared["from other machines"] + history) == "401"
+
+        # After a restart, only the lasting password works.
+        setting, comment = reader.outputs["Administrator rpc-auth projector"].splitlines()
+        with certificate.with_name("pychain.toml").open("a", encoding="utf-8") as settings:
+            settings.write(f"{setting}\n")
+        reader.type("Administrator", "pychain stop --network office")
+        admin.start_node(reader.last_start)
+        assert txid in projector.call(fetch, url, f"projector:{comment.split()[-1]}", certificate)
+        assert projector.call(fetch, url, shared["login"], certificate) == "401"
