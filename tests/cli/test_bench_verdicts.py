@@ -78,3 +78,7 @@ def test_advice_names_the_longest_time_that_any_verdict_needs() -> None:
     assert advise([clear]) is None
     assert f"--seconds {wide.advised_s}." in advise([clear, wide])
     assert "--seconds 600, and close other programs" in advise([wide, hopeless])
+
+
+def test_advice_ignores_the_range_of_too_few_ratios() -> None:
+    assert judge("mining", "name", [0.2, 1.0, 5.0], 0.005).advised_s == 1

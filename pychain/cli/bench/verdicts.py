@@ -109,8 +109,9 @@ def _advise_seconds(unclear: Comparison, count: int, seconds: float) -> int:
     change = abs(log(unclear.ratio))
     margin = max(log(unclear.high / unclear.ratio), log(unclear.ratio / unclear.low))
     wanted_margin = max(change, log(LARGEST_SAME) - change)
-    # The margin shrinks with the square root of the time.
-    needed_s = 2 * seconds * max(1, (margin / wanted_margin) ** 2, FEWEST_RATIOS / count)
+    # The margin shrinks with the square root of the time. With too few ratios, it means nothing yet.
+    factor = FEWEST_RATIOS / count if count < FEWEST_RATIOS else max(1, (margin / wanted_margin) ** 2)
+    needed_s = 2 * seconds * factor
     return next((each for each in _ADVISED_S if each >= needed_s), LONGEST_S)
 
 
