@@ -15,7 +15,7 @@
 
 #include "sha256.h"
 
-enum { STAGE = 16 }; /* batches that pass hash 1 before hash 2 runs, which is at most 8 KB of digests */
+enum { STAGE = 256 / LANES }; /* batches that pass hash 1 before hash 2 runs, which is 8 KB of digests */
 
 #if defined(__GNUC__) && !defined(__clang__)
 /* GCC would rebalance the long sums and so lengthen the critical path that the generator's order keeps short. */

@@ -26,8 +26,11 @@ typedef uint32_t V [[gnu::vector_size(4 * LANES)]];
 #define ROTR(x, n) ((x) >> (n) ^ (x) << (32 - (n)))
 #define BIG0(x) (ROTR(x, 2) ^ ROTR(x, 13) ^ ROTR(x, 22))
 #define BIG1(x) (ROTR(x, 6) ^ ROTR(x, 11) ^ ROTR(x, 25))
-#define SMALL0(x) (ROTR(x, 7) ^ ROTR(x, 18) ^ (x) >> 3)
-#define SMALL1(x) (ROTR(x, 17) ^ ROTR(x, 19) ^ (x) >> 10)
+/* These are ROTR(x, 7) ^ ROTR(x, 18) ^ x >> 3 and ROTR(x, 17) ^ ROTR(x, 19) ^ x >> 10, with the shifts of each
+ * direction nested. That takes as many operations, but is faster on Zen 3. The longer chain does no harm,
+ * because the schedule is computed early. */
+#define SMALL0(x) ((((x) >> 11 ^ (x)) >> 4 ^ (x)) >> 3 ^ ((x) << 11 ^ (x)) << 14)
+#define SMALL1(x) ((((x) >> 2 ^ (x)) >> 7 ^ (x)) >> 10 ^ ((x) << 2 ^ (x)) << 13)
 #define CH(x, y, z) ((z) ^ ((x) & ((y) ^ (z))))
 /* y ^ z is x ^ y of the previous round, which the compiler keeps. */
 #define MAJ(x, y, z) ((y) ^ (((x) ^ (y)) & ((y) ^ (z))))
