@@ -9,8 +9,8 @@ import { h } from "./dom.js";
 
 /** Systems count two clicks as a double click for up to 500 ms, and a finger can be slower. */
 const DOUBLE_TAP_MS = 700;
-/** People page through a list with quick clicks, so the links to the next and previous page are left out. */
-const CONTROLS = "button, a:not([rel])";
+/** People page through a list and mine blocks with quick clicks, so those links and the development buttons are left out. */
+const CONTROLS = "button:not(.controls [type=button]), a:not([rel])";
 
 const cover = h("div", { class: "tap-cover" });
 /** The button that was used last, until the person does something else. */
@@ -33,7 +33,7 @@ function onClick(event) {
   if (event.target === cover || (timer !== null && control !== null && control === used)) {
     event.preventDefault();
     event.stopPropagation();
-    return coverLastTap();
+    return;
   }
   used = control?.matches("button") ? control : null;
   hasPosition = control !== null && event.detail > 0;
