@@ -69,6 +69,8 @@ def test_ballot_site_counts_one_vote_and_shows_options_as_text(phone: Browser, n
     phone.until(lambda: "waiting" in phone.texts("#message")[0])
     node.generate(1)
     phone.until(lambda: "counted" in phone.texts("#message")[0] and phone.texts("button")[0] == f"{HTML_OPTION}1")
+    phone.driver.refresh()
+    phone.until(lambda: phone.texts("section p") == ["You have voted in this poll."])
     vote_for_first_option(phone)
     phone.until(lambda: phone.texts("#message") == ["Not sent: you have no vote in this poll"])
 
