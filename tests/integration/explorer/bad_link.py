@@ -1,7 +1,8 @@
 """A TCP proxy on loopback that delays, silences and cuts connections, like a phone's poor link to a node.
 
-The proxy forwards all bytes unchanged. It reads only where each plain HTTP request ends, so that a test can choose a
-fault for each request. A browser repeats a request by itself if a connection that it has used before is cut.
+The proxy forwards bytes unchanged, or answers in the node's place. It reads only where each plain HTTP request ends, so
+that a test can choose a fault for each request. A browser repeats a request by itself if a connection that it has used
+before is cut.
 """
 
 import re
@@ -11,10 +12,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from enum import Enum
 from io import BufferedIOBase
+from pathlib import Path
 from socketserver import StreamRequestHandler, ThreadingTCPServer
 from urllib.parse import urlsplit
 
 _CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: *(\d+)", re.IGNORECASE)
+_SCRIPT = re.compile(rb"GET /((?:js|web)/[\w/]+\.js) ")
 
 
 class Fault(Enum):
@@ -22,6 +25,22 @@ class Fault(Enum):
     CUT_ANSWER = "The node executes the request, and the connection is closed in place of the answer."
     HOLD_REQUEST = "The connection is silent. The node gets the request at `release`, even if the browser has left."
     HOLD_ANSWER = "The node executes the request, and the connection is silent until `release`."
+    HTML_404 = "The proxy answers with its own page, and the node never gets the request."
+    PLAIN_404 = "The proxy answers in plain text, as those in Go do, and the node never gets the request."
+    HTML_502 = "The node executes the request, and the proxy's page comes in place of the answer."
+
+
+def _answer(status: str, kind: str, body: bytes) -> bytes:
+    headers = f"content-type: {kind}\r\ncontent-length: {len(body)}\r\ncache-control: no-store\r\nconnection: close"
+    return f"HTTP/1.1 {status}\r\n{headers}\r\n\r\n".encode() + body
+
+
+_ERROR_PAGES = {
+    Fault.HTML_404: _answer("404 Not Found", "text/html", b"<html><h1>404 Not Found</h1></html>"),
+    Fault.PLAIN_404: _answer("404 Not Found", "text/plain; charset=utf-8", b"404 page not found\n"),
+    Fault.HTML_502: _answer("502 Bad Gateway", "text/html", b"<html><h1>502 Bad Gateway</h1></html>"),
+}
+PROXY_ERRORS = list(_ERROR_PAGES)
 
 
 class BadLink(ThreadingTCPServer):
@@ -32,6 +51,7 @@ class BadLink(ThreadingTCPServer):
     delay_s: the delay in each direction.
     requests: all requests so far.
     faulted: the requests that have had a fault.
+    scripts: None, or another release's `explorer` directory, whose scripts the proxy serves in place of the node's.
     """
 
     request_queue_size = 64
@@ -44,6 +64,7 @@ class BadLink(ThreadingTCPServer):
         self.delay_s = 0.0
         self.requests: list[bytes] = []
         self.faulted: list[bytes] = []
+        self.scripts: Path | None = None
         self.released = threading.Event()
         self.closing = threading.Event()
         self.sockets: set[socket.socket] = set()
@@ -98,12 +119,19 @@ class _Connection(StreamRequestHandler):
     def _forward_requests(self, node: socket.socket) -> None:
         link = self.server
         while not link.closing.is_set() and (request := _read_request(self.rfile)):
+            if link.scripts is not None and (script := _SCRIPT.match(request)):
+                folder = link.scripts / "static" if script[1].startswith(b"js/") else link.scripts
+                self.wfile.write(_answer("200 OK", "text/javascript", (folder / script[1].decode()).read_bytes()))
+                return
             self._released = link.released
             self._fault = link.choose_fault(request)
             link.requests.append(request)
             if self._fault is not None:
                 link.faulted.append(request)
             if self._fault is Fault.CUT_REQUEST:
+                return
+            if self._fault is Fault.HTML_404 or self._fault is Fault.PLAIN_404:
+                self.wfile.write(_ERROR_PAGES[self._fault])
                 return
             if self._fault is Fault.HOLD_REQUEST:
                 self._released.wait()
@@ -119,6 +147,9 @@ class _Connection(StreamRequestHandler):
             while data := node.recv(1 << 20):
                 self._answered.set()
                 if self._fault is Fault.CUT_ANSWER:
+                    break
+                if self._fault is Fault.HTML_502:
+                    self.connection.sendall(_ERROR_PAGES[self._fault])
                     break
                 if self._fault is Fault.HOLD_ANSWER:
                     self._released.wait()

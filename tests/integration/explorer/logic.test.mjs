@@ -7,9 +7,10 @@ import { test } from "node:test";
 import { matchName, splitInvisible, units } from "./js/format.js";
 import { entriesOf, parseJson, writeJson } from "./js/json.js";
 import { linkTo, readLink, rememberLink, takeLink } from "./js/links.js";
-import { request, streamOrPoll } from "./js/requests.js";
+import { addressOf, setNames } from "./js/names.js";
+import { refusalOf, request, streamOrPoll } from "./js/requests.js";
 import { followSync } from "./js/sync.js";
-import { firstDraft, fitDraft, labelOf, readDraft } from "./js/values.js";
+import { firstDraft, fitDraft, labelOf, readDraft, sortByNames } from "./js/values.js";
 import { publicKeyOf } from "./web/public_key.js";
 
 const [STR, INT, BOOL, ADDRESS] = [{ type: "string" }, { type: "integer" }, { type: "boolean" }, { type: "string", format: "address" }];
@@ -210,6 +211,31 @@ test("a written name matches an account only if it is complete and fits no other
   assert.deepEqual([" Ben  Okafor ", "Jörg Müller", "O’Neil, Søren"].map(match), names.slice(0, 3));
   for (const text of ["", "-", "Ben", "Ben Oka", "Ben Okafor 李", "Ben Okafor (revoked)", "Kim Lee"]) assert.equal(match(text), null, text);
   assert.deepEqual(matchName("Kim Lee", names).similar, ["kim-lee", "kim-lee2"]);
+});
+
+test("a name as printed on a card is refused only if a namesake has all its words", () => {
+  Object.assign(globalThis, { Option: class {}, document: { getElementById: () => ({ replaceChildren() {} }) } });
+  for (const [other, isFound] of [["jana-meier", true], ["jan-meierhofer", true], ["jan-meier2", false], ["meier-jan", false], ["jan-peter-meier", false]]) {
+    setNames(["jan-meier", other].map((name) => ({ name, address: `net1${name}`, revoked: false })));
+    assert.equal(addressOf("Jan Meier"), isFound ? "net1jan-meier" : "Jan Meier", other);
+  }
+});
+
+test("rows are ordered by the names in their keys, and otherwise as the node has them", () => {
+  const nameOf = (address) => ({ net1a: "zoe", net1c: "ben" })[address] ?? null;
+  const sort = (schema, ...keys) => sortByNames(keys.map((key) => ({ key })), schema, nameOf).map(({ key }) => String(key)).join(" ");
+  assert.equal(sort(ADDRESS, "net1a", "net1b", "net1c"), "net1c net1a net1b");
+  assert.equal(sort(pair(INT, ADDRESS), [9, "net1a"], [9, "net1c"], [10, "net1c"]), "9,net1c 9,net1a 10,net1c");
+  assert.equal(sort(pair(ADDRESS, INT), ["net1a", 1], ["net1c", 9], ["net1c", 10]), "net1c,9 net1c,10 net1a,1");
+  assert.equal(sort(STR, "net1a", "net1c"), "net1a net1c");
+});
+
+test("only the node's own error has a code", () => {
+  const refusal = (status, type, text) => refusalOf({ status, text, headers: new Headers({ "content-type": type }) });
+  assert.deepEqual(refusal(404, "application/json", '{"error":{"code":-5,"message":"none"}}'), { code: -5, message: "none" });
+  assert.deepEqual(refusal(404, "text/plain; charset=utf-8", "404 page not found\n"), { code: null, message: "404 page not found" });
+  for (const text of ["<h1>Not Found</h1>", '{"error":{"code":404,"message":"none"}}', '{"message":"none"}', "null"]) assert.equal(refusal(404, "text/html", text), null, text);
+  assert.equal(refusal(502, "text/plain; charset=utf-8", "Bad Gateway"), null);
 });
 
 test("the banner shows if the node refuses a heavier chain or has lost its peers, but not for other warnings", (context) => {

@@ -24,6 +24,6 @@ class Lunch(Application):
         return dict(Counter(dish for _, dish in self.answers.items()))
 
     @view
-    def sample(self, dishes: int) -> dict[str, int]:
-        """A result with this many different answers."""
-        return {f"Dish {number}{' with a green salad' * (number % 4 == 0)}": number % 7 for number in range(dishes)}
+    def sample(self, dishes: int, salads: int = 1) -> dict[str, int]:
+        """Which of these dishes do we like?"""
+        return {f"Dish {n}{' with a green salad' * salads * (n % 4 == 0)}": n % 7 for n in range(dishes)}

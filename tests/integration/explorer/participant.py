@@ -1,6 +1,8 @@
 """A person who pays and sends forms in either browser, over a bad link, and the record of that on the chain."""
 
+import json
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 from pychain.base.units import COIN
@@ -14,6 +16,8 @@ from tests.integration.explorer.browser import Browser
 from tests.integration.explorer.firefox import Firefox
 from tests.support.waiting import wait_until
 
+GUESTBOOK = Path(__file__).with_name("guestbook.py")
+EQUAL_QUESTION = "You have sent the same already"
 SUBMISSION = b"sendnewtransaction"
 FORM = "/app/guestbook/rate?dataset=tea&negate=false"
 DOUBLE_TAP_MS = 200
@@ -44,8 +48,10 @@ class Participant:
         self.node = node
         self.link = link
         self.secret = secret
-        self.address = address(account_key(seed_of(mnemonic_of(secret)), 0))
+        self.key = account_key(seed_of(mnemonic_of(secret)), 0)
+        self.address = address(self.key)
         self.payee = address(PrivateKey(secret * 2))
+        self.typed_payee = self.payee
         node.call("dev_fund", self.address, 100 * COIN)
 
     # --- the browser
@@ -97,7 +103,7 @@ class Participant:
         self.until(lambda: self.browser.js(_FILL_JS, selector, text))
 
     def fill_payment(self, coins: int, memo: str = "") -> None:
-        for name, text in (("to", self.payee), ("amount", str(coins)), ("memo", memo)):
+        for name, text in (("to", self.typed_payee), ("amount", str(coins)), ("memo", memo)):
             self.fill(f"[name={name}]", text)
 
     def pay(self, coins: int) -> None:
@@ -112,7 +118,23 @@ class Participant:
         self.fill_form(score)
         self.tap("Send")
 
+    def age_orders(self, seconds: int) -> None:
+        """Leave the page, and make the stored orders older."""
+        self.browser.get(f"{self.link.base}/favicon.svg")
+        script = """
+            const age = (order) => ({ ...order, changedMs: order.changedMs - 1000 * arguments[0] });
+            const { transact } = await import("/js/database.js");
+            await transact((stored, store) => stored.forEach((order) => store.put(age(order))));
+        """
+        self.browser.js(script, seconds)
+
     # --- the chain
+
+    @property
+    def sent_transfers(self) -> set[str]:
+        """The different transfers that the browser has submitted."""
+        bodies = [each.partition(b"\r\n\r\n")[2] for each in self.link.requests if SUBMISSION in each]
+        return {json.loads(body)["params"]["hex"] for body in bodies}
 
     def wait_for_transfers(self, count: int) -> None:
         """Wait until the node has at least this many transfers of the account, pending or mined."""

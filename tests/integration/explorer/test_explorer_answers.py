@@ -59,7 +59,7 @@ def scan_card(phone: Browser, base: str) -> None:
     phone.clear_site_data()
     phone.driver.get(f"{base}/#/key/{SECRET.hex()}")
     wait_for_route(phone, "/app/lunch")
-    phone.until(lambda: LONG_NAME in phone.texts("table .named"))
+    phone.until(lambda: "pupil0" in phone.texts("table .named"))
 
 
 def mine_call(phone: Browser, node: ClosedNetworkNode) -> Any:
@@ -127,6 +127,8 @@ def test_own_answer_comes_first_after_a_reload(phone: Browser, node: ClosedNetwo
 
 
 def test_long_name_leaves_room_for_the_answers_on_a_small_phone(phone: Browser) -> None:
+    phone.go("/app/lunch?table=answers")
+    phone.until(lambda: LONG_NAME in phone.texts("table .named"))
     phone.view(SMALL_PHONE)
     frame = phone.one(".framed:has(table[aria-label=answers])")
     assert frame.get_property("scrollWidth") == frame.get_property("clientWidth")
@@ -135,12 +137,20 @@ def test_long_name_leaves_room_for_the_answers_on_a_small_phone(phone: Browser) 
 @pytest.mark.parametrize("screen", [Screen(1280, 720, mobile=False), Screen(1920, 1080, mobile=False)], ids=str)
 def test_projector_shows_all_answers_with_the_largest_first(phone: Browser, screen: Screen) -> None:
     phone.view(screen)
-    for dishes in (5, 8, 16, 18, 20, 36, 60, 100):
-        phone.go(f"/app/lunch/sample?dishes={dishes}")
+    for dishes, salads in ((5, 1), (8, 20), (16, 1), (18, 20), (20, 1), (36, 20), (60, 1), (100, 20)):
+        phone.go(f"/app/lunch/sample?dishes={dishes}&salads={salads}")
         phone.until(lambda dishes=dishes: len(phone.find(".bars tr")) == dishes)  # type: ignore[misc]
         assert phone.js("return document.querySelector('.stage').getBoundingClientRect().bottom") <= screen.height
         counts = [int(each) for each in phone.texts(".bars .figure")]
         assert counts == sorted(counts, reverse=True)
+        assert phone.texts(".total, .about") == [f"Total {sum(counts)}", "Which of these dishes do we like?"]
+
+
+def test_table_is_ordered_by_name(phone: Browser) -> None:
+    phone.go("/app/lunch?table=answers")
+    phone.until(lambda: len(phone.texts("table .named")) >= len(CLASSMATES))
+    names = phone.texts("table .named")
+    assert names == sorted(names)
 
 
 def test_balances_keep_their_decimals_on_one_line(phone: Browser) -> None:
@@ -194,8 +204,8 @@ def test_card_that_was_revoked_just_now_is_not_used(phone: Browser, node: Closed
                 "document.querySelector(arguments[0]).click()", f"{'form' if moment == 'pay' else '.question'} .primary"
             )
 
-        phone.until(lambda: phone.find(".outcome .problem, .outcome .question, #orders li"))
-        assert f"the card of {name} is revoked" in "".join(phone.texts(".outcome .problem"))
+        phone.until(lambda: phone.find(".outcome .problem, .outcome .question, #orders .json, [data-state=unsent]"))
+        assert f"the card of {name} is revoked" in phone.text
         assert node.call("getrawmempool") == []
         phone.driver.get("about:blank")
 
@@ -216,11 +226,13 @@ def test_name_that_the_page_could_not_read_stands_for_nobody_else(phone: Browser
         node.revoke("lost")
 
         assert look_up(phone, "Sam Ray") == "Sam Ray"
-        assert "the names could not be read" in refusal(phone, "order", guest="Sam Ray")
-        assert look_up(phone, "lost") == "lost"
-        assert node.call("getrawmempool") == []
+        assert "the node does not answer" in refusal(phone, "order", guest="Sam Ray")
+        send_form(phone, "order", guest="lost")
+        phone.wait_for_text("Waiting for the node")
 
         link.heal()
+        phone.wait_for_text("Not sent: the card of lost is revoked")
+        assert node.call("getrawmempool") == []
         send_form(phone, "order", guest="sam-ray")
         assert mine_call(phone, node)["guest"] == address(dev_key(6))
         phone.driver.get("about:blank")

@@ -1,7 +1,5 @@
 """One intention gives one payment or call, whatever the link, the finger and the tabs do. The chain is the judge."""
 
-import json
-import random
 import secrets
 import time
 from collections.abc import Iterator
@@ -10,16 +8,24 @@ from pathlib import Path
 import pytest
 
 from pychain.base.units import COIN
-from tests.api.node import ApiNode
+from pychain.chain.transaction import decode_transfer
+from pychain.wallet.payment import Payment, sign_transfer
+from tests.api.node import SPEC, ApiNode
 from tests.api.visitor import TEXT
-from tests.integration.explorer.bad_link import Fault, bad_link
+from tests.integration.explorer.bad_link import PROXY_ERRORS, Fault, bad_link
 from tests.integration.explorer.browser import Browser, Screen
 from tests.integration.explorer.client_page import script_errors
 from tests.integration.explorer.firefox import Firefox, firefox
-from tests.integration.explorer.participant import DOUBLE_TAP_MS, FORM, SUBMISSION, Participant
+from tests.integration.explorer.participant import (
+    DOUBLE_TAP_MS,
+    EQUAL_QUESTION,
+    FORM,
+    GUESTBOOK,
+    SUBMISSION,
+    Participant,
+)
+from tests.support.releases import extract_release
 
-GUESTBOOK = str(Path(__file__).with_name("guestbook.py"))
-EQUAL_QUESTION = "You have sent the same already"
 CHROMIUM = pytest.param("chromium", marks=pytest.mark.needs("chromium", "chromedriver"))
 FIREFOX = pytest.param("firefox", marks=pytest.mark.needs("firefox-esr"))
 
@@ -31,7 +37,7 @@ in_both_browsers = pytest.mark.parametrize("anna", [CHROMIUM, FIREFOX], indirect
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiNode]:
     directory = tmp_path_factory.mktemp("orders") / "node"
-    with ApiNode(directory, web=True, apps=[GUESTBOOK], api_allowed_hosts=["*.test"]) as started:
+    with ApiNode(directory, web=True, apps=[str(GUESTBOOK)], api_allowed_hosts=["*.test"]) as started:
         yield started
 
 
@@ -71,10 +77,11 @@ def anna(request: pytest.FixtureRequest, node: ApiNode) -> Iterator[Participant]
         assert script_errors(browser) == []
 
 
-def sent_transfers(anna: Participant) -> set[str]:
-    """Returns the different transfers that the browser has submitted."""
-    bodies = [each.partition(b"\r\n\r\n")[2] for each in anna.link.requests if SUBMISSION in each]
-    return {json.loads(body)["params"]["hex"] for body in bodies}
+def sign_again(anna: Participant, *, extra_fee: int = 0, coins: int | None = None) -> str:
+    """Returns a transfer with the sequence of the only one that the browser has sent, as another device signs it."""
+    (sent,) = [decode_transfer(bytes.fromhex(each)) for each in anna.sent_transfers]
+    payment = Payment(sent.recipient, sent.amount if coins is None else coins * COIN, sent.fee + extra_fee, sent.memo)
+    return sign_transfer(anna.key, SPEC.genesis_hash, sent.sequence, payment).raw.hex()
 
 
 # --- other pages and reloads
@@ -101,7 +108,7 @@ def test_silent_payment_stays_in_view_and_an_equal_one_needs_a_second_confirmati
     anna.link.heal()
     anna.wait_for_states("pending")
 
-    assert (anna.mine_payments(), len(sent_transfers(anna))) == (7, 1)
+    assert (anna.mine_payments(), len(anna.sent_transfers)) == (7, 1)
     anna.wait_for_states("done")
     anna.browser.reload()
     anna.wait_for_text("Sent 7 coins to")
@@ -261,19 +268,78 @@ def test_second_tap_on_a_confirmation_lands_on_no_other_control(anna: Participan
     anna.tap("Pay")
     point = anna.until(lambda: anna.find("Confirm and send"))
     assert point is not None
-    # Whether the shrinking page moves this button under the finger depends on the screen, so the test puts it there.
+    # Whether the shrinking page moves a link under the finger depends on the screen, so the test puts one there.
+    # A real second tap would come too late if the machine is busy.
     script = """
         const [x, y] = arguments;
-        const button = [...document.querySelectorAll("button")].find((each) => each.textContent.includes("phrase"));
-        const move = () => Object.assign(button.style, { position: "fixed", left: `${x - 20}px`, top: `${y - 20}px` });
-        addEventListener("click", move, { once: true });
+        const link = [...document.querySelectorAll("a")].find((each) => each.textContent === "History");
+        const tapAgain = () => {
+          Object.assign(link.style, { position: "fixed", left: `${x - 10}px`, top: `${y - 10}px` });
+          document.elementFromPoint(x, y).click();
+        };
+        addEventListener("click", tapAgain, { once: true });
     """
     anna.browser.js(script, *point)
 
-    anna.tap_at(point, DOUBLE_TAP_MS)
+    anna.tap_at(point)
     anna.wait_for_transfers(1)
 
-    assert ("Whoever has these words" in anna.text, anna.mine_payments()) == (False, 7)
+    assert (anna.browser.js("return location.hash"), anna.mine_payments()) == ("#/wallet", 7)
+
+
+@in_chromium
+def test_no_tap_beside_the_payment_form_or_on_one_spot_shows_or_forgets_the_words(anna: Participant) -> None:
+    anna.wait_for_text("Amount in coins")
+    assert anna.browser.js("return [...document.querySelectorAll('main .button')].map(e => e.textContent)") == [
+        "Copy the address",
+        "Pay",
+    ]
+
+    anna.tap("your key")
+    for label in ("Show recovery phrase", "Forget this key"):
+        anna.tap(label, again_after_ms=1_100)
+        anna.until(lambda: anna.find("Cancel"))
+        assert anna.browser.js("return [document.querySelector('.phrase'), 'pychain.key' in localStorage]") == [
+            None,
+            True,
+        ]
+
+
+@in_chromium
+def test_each_quick_click_on_mine_counts(anna: Participant) -> None:
+    anna.open("/")
+    height = anna.node.call("getblockcount")
+    point = anna.until(lambda: anna.find("Mine a block"))
+    assert point is not None
+    # Real clicks would be far apart if the machine is busy.
+    script = """
+        const [clientX, clientY] = arguments;
+        for (let click = 0; click < 8; click += 1) {
+          const event = new MouseEvent("click", { bubbles: true, detail: 1, clientX, clientY });
+          document.elementFromPoint(clientX, clientY).dispatchEvent(event);
+          await new Promise((resolve) => setTimeout(resolve, 300));
+        }
+    """
+
+    anna.browser.js(script, *point)
+
+    anna.until(lambda: anna.node.call("getblockcount") == height + 8)
+
+
+@in_chromium
+def test_ignored_taps_do_not_keep_a_button_from_working(anna: Participant) -> None:
+    anna.wait_for_text("Amount in coins")
+    script = """
+        const button = document.querySelector("#theme");
+        let counted = 0;
+        button.addEventListener("click", () => (counted += 1));
+        for (let tap = 0; tap < 8; tap += 1) {
+          button.click();
+          await new Promise((resolve) => setTimeout(resolve, 500));
+        }
+        return counted;
+    """
+    assert anna.browser.js(script) >= 4
 
 
 @in_chromium
@@ -315,7 +381,7 @@ def test_second_tab_shows_the_payment_and_finishes_it(anna: Participant) -> None
     anna.link.heal()
     anna.wait_for_states("pending")
 
-    assert (anna.mine_payments(), len(sent_transfers(anna))) == (7, 1)
+    assert (anna.mine_payments(), len(anna.sent_transfers)) == (7, 1)
 
 
 @in_both_browsers
@@ -338,7 +404,7 @@ def test_two_tabs_confirm_at_the_same_moment(anna: Participant, other_coins: int
 
     count = len({7, other_coins})
     anna.wait_for_states(*["pending"] * count)
-    assert (anna.mine_payments(), len(sent_transfers(anna))) == (paid, count)
+    assert (anna.mine_payments(), len(anna.sent_transfers)) == (paid, count)
 
 
 @in_both_browsers
@@ -366,23 +432,87 @@ def test_hidden_tab_pays_once_and_shows_the_outcome_when_it_returns(anna: Partic
 
 @in_chromium
 @pytest.mark.parametrize("is_mined", [False, True], ids=["pending", "mined"])
-def test_equal_payment_of_another_phone_is_not_taken_for_ones_own(anna: Participant, is_mined: bool) -> None:
+@pytest.mark.parametrize("extra_fee", [0, 500], ids=["same bytes", "other fee"])
+def test_equal_payment_of_another_phone_is_reported_and_not_advised_again(
+    anna: Participant, is_mined: bool, extra_fee: int
+) -> None:
     anna.link.fail(Fault.HOLD_REQUEST, SUBMISSION)
     anna.pay(7)
     anna.until(lambda: anna.link.faulted)
-    (same_bytes,) = sent_transfers(anna)
-    anna.node.call("sendnewtransaction", hex=same_bytes, idempotency_key=anna.address)
+    anna.node.call("sendnewtransaction", hex=sign_again(anna, extra_fee=extra_fee), idempotency_key=anna.address)
     if is_mined:
         anna.node.generate(1)
-        anna.wait_for_states("done")
 
     anna.link.heal()
-    anna.wait_for_text("Not sent: your account has sent something else in its place")
+
+    anna.wait_for_text(f"An equal payment from another device {'has arrived' if is_mined else 'is on its way'}")
     assert anna.mine_payments() == 7
-    anna.browser.reload()
+    anna.wait_for_states("done")
+
+
+@in_chromium
+def test_other_payment_of_another_phone_is_not_taken_for_ones_own(anna: Participant) -> None:
+    anna.link.fail(Fault.HOLD_REQUEST, SUBMISSION)
     anna.pay(7)
+    anna.until(lambda: anna.link.faulted)
+    anna.node.call("sendrawtransaction", sign_again(anna, coins=3))
+
+    anna.link.heal()
+
+    anna.wait_for_text("Not sent: your account has sent something else at the same time. Look at its history")
+    assert anna.mine_payments() == 3
+
+
+@in_chromium
+@pytest.mark.parametrize("kind", ["payment", "call"])
+def test_order_follows_a_fee_bump(anna: Participant, kind: str) -> None:
+    if kind == "call":
+        anna.open(FORM)
+        anna.send_form(5)
+    else:
+        anna.pay(7)
     anna.wait_for_states("pending")
-    assert anna.mine_payments() == 14
+
+    bump = anna.node.call("sendrawtransaction", sign_again(anna, extra_fee=10_000))
+    anna.node.generate(1)
+
+    anna.wait_for_states("done")
+    assert anna.browser.js("return document.querySelector('#orders .json').hash") == f"#/tx/{bump}"
+
+
+# --- time limits
+
+
+@in_chromium
+@pytest.mark.parametrize(("age_s", "state", "paid"), [(29 * 60, "pending", 7), (31 * 60, "failed", 0)])
+def test_unsigned_payment_is_sent_for_thirty_minutes(anna: Participant, age_s: int, state: str, paid: int) -> None:
+    anna.fill_payment(7)
+    anna.tap("Pay")
+    anna.until(lambda: anna.find("Confirm and send"))
+    anna.link.fail(Fault.CUT_REQUEST, b"/api/")
+    anna.tap("Confirm and send")
+    anna.wait_for_states("sending")
+    anna.age_orders(age_s)
+    anna.link.heal()
+
+    anna.open("/wallet")
+
+    anna.until(lambda: anna.states not in ([], ["sending"]))
+    assert (anna.states, anna.mine_payments()) == ([state], paid)
+
+
+@in_chromium
+def test_signed_payment_is_unclear_after_thirty_minutes_without_an_answer(anna: Participant) -> None:
+    anna.link.fail(Fault.CUT_REQUEST, SUBMISSION)
+    anna.pay(7)
+    anna.until(lambda: anna.sent_transfers)
+    anna.age_orders(31 * 60)
+    anna.link.fail(Fault.CUT_REQUEST, b"/tx/")
+
+    anna.open("/wallet")
+
+    anna.wait_for_states("unclear")
+    assert "The node has not answered" in anna.text
 
 
 @in_chromium
@@ -390,12 +520,8 @@ def test_equal_payment_of_another_phone_is_not_taken_for_ones_own(anna: Particip
 def test_signed_payment_is_not_sent_unasked_days_later(anna: Participant, fault: Fault, state: str) -> None:
     anna.link.choose_fault = lambda request: fault if SUBMISSION in request or b"/tx/" in request else None
     anna.pay(7)
-    anna.until(lambda: sent_transfers(anna))
-    anna.browser.get(f"{anna.link.base}/favicon.svg")
-    anna.browser.js("""
-        const age = (stored, store) => store.put({ ...stored[0], changedMs: Date.now() - 3 * 86_400_000 });
-        return import("/js/database.js").then(({ transact }) => transact(age));
-    """)
+    anna.until(lambda: anna.sent_transfers)
+    anna.age_orders(3 * 86_400)
     anna.link.heal()
 
     anna.open("/wallet")
@@ -406,6 +532,76 @@ def test_signed_payment_is_not_sent_unasked_days_later(anna: Participant, fault:
         anna.tap("Try again")
         anna.wait_for_states("pending")
     assert anna.mine_payments() == 7
+
+
+# --- answers that are not the node's
+
+
+@in_chromium
+@pytest.mark.parametrize("fault", PROXY_ERRORS, ids=lambda fault: fault.name)
+def test_error_of_a_proxy_changes_no_state(anna: Participant, fault: Fault) -> None:
+    def meet_errors(part: bytes) -> None:
+        """A repeated request shows that the page has handled the first answer."""
+        anna.link.faulted.clear()
+        anna.link.fail(fault, part)
+        anna.until(lambda: len(anna.link.faulted) >= 2)
+
+    anna.open(FORM)
+    anna.link.fail(fault, b"testappcall")
+    anna.send_form(5)
+    for part in (b"testappcall", SUBMISSION):
+        meet_errors(part)
+        assert anna.states in (["sending"], ["pending"])
+    anna.link.heal()
+    anna.wait_for_states("pending")
+    anna.link.choose_fault = lambda request: fault if b"/tx/" in request or b"/receipts/" in request else None
+    anna.link.faulted.clear()
+    anna.until(lambda: len(anna.link.faulted) >= 2)
+
+    assert (anna.states, "<h1>" in anna.text) == (["pending"], False)
+    anna.link.heal()
+    assert anna.mine_calls() == [5]
+    anna.wait_for_states("done")
+
+
+@in_chromium
+def test_finished_orders_stay_so_on_a_fresh_chain(anna: Participant, tmp_path: Path) -> None:
+    anna.pay(7)
+    anna.wait_for_states("pending")
+    anna.node.generate(1)
+    anna.wait_for_states("done")
+
+    with ApiNode(tmp_path / "node", web=True) as fresh:
+        fresh.call("dev_fund", anna.address, 50 * COIN)
+        anna.link.node_port = int(fresh.base.rpartition(":")[2])
+        anna.link.requests.clear()
+        anna.link.cut_all()
+        anna.until(lambda: any(b"/tx/" in each for each in anna.link.requests))
+        anna.until(lambda: anna.browser.js("return document.querySelector('.tile .value').textContent") == "50")
+        anna.fill_payment(8)
+        anna.tap("Pay")
+        anna.until(lambda: anna.find("Confirm and send"))
+        assert anna.states == ["done"]
+
+        # The finished order has the same sequence.
+        anna.tap("Confirm and send")
+        anna.wait_for_states("pending")
+
+
+@in_chromium
+def test_dismissed_order_stays_hidden_when_its_state_changes(anna: Participant) -> None:
+    anna.open(FORM)
+    anna.send_form(5)
+    anna.wait_for_states("pending")
+    anna.node.call("dev_droptransaction", *anna.node.call("getrawmempool"))
+    anna.tap("OK")
+    anna.wait_for_states()
+
+    anna.node.call("sendrawtransaction", *anna.sent_transfers)
+    anna.node.generate(1)
+
+    anna.wait_for_text("It has arrived")
+    assert anna.states == []
 
 
 @in_chromium
@@ -421,7 +617,7 @@ def test_lost_payment_stays_unclear_if_another_attempt_is_refused(anna: Particip
 
     anna.tap("Try again")
 
-    anna.wait_for_text("bad-tx-sequence-gap")
+    anna.wait_for_text("the node lacks something that you sent earlier")
     assert anna.states == ["unclear", "unclear"]
 
 
@@ -447,7 +643,59 @@ def test_nothing_is_sent_if_the_storage_is_denied_or_full(anna: Participant, met
     anna.pay(7)
 
     anna.wait_for_text("Not sent: this browser cannot keep track of what you send.")
-    assert sent_transfers(anna) == set()
+    assert anna.sent_transfers == set()
+
+
+@in_chromium
+def test_payments_go_on_after_the_browser_has_lost_its_storage_process(anna: Participant) -> None:
+    """WebKit then refuses each `open` of that document. The second loss hits the frame that the page has turned to."""
+    script = """
+        (document.querySelector("iframe")?.contentWindow ?? window).IDBFactory.prototype.open = () => {
+          const request = { error: new DOMException("Connection to Indexed Database server lost", "UnknownError") };
+          setTimeout(() => request.onerror());
+          return request;
+        };
+    """
+    for coins, paid in ((1, 1), (2, 3)):
+        anna.pay(coins)
+        anna.wait_for_states("pending")
+        anna.browser.js(script)
+
+        assert anna.mine_payments() == paid
+        anna.wait_for_states("done")
+
+
+@in_chromium
+def test_key_and_orders_that_release_0_19_has_stored_go_on(
+    anna: Participant, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    assert isinstance(anna.browser, Browser)
+    anna.browser.get("about:blank")
+    anna.browser.clear_site_data()
+    anna.browser.driver.execute_cdp_cmd("Network.clearBrowserCache", {})
+    anna.link.scripts = extract_release("0.19", tmp_path_factory) / "pychain" / "api" / "explorer"
+    anna.scan_card()
+    anna.open("/wallet")
+    anna.wait_for_text("Forget this key")  # Only that release has this button here.
+    anna.pay(1)
+    anna.wait_for_states("pending")
+    anna.link.fail(Fault.CUT_REQUEST, SUBMISSION)
+    anna.pay(2)
+    anna.until(lambda: anna.link.faulted)
+    anna.open(FORM)
+    anna.send_form(5)
+    anna.wait_for_states("sending", "sending", "pending")  # The call is not signed yet.
+    anna.browser.get("about:blank")
+
+    anna.link.scripts = None
+    anna.open(FORM)
+    anna.send_form(5)
+    anna.tap("Do not send")
+    anna.link.heal()
+
+    anna.wait_for_states("pending", "pending", "pending")
+    assert (anna.mine_payments(), anna.mine_calls(), len(anna.sent_transfers)) == (3, [5], 3)
+    anna.wait_for_states("done", "done", "done")
 
 
 @in_chromium
@@ -455,12 +703,13 @@ def test_order_of_a_forgotten_card_waits_for_that_card(anna: Participant) -> Non
     anna.link.fail(Fault.CUT_REQUEST, SUBMISSION)
     anna.pay(7)
     anna.until(lambda: anna.link.faulted)
+    anna.tap("your key")
     anna.tap("Forget this key")
     anna.wait_for_text("may still arrive")
     anna.tap("Yes, forget it")
     anna.wait_for_states()
     anna.browser.get("about:blank")
-    (annas,) = sent_transfers(anna)
+    (annas,) = anna.sent_transfers
     anna.link.fail(Fault.CUT_REQUEST, annas.encode())  # An attempt may still be under way.
 
     ben = Participant(anna.browser, anna.node, anna.link, secrets.token_bytes(16))
@@ -492,7 +741,7 @@ def test_reverted_payment_is_not_sent_again_unasked(anna: Participant) -> None:
 
     anna.tap("Try again")
     anna.wait_for_states("pending")
-    assert (anna.mine_payments(), len(sent_transfers(anna))) == (7, 1)
+    assert (anna.mine_payments(), len(anna.sent_transfers)) == (7, 1)
 
 
 @in_chromium
@@ -513,7 +762,7 @@ def test_order_is_not_sent_to_another_chain_at_the_same_address(anna: Participan
         anna.wait_for_text("office")
         anna.wait_for_states()
         anna.wait_for_text("Amount in coins")
-        assert sent_transfers(anna) == set()
+        assert anna.sent_transfers == set()
 
 
 @in_chromium
@@ -524,69 +773,3 @@ def test_page_without_a_secure_context_says_why_it_cannot_fund(anna: Participant
 
     anna.wait_for_text("Not sent: only the explorer in a browser on the node's machine")
     assert (anna.browser.js("return isSecureContext"), anna.mine_payments()) == (False, 0)
-
-
-# --- all of it at random
-
-
-def order_at_random(anna: Participant, rng: random.Random, payments: list[int], calls: list[int]) -> None:
-    """Order a payment or a call, and add it to its list if it was confirmed. Few values make equal orders likely."""
-    value = rng.choice([1, 2])
-
-    def tap(text: str) -> None:
-        anna.tap(text, again_after_ms=rng.choice([None, 0, 50, DOUBLE_TAP_MS]))
-
-    def newest_order() -> int:
-        return int(anna.browser.js("return document.querySelector('#orders li')?.dataset.key ?? 0"))
-
-    is_payment = rng.random() < 0.5
-    anna.open("/apps")  # This ends a form that still waits for the node.
-    anna.open("/wallet" if is_payment else FORM)
-    if is_payment:
-        anna.fill_payment(value)
-        tap("Pay")
-        if rng.random() < 0.2:
-            return tap("Cancel")
-    else:
-        anna.fill_form(value)
-    before = newest_order()
-    tap("Confirm and send" if is_payment else "Send")
-    anna.until(lambda: newest_order() > before or EQUAL_QUESTION in anna.text)
-    if newest_order() == before:
-        if rng.random() < 0.5:
-            return tap("Do not send")
-        tap("Send it twice")
-        anna.until(lambda: newest_order() > before)
-    return (payments if is_payment else calls).append(value)
-
-
-@in_chromium
-@pytest.mark.parametrize("seed", [1, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 6)]])
-def test_chain_has_exactly_the_confirmed_orders_after_random_taps_reloads_and_faults(
-    anna: Participant, seed: int
-) -> None:
-    rng, link_rng = random.Random(seed), random.Random(seed)
-    payments: list[int] = []
-    calls: list[int] = []
-
-    def choose_fault(request: bytes) -> Fault | None:
-        if SUBMISSION in request:
-            return link_rng.choice([None, *Fault])
-        # The page's own files and forms must arrive, or there would be nothing to tap.
-        is_for_order = any(part in request for part in (b"testappcall", b"/tx/", b"/receipts/", b"/web/login"))
-        return link_rng.choice([None, None, Fault.CUT_REQUEST, Fault.CUT_ANSWER]) if is_for_order else None
-
-    def reload() -> None:
-        anna.browser.reload()
-        anna.until(lambda: anna.browser.js("return document.querySelector('#wallet.has-key') !== null"))
-
-    anna.link.choose_fault = choose_fault
-    for _ in range(20):
-        order_at_random(anna, rng, payments, calls)
-        rng.choice([reload, reload, anna.link.release, lambda: anna.node.generate(1), lambda: None])()
-    anna.link.heal()
-    anna.until(lambda: "sending" not in anna.states)
-
-    assert (anna.mine_payments(), anna.mine_calls()) == (sum(payments), sorted(calls))
-    assert len(sent_transfers(anna)) == len(payments) + len(calls)
-    anna.until(lambda: set(anna.states) <= {"done"})

@@ -233,7 +233,7 @@ def test_form_without_a_connection_does_not_advise_a_reload_that_would_erase_it(
         tap(phone, "Send")
         phone.wait_for_text("Waiting for the node.")
         phone.js("const now = Date.now; Date.now = () => now() + 3_600_000")  # An unsigned order is given up.
-        phone.wait_for_text("Not sent: the node has not answered in time. Check your connection, and try again.")
+        phone.wait_for_text("Not sent: the node has not answered for 30 minutes. Check your connection, and try again.")
 
 
 def test_new_card_after_a_revoked_one_is_introduced_as_its_replacement(phone: Browser, tmp_path: Path) -> None:

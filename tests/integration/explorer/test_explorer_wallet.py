@@ -214,7 +214,7 @@ def test_second_link_replaces_the_stored_key_only_after_confirmation(phone: Brow
     phone.until(lambda: phone.texts("main dd .hex") == [first["address"], second["address"]])
     assert phone.texts("main dd strong") == ["first", "second"]
     tap(phone, "Keep the stored key")
-    phone.wait_for_text("Show recovery phrase")
+    phone.wait_for_text("Amount in coins")
     assert (stored_key(phone), phone.texts("#wallet")) == (before, ["first"])
     phone.js("""localStorage["pychain.key"] = '{"version": 2}'""")
     phone.driver.refresh()
@@ -253,7 +253,9 @@ def test_forgotten_key_cannot_read_and_its_link_restores_it_at_another_address(
 ) -> None:
     link = open_link(phone, shell, "forgetful")
     phone.go("/wallet")
+    tap(phone, "your key")
     tap(phone, "Show recovery phrase")
+    tap(phone, "Yes, show them")
     assert phone.texts(".phrase") == [json.loads(stored_key(phone) or "")["phrase"]]
     tap(phone, "Forget this key")
     assert stored_key(phone) is not None

@@ -1,9 +1,10 @@
 /** The client of one application: sending calls, and reading receipts, views and tables. */
 
+import { bumpOf, fetchStatus } from "../js/api.js";
 import { utf8 } from "./bytes.js";
 import { CallError, MISC_ERROR, NOT_FOUND, NOT_READY, NodeError } from "./errors.js";
 import { canonicalJson, isPlainObject, wellFormed } from "./json.js";
-import { MAX_MEMO_BYTES, bumpOf, fetchStatus } from "./payments.js";
+import { MAX_MEMO_BYTES } from "./payments.js";
 import { Deadline, blockWaitS } from "./session.js";
 
 const NAME = /^[a-z][a-z0-9_]{0,31}$/;

@@ -11,9 +11,10 @@
  * A payment that the page stores is made at most once without a key, because a chain holds its sequence only once.
  */
 
+import { bumpOf, fetchStatus } from "../js/api.js";
 import { encodeAddress } from "./address.js";
 import { concat, fromHex, littleEndian, randomBytes, sha256, toHex, utf8 } from "./bytes.js";
-import { ALREADY_MINED, NOT_FOUND, NOT_READY, VERIFY_REJECTED, NodeError } from "./errors.js";
+import { ALREADY_MINED, NOT_READY, VERIFY_REJECTED, NodeError } from "./errors.js";
 import { Deadline, blockWaitS } from "./session.js";
 
 export const MAX_MEMO_BYTES = 512;
@@ -31,32 +32,11 @@ const SEQUENCE_TAKEN = ["sequence-pending", "bad-tx-sequence-used"];
 const SEQUENCE_GAP = "bad-tx-sequence-gap";
 const DROPPED = "txn-dropped";
 const NO_ROOM = ["too-many-pending", "mempool-full"];
-const FEE_BUMPS = ["same-payment", "fee-from-amount"];
 const HISTORY_PAGE = 100;
 
 /** Returns the fee in base units, as a BigInt, for a memo of this length at the rate in the node's status. */
 export function feeFor(memoBytes, status) {
   return (BigInt(TRANSFER_BYTES + memoBytes) * BigInt(status.mempool.mempoolminfee) + 999n) / 1_000n;
-}
-
-/** Returns the status of a transfer. Its `confirmations` are null if the node has pruned its block. */
-export async function fetchStatus(session, txid) {
-  const unknown = { status: "unknown", confirmations: 0, reason: null, conflictTxid: null, conflictKind: null };
-  let found;
-  try {
-    found = await session.get(`tx/${encodeURIComponent(txid)}`, { include_dropped: true });
-  } catch (error) {
-    if (error.code === NOT_FOUND) return unknown;
-    if (error.message.includes("pruned data")) return { ...unknown, status: "mined", confirmations: null };
-    throw error;
-  }
-  if (found.type !== "dropped") return { ...unknown, status: found.confirmations > 0 ? "mined" : "pending", confirmations: found.confirmations };
-  return { ...unknown, status: "dropped", reason: found.dropped, conflictTxid: found.replaced_by_txid ?? null, conflictKind: found.conflict_kind ?? null };
-}
-
-/** Returns the txid of the transfer that makes a dropped one's payment with another fee, or null. */
-export function bumpOf({ conflictTxid, conflictKind }) {
-  return FEE_BUMPS.includes(conflictKind) ? conflictTxid : null;
 }
 
 /** Returns the txid of a pending or mined transfer that differs from a signed one only in its fee, or null. */
@@ -164,11 +144,11 @@ export class Payer {
 
   /** Throws if the transfer that the node has remembered under a key was lost while the client waited for an answer. */
   async #requireNotLost(txid) {
-    const { status, reason, conflictKind } = await new Deadline()
+    const found = await new Deadline()
       .repeat(() => fetchStatus(this.#session, txid))
       .catch((error) => Promise.reject(new NodeError(error.code ?? null, error.message, { status: error.status, txid })));
-    if (status !== "dropped" || FEE_BUMPS.includes(conflictKind)) return;
-    throw new NodeError(VERIFY_REJECTED, `the node has accepted the transfer ${txid}, but has dropped it since (${reason})`, { txid });
+    if (found.status !== "dropped" || bumpOf(found) !== null) return;
+    throw new NodeError(VERIFY_REJECTED, `the node has accepted the transfer ${txid}, but has dropped it since (${found.reason})`, { txid });
   }
 
   async #send(payment, check) {

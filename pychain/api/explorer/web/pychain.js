@@ -8,13 +8,14 @@
  * The key stays in the browser, and the node receives only signatures.
  */
 
+import { fetchStatus } from "../js/api.js";
 import { decodeAddress } from "./address.js";
 import { App } from "./apps.js";
 import { utf8 } from "./bytes.js";
 import { Changes } from "./changes.js";
 import { toInteger, wellFormed } from "./json.js";
 import { keyFromPhrase, storedPhrase } from "./keys.js";
-import { MAX_AMOUNT, MAX_MEMO_BYTES, Payer, feeFor, fetchStatus } from "./payments.js";
+import { MAX_AMOUNT, MAX_MEMO_BYTES, Payer, feeFor } from "./payments.js";
 import { Session } from "./session.js";
 
 export { CallError, NodeError } from "./errors.js";

@@ -1,7 +1,7 @@
 /** Requests to the node that served this module, and the login that they may need. */
 
 import { parseJson } from "../js/json.js";
-import { request } from "../js/requests.js";
+import { refusalOf, request } from "../js/requests.js";
 import { encodeAddress } from "./address.js";
 import { concat, fromHex, toHex, utf8 } from "./bytes.js";
 import { MISC_ERROR, NodeError, unreachable } from "./errors.js";
@@ -9,7 +9,6 @@ import { canonicalJson } from "./json.js";
 
 const ROOT = new URL("../", import.meta.url);
 const LOGIN_DOMAIN = utf8("pychain/login/v1");
-const PLAIN_TEXT = "text/plain; charset=utf-8";
 const REVOKED = /^unknown-sender: the account '([^']+)' was revoked/;
 export const WAIT_S = 60;
 const WAIT_BLOCKS = 15;
@@ -85,9 +84,10 @@ export class Session {
 
   /** Calls a JSON-RPC method of /web/rpc, and returns its result. */
   async call(method, params, timeoutMs = undefined) {
-    const answer = readJson(await this.open("web/rpc", { body: { jsonrpc: "2.0", id: 1, method, params }, timeoutMs }));
+    const response = await this.open("web/rpc", { body: { jsonrpc: "2.0", id: 1, method, params }, timeoutMs });
+    const answer = readJson(response);
     if (answer?.id === 1 && "result" in answer) return answer.result;
-    throw answer?.jsonrpc === "2.0" ? refusal(answer, null) : unreachable();
+    throw answer?.jsonrpc === "2.0" ? errorOf(response, null) : unreachable();
   }
 
   /** Sends a request, and returns its successful answer. After a 401, it logs in and repeats the request once. */
@@ -138,7 +138,7 @@ export class Session {
     const post = body && { method: "POST", body: canonicalJson(body), headers: { ...this.#headers, "Content-Type": "application/json" } };
     const answer = await request(new URL(path, ROOT), { headers: this.#headers, ...options, ...post }).catch(() => Promise.reject(unreachable()));
     if (answer.ok) return answer;
-    throw errorOf(answer);
+    throw errorOf(answer, answer.status);
   }
 }
 
@@ -150,19 +150,8 @@ function readJson({ text }) {
   }
 }
 
-/** Returns the NodeError for an answer whose status is not a success. */
-function errorOf({ status, headers, text }) {
-  try {
-    return refusal(JSON.parse(text), status);
-  } catch {
-    // The node's own refusals before a handler are plain text. A proxy's error says nothing about the node.
-    const isFromNode = status < 500 && status !== 408 && headers.get("content-type") === PLAIN_TEXT;
-    return isFromNode ? new NodeError(MISC_ERROR, text.trim(), { status }) : unreachable(status);
-  }
-}
-
-function refusal(answer, status) {
-  const { code, message } = answer?.error ?? {};
-  const isFromNode = Number.isInteger(code) && code < 0 && typeof message === "string";
-  return isFromNode ? new NodeError(code, message, { status }) : unreachable(status);
+/** Returns the NodeError for an answer without a result. */
+function errorOf(answer, status) {
+  const refusal = refusalOf(answer);
+  return refusal === null ? unreachable(status) : new NodeError(refusal.code ?? MISC_ERROR, refusal.message, { status });
 }

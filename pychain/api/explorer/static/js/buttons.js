@@ -1,7 +1,7 @@
 /** The JSON-RPC calls that the explorer may make on a development network. */
 
 import { parseJson, writeJson } from "./json.js";
-import { request } from "./requests.js";
+import { noAnswer, refusalOf, request } from "./requests.js";
 
 const FORBIDDEN = 403;
 let key = null;
@@ -17,22 +17,26 @@ export async function call(method, ...params) {
     if (!isFresh) return call(method, ...params); // The node was restarted, and has a new key.
     throw new Error("the node refuses this page");
   }
-  const { result, error } = readAnswer(response);
+  const { result, error } = readAnswer(response, "jsonrpc");
   if (error) throw new Error(error.message);
   return result;
 }
 
-/** An answer that is not JSON comes from a proxy, so the node may or may not have executed the call. */
-function readAnswer({ text }) {
+/** An answer without one of the node's fields comes from a proxy, so the node may or may not have executed a call. */
+function readAnswer({ text }, field) {
+  let answer;
   try {
-    return parseJson(text);
-  } catch {
-    throw Object.assign(new Error("the node does not answer"), { isTransient: true });
+    answer = parseJson(text);
+  } catch (cause) {
+    throw noAnswer(cause);
   }
+  if (answer?.[field] === undefined) throw noAnswer();
+  return answer;
 }
 
 async function fetchKey() {
-  const { ok, text } = await request("dev/key");
-  if (!ok) throw new Error(text.trim());
-  return JSON.parse(text).key;
+  const answer = await request("dev/key");
+  const refusal = answer.status === FORBIDDEN && refusalOf(answer);
+  if (refusal) throw new Error(refusal.message);
+  return readAnswer(answer, "key").key;
 }

@@ -5,7 +5,7 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { utf8Text } from "./format.js";
+import { count, utf8Text } from "./format.js";
 import { parseJson } from "./json.js";
 import { badge, dated } from "./parts.js";
 import { framed, inline, shape, withNames } from "./shapes.js";
@@ -110,6 +110,14 @@ export function blockDates(page) {
     }
     return h("span", { class: "quiet", "data-date-of": hash }, times.get(hash) !== null && dated(times.get(hash)));
   };
+}
+
+/** Returns the reason of a refusal without the terms that only a programmer knows. */
+export function plainReason(reason) {
+  const [, size, limit] = /^(?:bad-call: )?the (?:call|memo) has (\d+) bytes, but at most (\d+) /.exec(reason) ?? [];
+  if (size) return `your text is too long. Remove about ${count(size - limit, "letter")}.`;
+  if (/^bad-call: the (action|argument) /.test(reason)) return "it does not fit the form that the application has now.";
+  return reason.replace(/^bad-call: /, "");
 }
 
 /** Returns a receipt's reason, or else the action's return value. Returns null if it has neither. */

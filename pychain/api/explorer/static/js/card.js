@@ -74,11 +74,12 @@ export async function takeActionLink() {
   return get(`apps/${app}`).then(({ views }) => (Object.hasOwn(views, name) ? null : link), () => link);
 }
 
-/** Returns where a card leads without a remembered link: to the site, to the only application, or to the list. */
+/** Returns where a card leads without a remembered link: to the site, the only application, their list, or the wallet. */
 export async function homeOf(status) {
   if (status.site) return "site/";
-  const apps = await get("apps").catch(() => []);
-  return apps.length === 1 ? `#/app/${apps[0].name}` : "#/apps";
+  const apps = await get("apps").catch(() => null);
+  if (apps?.length === 0) return "#/wallet";
+  return apps?.length === 1 ? `#/app/${apps[0].name}` : "#/apps";
 }
 
 /** Returns the card for a revoked key. It offers no command, because whoever has found a lost card may be reading it. */

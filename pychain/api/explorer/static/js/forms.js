@@ -75,6 +75,18 @@ export class ParameterForm {
     return { schema, first: writeJson(first), field: field(schema, isTyped ? fitDraft(schema, old.field.draft()) : first, place) };
   }
 
+  /** Makes the next `update` draw all fields as new ones, without what was typed or chosen. */
+  clear() {
+    this.#drawn = null;
+    this.#parameters = new Map();
+  }
+
+  /** True if there are fields, and all of them are still as empty as they began. */
+  get isBlank() {
+    const isUntouched = ({ schema, first, field: each }) => first !== undefined && writeJson(each.draft()) === first && isEmpty(schema, each.draft());
+    return this.#parameters.size > 0 && [...this.#parameters.values()].every(isUntouched);
+  }
+
   /** Returns the content of all fields as one text, for comparing it with a later one. */
   snapshot() {
     return writeJson([...this.#parameters.values()].map((each) => each.field.draft?.() ?? null));

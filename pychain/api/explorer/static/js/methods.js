@@ -1,6 +1,6 @@
 /**
  * An action or a view as an item of a list: its form, and the outcome of its last use. An item draws itself, and lasts
- * as long as its page, so that neither an update nor a new version of the application erases what was typed.
+ * as long as its page, so that an update does not erase what was typed.
  */
 
 import { call } from "./buttons.js";
@@ -14,7 +14,7 @@ import { isUnderWay, orders, reasonOf } from "./orders.js";
 import { button, details, heightLink, transactionLink } from "./parts.js";
 import { docstring, framed, shape, withNames } from "./shapes.js";
 import { share } from "./share.js";
-import { noteOf, sendOrder, stateBadge } from "./tray.js";
+import { askBeforeSending, noteOf, sendOrder, stateBadge } from "./tray.js";
 import { FieldError, hasAddress, labelOf } from "./values.js";
 
 const DEVELOPMENT_KEYS = 10;
@@ -23,6 +23,7 @@ const OWN_KEY = "own";
 const ARGUMENT_BYTES = 440;
 const STATUS_WORDS = { pending: "Sent, and waiting to be saved. Please wait a moment.", done: "It has arrived and is saved. You do not need to send it again." };
 const EDITED_WORDS = { pending: "What you sent before is waiting to be saved. Your changes are not sent yet.", done: "What you sent before is saved. Your changes are not sent yet." };
+const BLANK = "You have filled in nothing. An empty form may replace what you have sent before.";
 
 const problem = (...parts) => h("p", { class: "problem" }, parts);
 
@@ -58,13 +59,16 @@ class Item {
     this.#outcome.scrollIntoView({ block: "nearest" });
   }
 
-  /** Returns the form's arguments. A name may be new or just revoked, so it reads the names first. */
+  /** Returns the form's arguments. It reads the names only if the form is refused, because a typed name may be new. */
   async readValues() {
-    if (this.page.live.status?.closed && hasAddress(this.schema)) {
-      const fields = this.form.snapshot();
-      await loadNames().catch(() => {}); // No text is a name then, but an address still works.
-      if (this.form.snapshot() !== fields) throw new Error("the form has changed meanwhile. Try again.");
+    try {
+      return this.form.values();
+    } catch (error) {
+      if (this.page.live.status?.closed === false || !hasAddress(this.schema)) throw error;
     }
+    const fields = this.form.snapshot();
+    await loadNames();
+    if (this.form.snapshot() !== fields) throw new Error("the form has changed meanwhile. Try again.");
     return this.form.values();
   }
 
@@ -86,10 +90,10 @@ export class ActionItem extends Item {
   #send;
   #sender;
   #status = null;
-  /** The id of the order that this form has placed last, or null. */
-  #orderId = null;
-  /** The snapshot of the form when it was last sent. */
-  #sentFields = null;
+  /** The hash of the application's file. */
+  #version = null;
+  /** The `id` of the order that this form has placed last for this version, and the `fields` as a snapshot. Or null. */
+  #sent = null;
 
   constructor(page, name, isAlone = false) {
     const send = h("button", { class: "button primary" }, "Send");
@@ -99,6 +103,27 @@ export class ActionItem extends Item {
     this.#sender = sender;
     this.form.onEdit(() => this.#showCall());
     page.on("reload orders", () => this.#showCall());
+  }
+
+  get hasSent() {
+    return this.#sent !== null;
+  }
+
+  /** Shows the action as the application's `details` have it. Only unsent text for the same question outlasts a version. */
+  showVersion(details, given) {
+    const schema = details.actions[this.name];
+    if (details.file_sha256 !== this.#version) {
+      if (this.form.snapshot() === this.#sent?.fields || schema.description !== this.schema?.description) this.form.clear();
+      this.#version = details.file_sha256;
+      this.#forgetOrder();
+    }
+    this.update(schema, given);
+  }
+
+  #forgetOrder(...outcome) {
+    this.#sent = null;
+    this.#markSent(false);
+    this.report(...outcome);
   }
 
   /** Offers the keys that can sign: the browser's own if it `isUsable`, and those of a development network. */
@@ -123,17 +148,16 @@ export class ActionItem extends Item {
   async #sendCall() {
     try {
       const json = writeJson(this.#shorten(await this.readValues()));
-      const fields = this.form.snapshot();
+      const [fields, version, question] = [this.form.snapshot(), this.#version, this.schema.description ?? ""];
       const signer = this.#sender.value === OWN_KEY ? {} : { developmentKey: Number(this.#sender.value) };
-      await sendOrder({ kind: "call", app: this.page.name, action: this.name, json, ...signer }, (id) => {
-        this.#orderId = id;
-        this.#sentFields = fields;
+      if (this.form.isBlank && !(await askBeforeSending(BLANK, "Send it empty"))) return;
+      const onPlaced = (id) => {
+        if (version === this.#version) this.#sent = { id, fields };
         this.#showCall();
-      });
+      };
+      await sendOrder({ kind: "call", app: this.page.name, action: this.name, json, ...signer }, { question, onPlaced });
     } catch (error) {
-      this.#orderId = null;
-      this.#markSent(false);
-      this.report(problem("Not sent: ", withNames(reasonOf(error))));
+      this.#forgetOrder(problem("Not sent: ", withNames(reasonOf(error))));
     }
   }
 
@@ -145,9 +169,9 @@ export class ActionItem extends Item {
 
   /** Shows how the form's fields relate to its last order. The tray shows that order too, and outlasts the page. */
   #showCall() {
-    if (this.#orderId === null) return;
-    const order = orders.find(this.#orderId);
-    const isEdited = this.form.snapshot() !== this.#sentFields;
+    if (this.#sent === null) return;
+    const order = orders.find(this.#sent.id);
+    const isEdited = this.form.snapshot() !== this.#sent.fields;
     this.#markSent(!isEdited && (order?.state === "pending" || order?.state === "done"));
     if (order === null) return this.report();
     if (isUnderWay(order)) return this.report(h("p", null, "Sending …"));

@@ -6,12 +6,13 @@
  *     new      confirmed, and not signed yet
  *     sending  the node may have it
  *     pending  the node has it
- *     unclear  the node has lost it, or cannot be asked; it may still be mined
- *     unsent   it was refused before it reached the mempool
+ *     unclear  the node has lost it, or has not answered in time; it may still be mined
+ *     unsent   it was refused before it reached the mempool, or was not signed in time
  *     done     mined; a call can also end as `refused` or `failed`
  *
  * - An order is signed once, and its bytes are stored before they are sent. Only these bytes are ever sent for it.
  * - A state changes only if it is still the state in which the work began, so of two tabs only one can sign.
+ * - Only the node's own answer changes a state, or the end of `SEND_MS`. After any other answer, the step is repeated.
  * - An account's orders are sent one after the other, so that no two have the same sequence.
  * - Equal orders of two phones can have the same bytes. The order's idempotency key lets the node tell them apart.
  * - The node signs for a development key. That request is repeated under the idempotency key too.
@@ -21,20 +22,21 @@
  *     { kind: "payment", to, amount, memo }
  *     { kind: "funding", to, amount }
  *     { kind: "call", app, action, json, developmentKey }
+ *
+ * It may also have what the person saw: the `question` of its form, and the `names` of its addresses.
  */
 
-import { get } from "./api.js";
+import { bumpOf, fetchStatus, get } from "./api.js";
 import { call } from "./buttons.js";
 import { transact } from "./database.js";
 import { coinsText } from "./format.js";
 import { identity } from "./identity.js";
 import { parseJson, writeJson } from "./json.js";
+import { requireSameNames } from "./names.js";
 import { FieldError } from "./values.js";
 
-/** An order that is still unsigned after this time is given up, so that it is not made days later by surprise. */
-const START_MS = 120_000;
-/** A signed order is sent unasked for this long. The node keeps its idempotency key for twice as long. */
-const RESEND_MS = 1_800_000;
+/** An order is sent unasked for this long, and not days later by surprise. The node keeps its key for twice as long. */
+const SEND_MS = 1_800_000;
 /** How long an order stays stored after it is done or dismissed. */
 const KEEP_MS = 3_600_000;
 const RETRY_MS = 1_000;
@@ -43,27 +45,37 @@ const POLL_MS = 3_000, CROWDED_POLL_MS = 30_000;
 /** The node warns when a transfer has waited for this many block times. There is no event for that. */
 const OVERDUE_BLOCKS = 10;
 const TRANSFERS_WAITING = "transfers-waiting";
-/** The JSON-RPC error codes with which the node refuses a transfer. */
-const REFUSALS = [-22, -25, -26];
 const MINED = ["done", "refused", "failed"];
-const SEQUENCE_TAKEN = "your account has sent something else in its place. Try again.";
+const LOST = { state: "unclear", isUnanswered: false };
+/** Refusals that say nothing about an order, and pass by themselves. */
+const PASSING = ["bad-login", "catching-up"];
+const SEQUENCE_TAKEN = "your account has sent something else at the same time. Look at its history before you send this again.";
+const REFUSAL_WORDS = new Map([
+  ["bad-tx-balance", "you do not have enough coins."],
+  ["bad-tx-sequence-gap", "the node lacks something that you sent earlier, which must arrive first."],
+  ["bad-tx-sequence-used", SEQUENCE_TAKEN],
+  ["sequence-pending", SEQUENCE_TAKEN],
+]);
 
 export const isUnderWay = ({ state }) => state === "new" || state === "sending";
 export const isFinished = ({ state }) => state === "unsent" || MINED.includes(state);
+const isFollowed = ({ state }) => state === "pending" || state === "unclear";
+const isShownAsMined = ({ state, isDismissed }) => MINED.includes(state) && !isDismissed;
+const isSameForm = (one, other) => one.account === other.account && ["kind", "app", "action"].every((name) => one.subject[name] === other.subject[name]);
+const isEqual = (one, other) => one.account === other.account && writeJson(one.subject) === writeJson(other.subject) && (one.question ?? other.question) === other.question;
+/** An HTTP error in plain text may be a proxy's. It has no code, or from the client the code -1. */
+const mayBeFromProxy = ({ status, code }) => Number.isInteger(status) && (code ?? -1) === -1;
+const isRefusal = (error) => !error.isTransient && !mayBeFromProxy(error) && !PASSING.includes(error.reason);
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
-const isOlderThan = (order, ms) => Math.abs(Date.now() - order.changedMs) > ms;
-const hasSequence = (order) => order.state === "sending" || order.state === "pending" || MINED.includes(order.state);
 
 /** Dispatches `change` when anything that it shows has changed. */
 class Orders extends EventTarget {
   /** The node's warning that transfers are not mined, or null. */
   warning = null;
   #live = null;
-  #chain = null;
   #stored = [];
   #otherTabs = new BroadcastChannel("pychain.orders");
-  /** The ids of the orders that this tab has placed, and of those that it is sending now. */
-  #placed = new Set();
+  /** The ids of the orders that this tab is sending now. */
   #sending = new Set();
   /** Maps ids to the error of the last attempt to send or check an order. */
   #troubles = new Map();
@@ -72,15 +84,13 @@ class Orders extends EventTarget {
   start(live) {
     this.#live = live;
     const reread = () => this.#edit(deleteOld).catch(() => {}); // Without a storage, there are no orders.
-    const resume = () => reread().then(() => (this.#sendAll(), this.#checkAll(() => true)));
+    const checkShown = (isReorganised) => this.#checkAll((order) => isFollowed(order) || isShownAsMined(order), isReorganised);
+    const resume = () => reread().then(() => (this.#sendAll(), checkShown(false)));
     this.#otherTabs.onmessage = reread;
-    live.addEventListener("resync", () => {
-      this.#chain = live.status.genesis;
-      resume();
-    });
+    live.addEventListener("resync", resume);
     identity.addEventListener("change", resume);
-    live.addEventListener("reorg", resume);
-    live.addEventListener("change", () => this.#checkAll((order) => !MINED.includes(order.state)));
+    live.addEventListener("reorg", () => checkShown(true));
+    live.addEventListener("change", () => this.#checkAll(isFollowed));
     live.addEventListener("tip", () => this.#setWarning(null));
     // A tab that was frozen has missed the messages of the others.
     document.addEventListener("visibilitychange", reread);
@@ -88,10 +98,18 @@ class Orders extends EventTarget {
     this.#keepPolling();
   }
 
+  /** The genesis hash, or null until the node has answered. An order from that time gets its chain when it is sent. */
+  get #chain() {
+    return this.#live.status?.genesis ?? null;
+  }
+
+  #isHere({ chain, account }) {
+    return (chain === null || this.#chain === null || chain === this.#chain) && (account === null || account === identity.node?.address);
+  }
+
   /** The orders of this chain and of the present key, the oldest first. Those of other chains and keys wait. */
   get all() {
-    const isHere = ({ chain, account }) => chain === (this.#chain ?? chain) && (account === null || account === identity.node?.address);
-    return this.#stored.filter(isHere);
+    return this.#stored.filter((order) => this.#isHere(order));
   }
 
   find(id) {
@@ -104,31 +122,27 @@ class Orders extends EventTarget {
   }
 
   /**
-   * Stores an order, begins to send it, and returns its `id`. If equal orders are unfinished, it stores nothing and
-   * returns them as `equal`. Throws if the order cannot be stored.
+   * Stores an order, begins to send it, and returns its id. Throws if the order cannot be stored.
    *
-   * accepted: the equal orders that the person knows of.
+   * Unless it `mayRepeat` an unfinished order, it then stores nothing and returns null. Payments add up, but an answer
+   * replaces the one before it, so a call can only repeat the last call of its form.
    */
-  async place(subject, account, accepted) {
-    const chain = (this.#chain ??= (await get("status")).genesis);
-    const isOwn = (order) => order.chain === chain && order.account === account;
-    const isEqual = (order) => isOwn(order) && !isFinished(order) && !order.isDismissed && writeJson(order.subject) === writeJson(subject);
-    const isSameForm = (order) => ["kind", "app", "action"].every((name) => order.subject[name] === subject[name]);
-    let equal, added;
+  async place(order, mayRepeat) {
+    let added;
     await this.#edit((stored, store) => {
-      equal = stored.filter(isEqual);
-      if (equal.some(({ id }) => !accepted.some((each) => each.id === id))) return;
+      const here = stored.filter((each) => this.#isHere(each) && each.account === order.account);
+      const earlier = here.filter((each) => isSameForm(each, order) && each.state !== "unsent").slice(order.subject.kind === "call" ? -1 : 0);
+      if (!mayRepeat && earlier.some((each) => isEqual(each, order) && !isFinished(each) && !each.isDismissed)) return;
       // The new order takes the place of outcomes that need no attention, or that it answers.
-      const outdated = stored.filter((order) => isOwn(order) && isFinished(order) && (order.state === "done" || isSameForm(order)));
-      for (const order of outdated) store.put({ ...order, isDismissed: true });
+      const outdated = here.filter((each) => each.state === "done" || (isFinished(each) && isSameForm(each, order)));
+      for (const each of outdated) store.put({ ...each, isDismissed: true });
       const idempotencyKey = crypto.getRandomValues(new Uint32Array(4)).join("-");
-      added = store.add({ chain, account, subject, idempotencyKey, state: "new", changedMs: Date.now() });
+      added = store.add({ ...order, chain: this.#chain, idempotencyKey, state: "new", changedMs: Date.now() });
     });
-    if (!added) return { id: null, equal };
-    this.#placed.add(added.result);
+    if (!added) return null;
     this.#otherTabs.postMessage(null);
     this.#sendAll();
-    return { id: added.result, equal: [] };
+    return added.result;
   }
 
   /** Sends the stored bytes of an order that the node has lost. They can be mined only once. */
@@ -138,7 +152,6 @@ class Orders extends EventTarget {
     this.#sendAll();
   }
 
-  /** Hides an order, unless its state changes. */
   dismiss(order) {
     return this.#move(order, { isDismissed: true });
   }
@@ -151,15 +164,17 @@ class Orders extends EventTarget {
   }
 
   /**
-   * Stores `changes` if the order still has its state, and `prepare` agrees within the transaction. Returns true if so.
-   * A null state stands for any.
+   * Stores `changes` if the order still has its state, and returns true if so. A null state stands for any. The orders
+   * for which `isReplaced` is true are deleted in the same transaction.
    */
-  async #move({ id, state }, changes, prepare = () => true) {
+  async #move({ id, state }, changes, isReplaced = () => false) {
     let isMoved = false;
     await this.#edit((stored, store) => {
       const order = stored.find((each) => each.id === id);
-      isMoved = order !== undefined && (state === null || order.state === state) && prepare(stored, store);
-      if (isMoved) store.put({ ...order, isDismissed: false, changedMs: Date.now(), ...changes });
+      isMoved = order !== undefined && (state === null || order.state === state);
+      if (!isMoved) return;
+      for (const each of stored.filter(isReplaced)) store.delete(each.id);
+      store.put({ ...order, changedMs: Date.now(), ...changes });
     });
     if (isMoved) this.#otherTabs.postMessage(null);
     return isMoved;
@@ -179,7 +194,6 @@ class Orders extends EventTarget {
   // --- sending
 
   #sendAll() {
-    if (this.#chain === null) return;
     for (const { id } of this.all.filter(isUnderWay)) if (!this.#sending.has(id)) this.#send(id);
   }
 
@@ -196,51 +210,52 @@ class Orders extends EventTarget {
   }
 
   async #advance(order) {
-    const isLate = isOlderThan(order, START_MS);
-    if (order.state === "new" && isLate) return this.#move(order, { state: "unsent", reason: "the node has not answered in time. Check your connection, and try again." });
-    if (order.account === null) return isLate ? this.#move(order, { state: "unclear" }) : this.#askNode(order);
-    if (order.state === "sending") return isOlderThan(order, RESEND_MS) ? this.#move(order, await readState(order)) : this.#sendBytes(order);
+    if (Math.abs(Date.now() - order.changedMs) > SEND_MS) return this.#move(order, await giveUp(order));
+    if (this.#chain === null) return;
+    if (order.account === null) return this.#askNode(order);
+    if (order.state === "sending") return this.#sendBytes(order);
     if (this.all.find((each) => each.account === order.account && isUnderWay(each)).id === order.id) return this.#sign(order);
   }
 
   async #sign(order) {
     const { kind, to, amount, memo, app, action, json } = order.subject;
+    const { node } = identity;
+    const chain = this.#chain;
     let signed;
     try {
-      signed = await (kind === "call" ? identity.node.app(app).signNext(action, parseJson(json)) : identity.node.signNext(to, amount, { memo }));
+      const signing = kind === "call" ? node.app(app).signNext(action, parseJson(json)) : node.signNext(to, amount, { memo });
+      [signed] = await Promise.all([signing, requireSameNames(order.names), requireSameQuestion(order)]);
     } catch (error) {
-      if (error.isTransient) throw error;
+      if (!isRefusal(error)) throw error;
       return this.#move(order, { state: "unsent", reason: reasonOf(error) });
     }
     const { genesis, hex, txid, sequence, fee } = signed;
-    if (genesis !== order.chain) return this.#move(order, { state: "unsent", reason: "the node has changed to another chain." });
-    const isRival = (each) => each.chain === order.chain && each.account === order.account && each.sequence === sequence && hasSequence(each);
-    // The node calls this sequence free, so either it has lost the order that had it, or its answer is out of date.
-    await Promise.all(this.all.filter(isRival).map((rival) => this.#check(rival)));
-    await this.#move(order, { state: "sending", hex, txid, sequence, fee }, (stored, store) => {
-      if (stored.some(isRival)) return false;
-      // An equal order that was lost or refused has the same bytes, so this one stands for both.
-      for (const each of stored) if (each.txid === txid) store.delete(each.id);
-      return true;
-    });
+    if (genesis !== chain) return this.#move(order, { state: "unsent", reason: "the node has changed to another chain." });
+    // The node has lost or refused an equal order with this sequence. Only one of the two can count, so this stands for both.
+    const isReplaced = (each) => each.chain === chain && each.sequence === sequence && isEqual(each, order);
+    await this.#move(order, { state: "sending", changedMs: order.changedMs, chain, hex, txid, sequence, fee }, isReplaced);
   }
 
   async #sendBytes(order) {
+    const { node, client } = identity;
+    const isLost = order.idempotencyKey === null;
     try {
-      await this.#move(order, { state: "pending", txid: await identity.node.sendOrder(order.hex, order.idempotencyKey) });
+      const txid = await node.sendOrder(order.hex, order.idempotencyKey).catch(async (error) => {
+        if (isLost || !client.isSequenceTaken(error)) throw error;
+        // Another device has used the sequence. Without the key, this returns its transfer if that is an equal one.
+        const equal = await node.sendOrder(order.hex, null);
+        await this.#move({ id: order.id, state: null }, { isFromOtherDevice: true });
+        return equal;
+      });
+      await this.#move(order, { state: "pending", txid });
     } catch (error) {
-      const isLost = order.idempotencyKey === null;
-      if (!isLost && identity.client.isSequenceTaken(error) && !isOlderThan(order, RESEND_MS)) {
-        // The txid may be that of another phone's order, which a poll may have taken for this one meanwhile.
-        return this.#move({ id: order.id, state: null }, { state: "unsent", reason: SEQUENCE_TAKEN, txid: null });
-      }
-      // A refused login says nothing about an earlier attempt, so the node must also answer that it lacks the transfer.
-      if (!REFUSALS.includes(error.code) || error.reason === "bad-login" || (await readState(order)).state !== "unclear") throw error;
+      // A refusal says nothing about an earlier attempt, so the node must also answer that it lacks the transfer.
+      if (!isRefusal(error) || ((await readState(order)) ?? LOST) !== LOST) throw error;
       const aboutFee = error.reason === "bad-tx-balance" && order.fee > 0 ? ` You also need the fee of ${coinsText(order.fee)}.` : "";
       const refusal = `${reasonOf(error)}${aboutFee}`;
       // Another node may still mine a lost order, unless its sequence is used up.
-      if (error.reason === "idempotency-key-transfer-lost") await this.#move(order, { state: "unclear" });
-      else if (isLost && error.reason !== "bad-tx-sequence-used") await this.#move(order, { state: "unclear", refusal });
+      if (error.reason === "idempotency-key-transfer-lost") await this.#move(order, LOST);
+      else if (isLost && error.reason !== "bad-tx-sequence-used") await this.#move(order, { ...LOST, refusal });
       else await this.#move(order, { state: "unsent", reason: refusal });
     }
   }
@@ -248,7 +263,7 @@ class Orders extends EventTarget {
   /** Lets the node sign and send an order of a development key. */
   async #askNode(order) {
     const { kind, to, amount, app, action, json, developmentKey } = order.subject;
-    const isFirst = order.state === "new" && (await this.#move(order, { state: "sending" }));
+    const isFirst = order.state === "new" && (await this.#move(order, { state: "sending", changedMs: order.changedMs, chain: this.#chain }));
     const once = [order.idempotencyKey, true];
     let changes;
     try {
@@ -266,19 +281,19 @@ class Orders extends EventTarget {
 
   // --- following
 
-  /** Reads the state of the chosen orders. A dismissed order matters only to a form of the tab that has placed it. */
-  #checkAll(isChosen) {
-    const chosen = this.all.filter((order) => order.txid && (!order.isDismissed || this.#placed.has(order.id)) && isChosen(order));
-    return this.#chain !== null && Promise.all(chosen.map((order) => this.#attempt(order, () => this.#check(order))));
+  #checkAll(isChosen, isReorganised = false) {
+    const chosen = this.#chain === null ? [] : this.all.filter((order) => order.txid && isChosen(order));
+    return Promise.all(chosen.map((order) => this.#attempt(order, () => this.#check(order, isReorganised))));
   }
 
-  async #check(order) {
-    const found = await readState(order);
-    // It is no news that the node lacks an order that it has never accepted.
-    if (found.state === "unclear" && (order.state === "sending" || order.state === "unsent")) return;
-    if (found.state === order.state && found.receipt === order.receipt) return;
+  async #check(order, isReorganised) {
+    // A node that knows nothing of a mined order has begun a new chain, unless it has just reported a reorganisation.
+    const found = (await readState(order)) ?? (isFinished(order) && !isReorganised ? {} : LOST);
+    // It is no news that the node lacks an order that is still being sent.
+    if (found === LOST && order.state === "sending") return;
+    if (Object.entries(found).every(([name, value]) => order[name] === value)) return;
     // If another answer has come first, it may still be the older one.
-    if (!(await this.#move(order, found)) && this.find(order.id)?.txid) await this.#check(this.find(order.id));
+    if (!(await this.#move(order, found))) await this.#checkAll((each) => each.id === order.id && isFollowed(each));
   }
 
   /** Polls never overlap, because on a silent link they would take all of the browser's connections. */
@@ -297,7 +312,7 @@ class Orders extends EventTarget {
     const isOverdue = isWaiting && !status.dev && Date.now() - tipMs >= 1_000 * OVERDUE_BLOCKS * status.spacing;
     const isDue = !isCrowded || isOverdue || Date.now() - this.#polledMs >= CROWDED_POLL_MS;
     if (isDue) this.#polledMs = Date.now();
-    await this.#checkAll((order) => order.state === "sending" || this.#troubles.has(order.id) || (isDue && !isFinished(order)));
+    await this.#checkAll((order) => order.state === "sending" || (isFollowed(order) && (isDue || this.troubleOf(order)?.isTransient)));
     if (!isOverdue || !this.all.some((order) => order.state === "pending")) return;
     const line = (await get("status").catch(() => null))?.coded_warnings.find((each) => each.code === TRANSFERS_WAITING)?.text;
     if (line) this.#setWarning(`Nothing is being saved at the moment. Tell the organiser: ${line}`);
@@ -316,31 +331,42 @@ function deleteOld(stored, store) {
   }
 }
 
-/** Returns the `state` that an order has on the node, and the `receipt` of a call as JSON. */
+/** Throws if an order's form asks another question now, because the answer would count for that one. */
+async function requireSameQuestion({ subject: { app, action }, question }) {
+  if (question === undefined) return;
+  const { actions } = await get(`apps/${app}`);
+  if (Object.hasOwn(actions, action) && (actions[action].description ?? "") !== question) throw new Error("the question has changed meanwhile. Answer the new one.");
+}
+
+/** Returns the state of an order whose time for sending is over. */
+async function giveUp(order) {
+  if (order.state === "new") return { state: "unsent", reason: "the node has not answered for 30 minutes. Check your connection, and try again." };
+  const unanswered = { state: "unclear", isUnanswered: true };
+  return order.txid ? readState(order).then((found) => found ?? LOST, () => unanswered) : unanswered;
+}
+
+/**
+ * Returns the `state` that an order has on the node, its `txid`, which a fee bump changes, and the `receipt` of a call
+ * as JSON. Returns `LOST` if the node has dropped the transfer, and null if it knows nothing of it.
+ */
 async function readState({ subject, txid }) {
-  try {
-    if (subject.kind === "call") {
-      const { status, reason, result, height, blockhash } = await get(`apps/${subject.app}/receipts/${txid}`);
-      return { state: status, reason, receipt: writeJson({ result, height, blockhash }) };
-    }
-    const { type, confirmations } = await get(`tx/${txid}`, { include_dropped: true });
-    return { state: type === "dropped" ? "unclear" : confirmations > 0 ? "done" : "pending" };
-  } catch (error) {
-    if (subject.kind !== "call" && error.message.includes("pruned data")) return { state: "done" };
-    if (error.status === 404) return { state: "unclear", receipt: undefined };
-    throw error;
-  }
+  const found = await fetchStatus({ get }, txid);
+  if (found.status === "unknown") return null;
+  if (found.status === "dropped") return bumpOf(found) === null ? LOST : readState({ subject, txid: bumpOf(found) });
+  if (found.status === "pending") return { state: "pending", txid, reason: undefined, receipt: undefined };
+  if (subject.kind !== "call") return { state: "done", txid };
+  const { status, reason, result, height, blockhash } = await get(`apps/${subject.app}/receipts/${txid}`);
+  return { state: status, txid, reason, receipt: writeJson({ result, height, blockhash }) };
 }
 
 /** Returns why a form was not sent, in words for a participant. */
 export function reasonOf(error) {
   if (error instanceof FieldError) return `${error.message}.`;
   if (error.name === "CallError") return error.reason;
-  if (error.reason === "bad-tx-balance") return "you do not have enough coins.";
-  if (["sequence-pending", "bad-tx-sequence-used"].includes(error.reason)) return SEQUENCE_TAKEN;
   // The error's own advice is to reload the page, which would erase the form.
   if (error.isTransient && !error.code) return "the node does not answer. Check your connection, and try again.";
-  return /^unknown-sender: .* was revoked/.test(error.message) ? "your card was revoked. Ask the organiser for a new one." : error.message;
+  if (/^unknown-sender: .* was revoked/.test(error.message)) return "your card was revoked. Ask the organiser for a new one.";
+  return REFUSAL_WORDS.get(error.reason) ?? error.message;
 }
 
 export const orders = new Orders();

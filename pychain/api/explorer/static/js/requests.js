@@ -15,6 +15,26 @@ const POLL_MS = 3_000;
 const MAX_POLLS = 16;
 /** How long a hidden page keeps its stream: a browser has six connections per host for all of its tabs. */
 export const HIDDEN_MS = 60_000;
+const PLAIN_TEXT = "text/plain; charset=utf-8";
+
+/** Returns the error for a request that the node has not answered. A proxy's answer counts as none. */
+export function noAnswer(cause = undefined) {
+  return Object.assign(new TypeError("the node does not answer. Check your connection, and reload the page"), { cause, isTransient: true });
+}
+
+/**
+ * Returns the `code` and the `message` of the error in an answer, or null if the answer is not the node's. The node's
+ * refusals before a handler are plain text, as are those of some proxies. Their code is null.
+ */
+export function refusalOf({ status, headers, text }) {
+  try {
+    const { code, message } = JSON.parse(text).error;
+    return Number.isInteger(code) && code < 0 && typeof message === "string" ? { code, message } : null;
+  } catch {
+    const isPlain = status >= 400 && status < 500 && status !== 408 && headers.get("content-type") === PLAIN_TEXT;
+    return isPlain ? { code: null, message: text.trim() } : null;
+  }
+}
 
 /**
  * Sends a request, and returns its `ok`, `status`, `headers` and `text`. Throws a TypeError with `isTransient` if no
@@ -40,7 +60,7 @@ export async function request(url, { timeoutMs = TIMEOUT_MS, signal = null, list
     return { ok, status, headers, text: ok && listener ? await readEvents(response.body, listener, extend) : await response.text() };
   } catch (cause) {
     abort();
-    throw Object.assign(new TypeError("the node does not answer. Check your connection, and reload the page"), { cause, isTransient: true });
+    throw noAnswer(cause);
   } finally {
     clearTimeout(timer);
     signal?.removeEventListener("abort", abort);

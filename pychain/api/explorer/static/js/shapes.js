@@ -71,13 +71,13 @@ function textShape(text, type, isExact) {
   return text === "" ? nothing("empty text") : h("span", { class: "text", dir: "auto" }, pieces);
 }
 
-/**
- * Returns an object as a table of two columns. If it `mayHaveBars`, and all values are numbers of which none is
- * negative, it has bars, the longest first.
- */
+/** Returns true for an object whose values are all numbers, of which none is negative. */
+export const isTally = (value) => isObject(value) && Object.values(value).every((each) => isNumber(each) && each >= 0);
+
+/** Returns an object as a table of two columns. If it `mayHaveBars` and is a tally, it has bars, the longest first. */
 function pairs(object, showKey, showValue, mayHaveBars) {
   const entries = entriesOf(object);
-  const hasBars = mayHaveBars && entries.every(([, value]) => isNumber(value) && value >= 0);
+  const hasBars = mayHaveBars && isTally(object);
   if (hasBars) entries.sort(([, one], [, other]) => (other > one) - (other < one));
   const most = hasBars ? entries.reduce((found, [, value]) => Math.max(found, Number(value)), 0) : 0;
   // Every number is as wide as the longest, so that all bars have the same scale.

@@ -1,12 +1,12 @@
 /** The tray at the bottom of every page. It shows each order and its outcome, and asks before an equal one is sent. */
 
-import { statusBadge } from "./calls.js";
+import { plainReason, statusBadge } from "./calls.js";
 import { ownRevokedName } from "./card.js";
 import { h, patch } from "./dom.js";
 import { coinsText, visible } from "./format.js";
 import { identity } from "./identity.js";
-import { parseJson } from "./json.js";
-import { nameEvents } from "./names.js";
+import { parseJson, writeJson } from "./json.js";
+import { nameEvents, namesIn } from "./names.js";
 import { isFinished, isUnderWay, orders, reasonOf } from "./orders.js";
 import { accountLink, badge, button, question } from "./parts.js";
 import { framed, inline, shape, withNames } from "./shapes.js";
@@ -14,8 +14,15 @@ import { coverLastTap } from "./taps.js";
 import { labelOf } from "./values.js";
 
 const PAYMENT_WORDS = { pending: "The payment is on its way.", done: "The payment has arrived." };
+const OTHER_DEVICE_WORDS = {
+  pending: "An equal payment from another device is on its way. The two count as one payment.",
+  done: "An equal payment from another device has arrived. The two count as one payment.",
+};
+const OTHER_DEVICE_CALL = "Another device has sent the same, so it counts only once.";
 const LOST = "The node does not have it. Another node may, so if you send a new one, it could count twice.";
-const UNANSWERED = "The node has not answered, so it may have been sent. Look for it before you send it again.";
+const UNANSWERED = "The node has not answered, so it may have been sent. If you send a new one, it could count twice.";
+const SAFE_TO_RETRY = " With “Try again”, it counts only once.";
+const EQUAL = "You have sent the same already, and it is not finished yet. If you send it again, it can count twice.";
 const REVOKED = "Your card was revoked, so this page cannot find out what became of it. Ask the organiser.";
 
 const tray = document.getElementById("orders");
@@ -39,31 +46,33 @@ export function showOrders(live) {
  * Throws if the order cannot be stored.
  *
  * subject: as in orders.js. The browser's key signs, unless it is a funding or names a `developmentKey`.
+ * question: the docstring of a call's form.
  * onPlaced: is called with the order's id as soon as it is stored.
  */
-export async function sendOrder(subject, onPlaced = () => {}) {
+export async function sendOrder(subject, { question: asked, onPlaced = () => {} } = {}) {
   const account = subject.kind === "funding" || subject.developmentKey !== undefined ? null : identity.node.address;
-  let placed = await orders.place(subject, account, []);
-  while (placed.id === null) {
-    if (!(await askAboutEqual())) return null;
-    placed = await orders.place(subject, account, placed.equal);
+  const wanted = { account, subject, question: asked, names: namesIn(writeJson(subject)) };
+  let id = await orders.place(wanted, false);
+  if (id === null) {
+    if (!(await askBeforeSending(EQUAL, "Send it twice"))) return null;
+    id = await orders.place(wanted, true);
   }
-  onPlaced(placed.id);
+  onPlaced(id);
   for (;;) {
-    const order = orders.find(placed.id);
+    const order = orders.find(id);
     if (order === null || !isUnderWay(order)) return order;
     await new Promise((resolve) => orders.addEventListener("change", resolve, { once: true }));
   }
 }
 
-/** Returns true if the person wants an order a second time. Leaving the page, or editing a form, means no. */
-async function askAboutEqual() {
-  const text = "You have sent the same already, and it is not finished yet. If you send it again, it can count twice.";
+/** Returns true if the person chooses `yes`. Leaving the page, or editing a form, means no. */
+export async function askBeforeSending(text, yes) {
   const asked = new AbortController();
   let element;
   const isWanted = await new Promise((resolve) => {
-    element = question(text, "Send it twice", "Do not send", resolve);
-    for (const kind of ["hashchange", "input", "submit"]) addEventListener(kind, () => resolve(false), { signal: asked.signal });
+    element = question(text, yes, "Do not send", resolve);
+    // The `submit` that has led here may still be bubbling, so the listeners capture.
+    for (const kind of ["hashchange", "input", "submit"]) addEventListener(kind, () => resolve(false), { signal: asked.signal, capture: true });
     identity.addEventListener("change", () => resolve(false), { signal: asked.signal });
     tray.append(element);
     coverLastTap();
@@ -81,7 +90,7 @@ function draw() {
 
 function row(order) {
   const isStranded = order.account !== null && !isFinished(order) && ownRevokedName() !== null;
-  const mayDismiss = isFinished(order) || order.state === "unclear" || isStranded;
+  const mayDismiss = isFinished(order) || order.state === "unclear" || isStranded || (order.state === "pending" && lastingTroubleOf(order) !== null);
   const note = isStranded ? REVOKED : noteOf(order);
   const { result = null } = order.state === "done" && order.receipt ? parseJson(order.receipt) : {};
   const isKnown = order.txid && !isUnderWay(order) && order.state !== "unsent";
@@ -94,7 +103,7 @@ function row(order) {
       result !== null && framed(shape(result)),
     ),
     // The buttons' listeners belong to one state, so they are replaced with it.
-    h("div", { class: "replies", "data-live": `${order.state} ${isStranded}` },
+    h("div", { class: "replies", "data-live": `${order.state} ${isStranded} ${mayDismiss}` },
       order.state === "unclear" && order.hex && !isStranded && button("Try again", () => orders.sendAgain(order)),
       mayDismiss && button("OK", () => orders.dismiss(order)),
     ),
@@ -113,14 +122,22 @@ function describe({ state, subject: { kind, to, amount, app, action, json, memo 
   return h("span", { class: "subject" }, `${text} to `, accountLink(to), memo && [" ", h("bdi", null, `“${visible(memo)}”`)]);
 }
 
+/** Returns why an order does not go on, unless the node only does not answer. Returns null otherwise. */
+function lastingTroubleOf(order) {
+  const trouble = orders.troubleOf(order);
+  return trouble && !trouble.isTransient ? withNames(reasonOf(trouble)) : null;
+}
+
 /** Returns what a person must know about an order besides its state, or null. */
 export function noteOf(order) {
-  const trouble = orders.troubleOf(order);
-  if (order.state === "unsent") return ["Not sent: ", withNames(order.reason)];
-  if (order.state === "unclear" && order.refusal) return [LOST, " The last attempt was refused: ", withNames(order.refusal)];
-  if (order.state === "unclear") return order.txid ? LOST : UNANSWERED;
-  if (isUnderWay(order)) return trouble && !trouble.isTransient ? ["This page keeps trying: ", withNames(reasonOf(trouble))] : "Waiting for the node. You do not need to send it again.";
-  if (order.state === "pending" && trouble && !trouble.isTransient) return ["Sent, but the outcome is not known yet: ", withNames(reasonOf(trouble))];
-  if (order.subject.kind !== "call") return PAYMENT_WORDS[order.state];
-  return order.reason ? withNames(order.reason) : null;
+  const { state, reason, refusal, isFromOtherDevice } = order;
+  const trouble = lastingTroubleOf(order);
+  if (state === "unsent") return ["Not sent: ", withNames(plainReason(reason))];
+  if (state === "unclear" && refusal) return [LOST, " The last attempt was refused: ", withNames(refusal)];
+  if (state === "unclear") return [order.txid && !order.isUnanswered ? LOST : UNANSWERED, order.hex && SAFE_TO_RETRY];
+  if (isUnderWay(order)) return ["Waiting for the node. You do not need to send it again.", trouble && [" The last answer was: ", trouble]];
+  if (state === "pending" && trouble) return ["Sent, but the outcome is not known yet: ", trouble];
+  if (order.subject.kind !== "call") return (isFromOtherDevice ? OTHER_DEVICE_WORDS : PAYMENT_WORDS)[state];
+  if (reason) return withNames(plainReason(reason));
+  return isFromOtherDevice ? OTHER_DEVICE_CALL : null;
 }

@@ -6,7 +6,7 @@
  * has the draft null.
  */
 
-import { isObject } from "./json.js";
+import { isObject, writeJson } from "./json.js";
 import { explainUnknownName } from "./names.js";
 
 const MAX_INT = 2n ** 63n - 1n;
@@ -65,6 +65,23 @@ export function typeName(schema) {
   if (schema.prefixItems) return `tuple[${schema.prefixItems.map(typeName).join(", ")}]`;
   if (schema.items) return `tuple[${typeName(schema.items)}, ...]`;
   return schema.properties ? schema.title : kindOf(schema);
+}
+
+/**
+ * Returns a table's rows with the addresses in their keys ordered by name, and those without a name last. All other
+ * parts of a key keep the node's order. `nameOf` returns an address's name, or null.
+ */
+export function sortByNames(rows, keySchema, nameOf) {
+  const flatten = (schema, value) => {
+    if (kindOf(schema) === "group" && value !== null) return partsOf(schema).flatMap((part) => flatten(part.schema, value[part.key] ?? null));
+    return [{ json: writeJson(value), name: kindOf(schema) === "Address" && value !== null ? (nameOf(value) ?? `~${value}`) : null }];
+  };
+  const compare = (one, other) => {
+    const at = one.parts.findIndex((part, index) => part.json !== other.parts[index]?.json);
+    const [first, second] = [one.parts[at]?.name, other.parts[at]?.name];
+    return first && second ? (first > second) - (first < second) : one.index - other.index;
+  };
+  return rows.map((row, index) => ({ row, index, parts: flatten(keySchema, row.key) })).sort(compare).map(({ row }) => row);
 }
 
 // --- drafts

@@ -8,20 +8,23 @@
  * application's digest or version has changed.
  */
 
-import { blockDates, decodeCall, receiptOutcome, statusBadge } from "../calls.js";
+import { blockDates, decodeCall, plainReason, receiptOutcome, statusBadge } from "../calls.js";
 import { sendingObstacle } from "../card.js";
 import { h, quiet } from "../dom.js";
 import { count, number, visible } from "../format.js";
 import { identity } from "../identity.js";
 import { writeJson } from "../json.js";
 import { ActionItem, fillList, itemList, ViewItem } from "../methods.js";
+import { nameOf } from "../names.js";
 import { accountLink, card, empty, facts, heading, heightLink, keyed, long, pager } from "../parts.js";
 import { docstring, framed, grid, partType, shape } from "../shapes.js";
-import { isOptional, kindOf, labelOf, partsOf, typeName } from "../values.js";
+import { hasAddress, isOptional, kindOf, labelOf, partsOf, sortByNames, typeName } from "../values.js";
 import { stateBadge } from "./apps.js";
 
 const PREVIEW = 10;
 const LIMIT = 100;
+/** The node orders a table by address, so a table with names is read in pages that hold a whole school. */
+const NAMED_LIMIT = 1_000;
 /** The most calls of the browser's own key that are shown, and the entries of its history that are searched for them. */
 const OWN_CALLS = 3, OWN_HISTORY = 25;
 /** An application that is further behind the tip is being rebuilt, and a read would only wait for its timeout. */
@@ -46,21 +49,17 @@ export function app(page) {
     return answer;
   };
 
-  /** Returns the receipts of the latest calls that the browser's key has sent. A pruned node may have lost them. */
-  const readOwnReceipts = async (changes) => {
-    if (identity.node === null) return [];
-    const { transactions = [] } = await read(`account/${identity.node.address}/history`, { limit: OWN_HISTORY }, changes);
-    const calls = transactions.filter((tx) => tx.height <= details.height && decodeCall(tx)?.app === details.name).slice(0, OWN_CALLS);
-    const receipts = await Promise.all(calls.map((tx) => read(`${path}/receipts/${tx.txid}`, {}, `${tx.blockhash} ${details.file_sha256}`)));
-    return receipts.filter((receipt) => !receipt.error);
-  };
-
-  const readCards = async (changes) => {
+  const readCards = async (changes, isClosed) => {
     // While the application executes a block, its digest is older than the rows that a read then gets.
     const state = writeJson([details.digest, details.file_sha256, details.state === "ready" || changes]);
     const limit = isWhole ? PREVIEW : LIMIT;
     const cursor = (name) => (isWhole ? null : page.parameters.get(name));
-    const table = async (name) => tableCard(details, name, await read(`${path}/tables/${name}`, { after: cursor("after"), limit: mayHaveOwnRows(details.tables[name]) ? LIMIT : limit }, state), isWhole, cursor("after"));
+    const rowLimit = (name) => {
+      if (!hasAddress(details.tables[name].properties.key)) return limit;
+      if (isWhole) return LIMIT; // The preview searches these for the browser's own rows and the first names.
+      return isClosed ? NAMED_LIMIT : LIMIT;
+    };
+    const table = async (name) => tableCard(details, name, await read(`${path}/tables/${name}`, { after: cursor("after"), limit: rowLimit(name) }, state), isWhole, cursor("after"));
     const readReceipts = () => read(`${path}/receipts`, { before: cursor("before"), limit }, `${changes} ${details.file_sha256}`);
     // This card is drawn after all other reads, because a date that arrived between drawing and showing would be lost.
     const drawReceipts = (answer) => receiptsCard(details, answer, isWhole, cursor("before"), dateOf);
@@ -71,7 +70,7 @@ export function app(page) {
       if ((await Promise.all(Object.keys(details.views).map((name) => views.get(name).refresh()))).every(Boolean)) viewsState = state;
       else hasFailed = true;
     };
-    const [tables, receipts, own] = await Promise.all([Promise.all(Object.keys(details.tables).map(table)), readReceipts(), readOwnReceipts(changes), refreshViews()]);
+    const [tables, receipts, own] = await Promise.all([Promise.all(Object.keys(details.tables).map(table)), readReceipts(), readOwnReceipts(read, details, changes), refreshViews()]);
     return [ownCallsCard(details, own, dateOf), ...tables, drawReceipts(receipts)];
   };
 
@@ -85,9 +84,13 @@ export function app(page) {
     const maySend = status.development || (identity.isOn && obstacle === null);
     const actionItems = itemsOf(actions, isWhole && maySend ? details.actions : {}, (name) => new ActionItem(page, name));
     const viewItems = itemsOf(views, isWhole ? details.views : {}, (name) => new ViewItem(page, name));
-    for (const item of actionItems) item.offerSenders(status, obstacle === null);
+    for (const item of viewItems) item.update(details.views[item.name]);
+    for (const item of actionItems) {
+      item.showVersion(details);
+      item.offerSenders(status, obstacle === null);
+    }
     const isReadable = details.state === "ready" || (details.state !== "stalled" && tipHeight - details.height <= MAX_LAG);
-    const cards = isReadable ? await readCards(changes) : unreadable(details, tipHeight);
+    const cards = isReadable ? await readCards(changes, status.closed) : unreadable(details, tipHeight);
     page.show(
       details.name,
       keyed("heading", heading(labelOf(details.name), (!isReadable || details.error) && stateBadge(details))),
@@ -124,13 +127,29 @@ export function followVersions(page, currentDetails, refresh) {
   page.every(VERSION_POLL_S, check);
 }
 
-/** Returns an up-to-date item for each of `schemas`. `known` keeps the items by name, and `create` makes a new one. */
+/** Returns an item for each of `schemas`. `known` keeps the items by name, and `create` makes a new one. */
 function itemsOf(known, schemas, create) {
-  return Object.entries(schemas).map(([name, schema]) => {
+  return Object.keys(schemas).map((name) => {
     if (!known.has(name)) known.set(name, create(name));
-    known.get(name).update(schema);
     return known.get(name);
   });
+}
+
+/**
+ * Returns the receipts of the latest calls that the browser's key has sent to the present version of an application.
+ * Earlier calls may have answered another question. A pruned node may have lost them.
+ *
+ * read: gets a resource, its parameters, and the state of the chain that the answer depends on.
+ * isWanted: gets each call, as `decodeCall` returns it.
+ */
+export async function readOwnReceipts(read, details, changes, isWanted = () => true) {
+  if (identity.node === null) return [];
+  const firstHeight = details.versions.findLast((version) => version.height <= details.height + 1)?.height ?? 0;
+  const { transactions = [] } = await read(`account/${identity.node.address}/history`, { limit: OWN_HISTORY }, changes);
+  const isChosen = (tx, call) => tx.height >= firstHeight && call?.app === details.name && isWanted(call);
+  const calls = transactions.filter((tx) => isChosen(tx, decodeCall(tx))).slice(0, OWN_CALLS);
+  const receipts = await Promise.all(calls.map((tx) => read(`apps/${details.name}/receipts/${tx.txid}`, {}, `${tx.blockhash} ${details.file_sha256}`)));
+  return receipts.filter((receipt) => !receipt.error);
 }
 
 /** Returns the link from a part of an application to its whole page. */
@@ -177,22 +196,17 @@ function detailsCard(details) {
 
 const jsonLink = (details, resource) => h("a", { class: "json", href: `api/v1/apps/${details.name}/${resource}` }, "Data for programs");
 
-/** Returns true if a table's key has an address, and the browser has a key. Its preview then searches a larger page. */
-function mayHaveOwnRows({ properties: { key } }) {
-  const hasAddress = (schema) => kindOf(schema) === "Address" || (kindOf(schema) === "group" && partsOf(schema).some((part) => hasAddress(part.schema)));
-  return identity.node !== null && hasAddress(key);
-}
-
 /** Returns true if a value is the address of the browser's key, or contains it. */
 function isOwn(value) {
   return typeof value === "object" && value !== null ? Object.values(value).some(isOwn) : value === identity.node?.address;
 }
 
-function tableCard(details, name, { rows: all = [], next, error }, isPreview, after) {
+function tableCard(details, name, { rows: unsorted = [], next, error }, isPreview, after) {
   const { key, value } = details.tables[name].properties;
   const route = `#/app/${details.name}?table=${name}`;
   const columns = [...columnsOf("key", key), ...columnsOf("value", value)];
-  const isOwnRow = (row) => mayHaveOwnRows(details.tables[name]) && isOwn(row.key);
+  const all = sortByNames(unsorted, key, nameOf);
+  const isOwnRow = (row) => hasAddress(key) && isOwn(row.key);
   const rows = isPreview ? [...all.filter(isOwnRow), ...all.filter((row) => !isOwnRow(row))].slice(0, PREVIEW) : all;
   const options = { label: name, keys: rows.map((row) => writeJson(row.key)), classes: rows.map((row) => isOwnRow(row) && "own") };
   const draw = () => grid(columns.map((column) => column.title), rows.map((row) => columns.map((column) => column.cell(row))), options);
@@ -209,7 +223,7 @@ function columnsOf(side, schema) {
   return partsOf(schema).map((part) => ({ title: schema.properties ? part.label : null, cell: (row) => shape(row[side][part.key] ?? null, { schema: part.schema }) }));
 }
 
-function ownCallsCard(details, receipts, dateOf) {
+export function ownCallsCard(details, receipts, dateOf) {
   const items = receipts.map((receipt) => receiptItem(receipt, details.actions, dateOf));
   return items.length > 0 && keyed("own", card("What you sent last", null, h("ol", { class: "receipts" }, items)));
 }
@@ -230,7 +244,7 @@ function receiptItem(receipt, actions, dateOf) {
   // A call has its arguments in alphabetical order, and the form in the order of the file.
   const names = [...new Set([...Object.keys(schema?.properties ?? {}), ...Object.keys(receipt.arguments ?? {})])].filter((name) => Object.hasOwn(receipt.arguments ?? {}, name));
   const values = names.map((name) => h("div", null, h("dt", null, visible(labelOf(name))), h("dd", null, framed(shape(receipt.arguments[name], { schema: partType(schema, name) })))));
-  const outcome = receiptOutcome(receipt);
+  const outcome = receiptOutcome({ ...receipt, reason: receipt.reason && plainReason(receipt.reason) });
   return h(
     "li",
     { "data-key": txid },

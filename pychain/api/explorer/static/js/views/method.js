@@ -4,19 +4,21 @@
  * Anybody can make such a link, so opening it never sends. A view needs no other resource, so that it can be public.
  */
 
+import { blockDates } from "../calls.js";
 import { ownRevokedName, sendingObstacle } from "../card.js";
 import { h } from "../dom.js";
-import { splitInvisible, visible } from "../format.js";
+import { number, splitInvisible, visible } from "../format.js";
 import { findAddress } from "../forms.js";
 import { identity } from "../identity.js";
+import { writeJson } from "../json.js";
 import { linkTo, readLink, rememberLink, takeLink } from "../links.js";
 import { ActionItem, fillList, itemList } from "../methods.js";
 import { loadNames } from "../names.js";
 import { button, card, details, empty, heading, heightLink, keyed } from "../parts.js";
-import { docstring, framed, shape, withNames } from "../shapes.js";
+import { docstring, framed, isTally, shape, withNames } from "../shapes.js";
 import { share } from "../share.js";
-import { labelOf, typeName } from "../values.js";
-import { backLink, followVersions, warnings } from "./app.js";
+import { labelOf, toValue, typeName } from "../values.js";
+import { backLink, followVersions, ownCallsCard, readOwnReceipts, warnings } from "./app.js";
 import { findObstacle } from "./key.js";
 
 /**
@@ -33,12 +35,34 @@ function viewLinks(app, action, given) {
   return h("p", { class: "onward" }, links);
 }
 
+/** Returns true if a call has the action of a link, and each of its arguments is one that the link allows. */
+function fitsLink({ action, arguments: values }, name, schema, given) {
+  // A call has the keys of a record in alphabetical order, and may leave out a default.
+  const sent = (parameter) => writeJson(toValue(schema.properties[parameter], values[parameter] ?? schema.properties[parameter].default ?? null, (_, text) => text) ?? null);
+  return action === name && [...given].every(([parameter, allowed]) => allowed.map((value) => writeJson(value)).includes(sent(parameter)));
+}
+
+/** Returns the question that a view's result answers: the docstring of the only action, or else of the view. */
+function questionOf(app, view) {
+  const actions = Object.values(app.actions);
+  const text = (actions.length === 1 && actions[0].description) || app.views[view]?.description;
+  return docstring(text?.split("\n\n")[0]);
+}
+
+/** Returns the sum of a result that counts something, such as answers. Returns null for other results. */
+function totalOf(result) {
+  const counts = isTally(result) && Object.values(result);
+  if (!counts || !counts.every((each) => typeof each === "bigint" || Number.isInteger(each))) return null;
+  return h("span", { class: "total" }, "Total ", h("strong", null, number(counts.reduce((sum, each) => sum + BigInt(each), 0n))));
+}
+
 export function method(page) {
   const path = `apps/${encodeURIComponent(page.name)}`;
   const title = visible(labelOf(page.part));
   /** The application's details, or null if this browser may not read them. They are read again if `isOutdated`. */
   let app = null, isOutdated = true, isUnknownApp = false;
   let item = null, isRemembered = false;
+  const dateOf = blockDates(page);
   const isAction = () => app !== null && Object.hasOwn(app.actions, page.part);
   const show = (subject, ...parts) => page.show(title, keyed("heading", heading(title, subject)), parts);
 
@@ -74,11 +98,14 @@ export function method(page) {
     }
     const obstacle = identity.isOn ? await askForKey() : status.development ? null : await findObstacle();
     item ??= new ActionItem(page, page.part, true);
-    item.update(schema, given);
+    item.showVersion(app, given);
     item.offerSenders(status, obstacle === null);
+    // Once the form has sent something, it shows the outcome itself. It also works if earlier calls cannot be read.
+    const readEarlier = () => readOwnReceipts((resource, parameters) => page.get(resource, parameters), app, null, (call) => fitsLink(call, page.part, schema, given));
+    const earlier = item.hasSent || obstacle ? [] : await readEarlier().catch(() => []);
     const sharing = h("p", { class: "note" }, "“Share” passes this form on to other people, without your answers.");
     const form = keyed("form", h("section", { class: "card alone" }, itemList("action"), viewLinks(app, schema, given), sharing));
-    show(home(), docstring(app.description), warnings(app), obstacle, form);
+    show(home(), docstring(app.description), warnings(app), obstacle, ownCallsCard(app, earlier, dateOf), form);
     if (!page.isEnded) fillList("action", [item]);
   };
 
@@ -106,7 +133,8 @@ export function method(page) {
     }
     const tools = [app && keyed("back", backLink(app)), app && keyed("share", button("Share", () => share(title, location.hash))), h("a", { href: `api/v1/${resource}` }, "Data for programs")];
     show(
-      subject,
+      h("p", { class: "sub" }, given, totalOf(result)),
+      app && questionOf(app, page.part),
       keyed("result", h("section", { class: "card stage" }, framed(shape(result)))),
       keyed("tools", h("div", { class: "tools" }, tools, details(h("p", null, `${page.name}.${page.part}, computed at block `, heightLink(height, blockhash))))),
     );
@@ -139,7 +167,7 @@ export function method(page) {
     refresh();
   };
   page.on("resync reload manifest", reread);
-  page.on("change", () => isAction() || refresh());
+  page.on("change", () => (isAction() && item?.hasSent) || refresh());
   followVersions(page, () => app, reread);
   // An outsider has no event stream.
   page.poll(reread, () => page.live.state === "locked");

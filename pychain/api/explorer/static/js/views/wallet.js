@@ -1,7 +1,12 @@
-/** `#/wallet`: the key of this browser, with its balance and a payment form, or the ways to get a key. */
+/**
+ * `#/wallet`: the key of this browser, with its balance and a payment form, or the ways to get a key.
+ *
+ * `#/wallet/key` shows or forgets the key's words. They never share a page with the payment form, whose layout moves.
+ */
 
+import { plainReason } from "../calls.js";
 import { cardPrompt, homeOf, ownRevokedName, revokedCard, sentence, stableCard, takeActionLink, waitingCard } from "../card.js";
-import { h, patch } from "../dom.js";
+import { h, patch, quiet } from "../dom.js";
 import { textField } from "../fields.js";
 import { coinsText, units, visible } from "../format.js";
 import { whileBusy } from "../forms.js";
@@ -80,19 +85,21 @@ async function withKey(page, node, status, onSent) {
   const temporary = identity.isTemporary && notice("temporary", "This browser refuses to store the key, so the key lasts only until you close or reload this page. Keep your link or recovery phrase.");
   if (ownRevokedName() !== null) return [revokedCard(ownRevokedName()), keyCard(`revoked-${address}`, REVOKED_KEY_ADVICE)];
   if (status === null) return [temporary, explainLocked(node), keyCard(address)];
-  const account = await page.get(`account/${address}`);
+  if (page.name === "key") return [temporary, h("a", { class: "back", href: "#/wallet" }, "← Balance and payments"), keyCard(address)];
+  const [account, apps] = await Promise.all([page.get(`account/${address}`), page.get("apps")]);
   const mayPay = !status.closed || (nameOf(address) ?? node.name) !== null;
   // The site is another page, which a key that is not stored does not reach.
   const site = status.site && !identity.isTemporary && h("a", { href: "site/" }, "Open the site");
+  const onward = site || (apps.length > 0 ? h("a", { href: "#/apps" }, "Applications") : quiet("This node runs no application."));
+  const toKey = h("p", { class: "quiet", "data-key": "to-key" }, "Keep your card, or write down the words of ", h("a", { href: "#/wallet/key" }, "your key"), ". This browser may forget them.");
   return [
     temporary,
     !mayPay && unnamedCard(address),
     h("p", { class: "quiet", "data-key": "about-address" }, ADDRESS_ADVICE),
     addressCard(address),
     balanceTiles(account, { isBrief: true }),
-    h("p", { class: "sources" }, h("a", { href: `#/account/${address}` }, "History"), site || h("a", { href: "#/apps" }, "Applications")),
-    mayPay && paymentCard(node, status.closed, onSent),
-    keyCard(address),
+    h("p", { class: "sources" }, h("a", { href: `#/account/${address}` }, "History"), onward),
+    mayPay ? [toKey, paymentCard(node, status.closed, onSent)] : keyCard(address),
   ];
 }
 
@@ -123,10 +130,10 @@ function paymentCard(node, isClosed, onSent) {
   const outcome = h("div", { class: "outcome", role: "status" });
   const texts = () => [to.value, amount.value, memo.value];
   const hasTexts = (expected) => texts().every((text, index) => text === expected[index]);
-  const attempt = (work) => whileBusy(pay, () => work().catch((error) => outcome.replaceChildren(problem(`Not sent: ${reasonOf(error)}`))));
+  const attempt = (work) => whileBusy(pay, () => work().catch((error) => outcome.replaceChildren(problem(`Not sent: ${plainReason(reasonOf(error))}`))));
   const send = async ({ fee, ...payment }, typed) => {
-    // The question may have been open for long.
-    if ((await findRecipient(node, typed[0])) !== payment.to) throw new Error("this name now stands for another account. Try again.");
+    // The name may have been revoked while the question was open. The order checks that again before it is signed.
+    if (addressOf(typed[0]).toLowerCase() !== payment.to) throw new Error("this name now stands for another account. Try again.");
     const order = await sendOrder({ kind: "payment", ...payment });
     if (order === null || order.state === "unsent") return;
     if (hasTexts(typed)) form.reset();
@@ -179,15 +186,25 @@ function confirmation({ to, amount, memo, fee }, answer) {
 
 function keyCard(id, advice = KEY_ADVICE) {
   const shown = h("div", { role: "status" });
-  const showPhrase = () => {
-    const words = h("p", { class: "hex phrase" }, identity.phrase);
-    if (shown.querySelector(".phrase")) shown.replaceChildren();
-    else shown.replaceChildren(words, h("p", { class: "quiet" }, "Whoever has these words owns the account."));
+  /** Each button only asks, and stays in its place. So no repeated tap on one spot can show or forget the words. */
+  const asking = (label, makeText, yes, act) => {
+    const made = button(label, () => shown.replaceChildren(question(makeText(), yes, "Cancel", (isWanted) => (isWanted ? act() : close()))));
+    const close = () => {
+      shown.replaceChildren();
+      made.focus();
+    };
+    return made;
   };
-  const forget = button("Forget this key", () => {
+  const showPhrase = () => {
+    const hide = button("Hide the words", () => shown.replaceChildren());
+    shown.replaceChildren(h("div", { class: "question" }, h("p", { class: "hex phrase" }, identity.phrase), h("div", null, hide)));
+  };
+  const explainLoss = () => {
     const isUnfinished = orders.all.some((order) => order.account !== null && !isFinished(order) && !order.isDismissed);
-    const text = `Without its card or recovery phrase, the key and its coins are then lost.${isUnfinished ? " What you have sent is not finished yet, and may still arrive." : ""}`;
-    shown.replaceChildren(question(text, "Yes, forget it", "Cancel", (isWanted) => (isWanted ? identity.forget() : (shown.replaceChildren(), forget.focus()))));
-  });
-  return stableCard(`key-${id}`, "Your key", h("p", { class: "quiet" }, advice), h("div", null, identity.phrase && button("Show recovery phrase", showPhrase), forget), shown);
+    return `Without its card or recovery phrase, the key and its coins are then lost.${isUnfinished ? " What you have sent is not finished yet, and may still arrive." : ""}`;
+  };
+  const forgetKey = () => identity.forget().then(() => location.hash === "#/wallet/key" && location.replace("#/wallet"));
+  const show = identity.phrase && asking("Show recovery phrase", () => "Whoever sees these words owns the account. Is nobody else looking?", "Yes, show them", showPhrase);
+  const forget = asking("Forget this key", explainLoss, "Yes, forget it", forgetKey);
+  return stableCard(`key-${id}`, "Your key", h("p", { class: "quiet" }, advice), h("div", null, show, forget), shown);
 }
