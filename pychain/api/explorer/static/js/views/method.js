@@ -4,6 +4,7 @@
  * Anybody can make such a link, so opening it never sends. A view needs no other resource, so that it can be public.
  */
 
+import { ApiError } from "../api.js";
 import { blockDates } from "../calls.js";
 import { ownRevokedName, sendingObstacle } from "../card.js";
 import { h } from "../dom.js";
@@ -123,6 +124,8 @@ export function method(page) {
         // A card may have logged in since the application was found to be hidden.
         app = await page.get(path).catch(nullIfHidden);
         if (isAction()) return showAction();
+        // Only a form's link repeats an argument, so the login is what is missing.
+        if (app === null && !isUnknownApp && new Set(page.parameters.keys()).size < page.parameters.size) throw new ApiError(401, error.message);
       }
       const isMissing = mayBeAction && (isUnknownApp || (app !== null && !Object.hasOwn(app.views, page.part)));
       if (isMissing) showMissing();
