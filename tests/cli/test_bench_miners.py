@@ -143,7 +143,7 @@ def test_versions_in_two_folders_import_their_own_modules(tmp_path: Path) -> Non
     search_path = [*sys.path]
 
     with MinerFiles() as files:
-        found = [files.import_file(str(tmp_path / version / "miner.py")).VERSION for version in ("old", "new")]
+        found = [files.import_file(str(tmp_path / version / "miner.py")).module.VERSION for version in ("old", "new")]
 
     assert found == ["old", "new"]
     assert sys.path == search_path
@@ -155,7 +155,7 @@ def test_miner_may_send_its_functions_to_other_processes(tmp_path: Path) -> None
     top = "import concurrent.futures as f\npool = f.ProcessPoolExecutor(1)\ndef part(*call): return right(*call)"
     path = tmp_path / "processes.py"
     name = write_miner(path, "return pool.submit(part, header, target, start, count).result()", top)
-    with MinerFiles() as files, files.import_file(str(path)).pool:
+    with MinerFiles() as files, files.import_file(str(path)).module.pool:
         assert Miner(name, files).as_case().name == name
 
 
@@ -165,7 +165,8 @@ def test_kernel_that_a_miner_forces_applies_only_to_its_own_turns(shell: Shell) 
     forcing = write_miner("forcing.py", body, "from pychain import native; native.use('sha256:portable')")
     before = forced_kernel()
 
-    shown = shell.ok("bench", "--miner", write_miner("plain.py"), "--miner", forcing).out
+    # The file is executed only once, but its kernel also applies to its second miner.
+    shown = shell.ok("bench", "--miner", write_miner("plain.py"), "--miner", forcing, "--miner", "./" + forcing).out
 
     assert forced_kernel() == before
     assert ("PYCHAIN_KERNEL" in shown) is (before is not None)
@@ -189,7 +190,7 @@ class ScriptedMiners:
         name = write_miner(
             path, "spend(count)\nreturn right(header, target, start, count) if target else (None, count)"
         )
-        self._files.import_file(str(path)).spend = spend
+        self._files.import_file(str(path)).module.spend = spend
         return Miner(name, self._files)
 
 

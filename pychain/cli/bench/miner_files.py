@@ -11,9 +11,18 @@ import sys
 from importlib.util import find_spec
 from pathlib import Path
 from types import ModuleType
+from typing import NamedTuple
 
+from pychain.native.mining import forced_kernel, using_kernel
 from pychain.system.plugins.files import MAX_SOURCE_BYTES, execute_module, parse_source, read_source
 from pychain.system.plugins.neighbours import module_name
+
+
+class MinerFile(NamedTuple):
+    """A file's module, and the kernel that it has forced for its own miners if they build on `pychain.native`."""
+
+    module: ModuleType
+    kernel: str | None
 
 
 class MinerFiles:
@@ -22,31 +31,32 @@ class MinerFiles:
     def __init__(self) -> None:
         self._search_path = [*sys.path]
         self._imported_before = {*sys.modules}
-        self._modules: dict[Path, ModuleType] = {}
+        self._files: dict[Path, MinerFile] = {}
 
     def __enter__(self) -> MinerFiles:
         return self
 
     def __exit__(self, *_: object) -> None:
-        for file in self._modules:
+        for file in self._files:
             self._forget_modules(file.parent)
         sys.path[:] = self._search_path
 
-    def import_file(self, path: str) -> ModuleType:
-        """Returns a file's module. Raises ConfigError, with the file and line, if it cannot be read or executed."""
+    def import_file(self, path: str) -> MinerFile:
+        """Import a file once. Raises ConfigError, with the file and line, if it cannot be read or executed."""
         absolute_path, source = read_source(path, MAX_SOURCE_BYTES)
         file = Path(absolute_path).resolve()
-        if file in self._modules:
-            return self._modules[file]
+        if file in self._files:
+            return self._files[file]
         # Two versions of a miner may have equally named modules, and each version must import its own.
-        for earlier in self._modules:
+        for earlier in self._files:
             if earlier.parent != file.parent:
                 self._forget_modules(earlier.parent, hidden_by=file.parent)
         sys.path.insert(len(self._search_path), str(file.parent))
         name = file.stem if _is_imported_by_name(file) else module_name(os.fsencode(file) + source)
-        module = sys.modules.get(name) or execute_module(name, path, parse_source(path, source), vars(builtins))
-        self._modules[file] = module
-        return module
+        with using_kernel(None):
+            module = sys.modules.get(name) or execute_module(name, path, parse_source(path, source), vars(builtins))
+            self._files[file] = MinerFile(module, forced_kernel())
+        return self._files[file]
 
     def _forget_modules(self, folder: Path, hidden_by: Path | None = None) -> None:
         """Remove the modules that miners have imported from a folder. With `hidden_by`, only those that it has too."""

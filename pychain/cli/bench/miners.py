@@ -62,10 +62,10 @@ class Miner:
         path, _, self._function_name = name.rpartition(":")
         if not (path.endswith(".py") and self._function_name):
             raise ConfigError(f"--miner {name}: name a file and its function, as in miner.py:search")
-        # A miner that builds on `pychain.native` may force a kernel. That must apply only to its own turns.
-        with using_kernel(None):
-            self._module = files.import_file(path)
-            self._search = _find_function(self._module, path, self._function_name)
+        self._module, kernel = files.import_file(path)
+        self._search = _find_function(self._module, path, self._function_name)
+        # The file or the function may force a kernel. That must apply only to the miner's own turns.
+        with using_kernel(kernel):
             for call in _list_checks():
                 self._check(call, reference.search(*call))
             self._kernel = forced_kernel()
