@@ -1,6 +1,7 @@
 """--node-url and its variables: which node a command reaches, where the login goes, and the errors."""
 
 import base64
+import io
 import json
 import os
 import shutil
@@ -16,7 +17,7 @@ from pychain.chain.spec import packaged_text
 from pychain.cli.rpc import is_read_only
 from tests.cli.payer import PAYEE
 from tests.cli.run import EXIT_FAILURE, EXIT_UNREACHABLE, EXIT_USAGE, Shell
-from tests.cli.stand_in import Respond, login_of, relay, serve, url_of
+from tests.cli.stand_in import RefusalError, Respond, login_of, relay, serve, url_of
 from tests.daemon.process import Daemon, DaemonProcess
 from tests.support.ports import reserve_port
 from tests.support.waiting import wait_until
@@ -247,6 +248,20 @@ def test_password_that_a_server_repeats_is_not_shown(
     assert result.code != 0
     assert "correct-horse" not in result.err
     assert base64.b64encode(b"anna:correct-horse").decode() not in result.err
+
+
+def test_console_does_not_show_a_password_that_the_node_repeats(
+    shell: Shell, far: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def repeat(_: Any) -> None:
+        raise RefusalError(f"this is not for {login_of(far)}")
+
+    monkeypatch.setattr("sys.stdin", io.StringIO("node.getbestblockhash()\n"))
+    with relay(far, getbestblockhash=repeat) as node:
+        error = shell("console", "--node-url", node.url).err
+
+    assert "this is not for" in error
+    assert login_of(far).partition(":")[2] not in error
 
 
 # --- errors
