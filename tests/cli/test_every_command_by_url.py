@@ -2,6 +2,7 @@
 
 import io
 import os
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -16,7 +17,7 @@ from pychain.cli.main import cli, run
 from pychain.wallet.keys import dev_key
 from tests.cli.payer import PASSWORD, PAYEE, SPEC
 from tests.cli.run import Shell
-from tests.cli.stand_in import login_of, relay
+from tests.cli.stand_in import login_of, relay, url_of
 from tests.cli.test_json_fields import list_commands
 from tests.daemon.process import Daemon
 
@@ -136,6 +137,39 @@ def test_node_names_accounts_in_its_answers_but_not_as_recipients(
         assert "no contact or account is called 'anna'" in laptop.fails(2, "faucet", "anna")
         assert laptop("app", "call", "ballot", "admit", "poll=lunch", "voter=anna", "--dev-key", "0").code == 2
     assert server.rpc("getrawmempool") == []
+
+
+def test_name_of_a_stopped_local_node_is_refused_once_the_network_has_revoked_it(
+    server: Daemon, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    anna, ben = (encode_address(SPEC.hrp, dev_key(number).public_key) for number in (1, 2))
+    local = Shell(capsys, "--datadir", "server")
+    local.ok("network", "name", "anna", anna)
+    local.ok("network", "name", "ben", ben)
+    shutil.copytree("server", "laptop", ignore=shutil.ignore_patterns("ready.json", "state", "blocks"))
+    assert local("network", "revoke", "ben").code == 0
+    monkeypatch.setenv("PYCHAIN_NODE_LOGIN", login_of(server))
+
+    with relay(server) as node:
+        laptop = Shell(capsys, "--datadir", "laptop", "--node-url", node.url)
+        assert "'ben' is revoked" in laptop.fails(2, "faucet", "ben")
+        laptop.ok("faucet", "anna")
+
+    assert [call["params"][0] for call in node.calls if call["method"] == "dev_fund"] == [anna]
+
+
+def test_contact_of_another_network_does_not_hide_the_nodes_name(
+    server: Daemon, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    local = Shell(capsys, "--datadir", "server")
+    local.ok("network", "name", "anna", encode_address(SPEC.hrp, dev_key(0).public_key))
+    local.ok("app", "call", "ballot", "open", "poll=lunch", 'options=["soup"]', "--dev-key", "0")
+    local.ok("mine")
+    Shell(capsys).ok("wallet", "contacts", "add", "anna", encode_address("pyc", dev_key(1).public_key))
+    monkeypatch.setenv("PYCHAIN_NODE_LOGIN", login_of(server))
+    monkeypatch.setattr("pychain.cli.recipients.screen_width", lambda: 200)
+
+    assert "(anna)" in Shell(capsys).ok("app", "receipts", "ballot", "--node-url", url_of(server)).out
 
 
 def invoke_without_body(name: str, options: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> str:
