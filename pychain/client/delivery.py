@@ -243,6 +243,9 @@ class Delivery:
             params += [submission.keys, submission.is_automatic, submission.refuses_dropped]
         timeout_s = self._deadline.attempt_s
         sent = await self._node.call("sendnewtransactions", *params, result=_Submitted, timeout_s=timeout_s)
+        left = len(submission.transfers) - len(sent.txids)
+        if left < 0 or (left == 0) != (sent.error is None):
+            raise UnknownFormError("the answer to sendnewtransactions has another number of txids than was sent")
         for index, txid in enumerate(sent.txids):
             self._accept_answer(submission, index, txid)
         if sent.error is not None:

@@ -11,8 +11,13 @@ from pychain.chain.address import decode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import packaged_text
 from pychain.chain.transaction import decode_transfer, new_transfer, transfer_body
+from pychain.cli.sending import MAX_UNTRUSTED_SURCHARGE
+from pychain.system.layout import FAUCET_FILE
+from pychain.system.locks import is_locked
+from pychain.wallet.keys import dev_key
+from pychain.wallet.keystore.faucet import encode_faucet_key
 from tests.cli.payer import PASSWORD, PAYEE, SPEC, fund, mine
-from tests.cli.run import EXIT_FAILURE, EXIT_USAGE, Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_UNREACHABLE, EXIT_USAGE, Shell
 from tests.cli.stand_in import RefusalError, login_of, relay, url_of
 from tests.daemon.process import Daemon
 from tests.support.ports import reserve_port
@@ -92,6 +97,28 @@ def test_limit_applies_to_the_sum_of_an_imports_fees(laptop: Shell, server: Daem
     assert node.transfers == []
 
 
+def test_command_without_fee_options_does_not_advise_them(laptop: Shell, server: Daemon) -> None:
+    with relay(server, estimatesmartfee=suggest(1)) as node:
+        line = "wallet", "shared", "create", "joint", "main", PAYEE, "--publish", "--node-url", node.url
+        error = laptop.fails(EXIT_FAILURE, *line)
+
+    assert "above the limit of 0.1" in error
+    assert "--" not in error
+
+
+@pytest.mark.parametrize(("key", "most"), [([], 0), (["--idempotency-key", "invoice"], MAX_UNTRUSTED_SURCHARGE)])
+def test_node_cannot_keep_raising_a_fee_by_calling_each_transfer_dropped(
+    laptop: Shell, server: Daemon, key: list[str], most: int
+) -> None:
+    def claim_a_drop(_: None) -> None:
+        raise RefusalError("txn-dropped: it was dropped" if len(node.transfers) < 50 else "the test gives up")
+
+    with relay(server, sendnewtransaction=claim_a_drop) as node:
+        laptop.fails(EXIT_FAILURE, "wallet", "send", PAYEE, "1", "--fee", "0.001", *key, "--node-url", node.url)
+
+    assert decode_transfer(bytes.fromhex(node.transfers[-1])).fee == COIN // 1000 + most
+
+
 # --- sequences
 
 
@@ -123,6 +150,43 @@ def test_foreign_txid_in_the_answer_is_an_error_that_names_the_signed_transfer(l
         error = laptop.fails(EXIT_FAILURE, "wallet", "send", PAYEE, "1", "--node-url", node.url)
 
     assert hash_hex(decode_transfer(bytes.fromhex(node.transfers[0])).txid) in error
+
+
+@pytest.mark.parametrize("count", [0, 3])
+def test_import_fails_if_the_node_answers_with_too_few_or_too_many_txids(
+    laptop: Shell, server: Daemon, count: int
+) -> None:
+    Path("polls.csv").write_text("poll,options\nlunch,[]\ndinner,[]\n")
+
+    def answer(_: None) -> Any:
+        if len(node.transfers) > 200:
+            raise RefusalError("the test gives up")
+        return {"txids": ["ab" * 32] * count, "error": None}
+
+    with relay(server, sendnewtransactions=answer) as node:
+        result = laptop("app", "import", "ballot", "open", "polls.csv", "--timeout", "0.2", "--node-url", node.url)
+
+    assert result.code == EXIT_UNREACHABLE
+    assert hash_hex(decode_transfer(bytes.fromhex(node.transfers[0])).txid) in result.err
+
+
+@pytest.mark.parametrize(
+    "line", ["app call ballot open poll=turns options=[] --force --dev-key 4", f"faucet {PAYEE} 1"]
+)
+def test_commands_of_one_machine_take_turns_to_choose_a_sequence(laptop: Shell, server: Daemon, line: str) -> None:
+    """Otherwise the slower command would fail, because it cannot sign again with the next sequence."""
+    datadir, key = Path("cold"), dev_key(4)
+    (datadir / FAUCET_FILE).write_bytes(encode_faucet_key(key))
+    lock, was_locked = datadir / "wallets" / f"account-{key.public_key.hex()}.lock", []
+
+    def note_the_lock(_: None) -> None:
+        was_locked.append(lock.exists() and is_locked(lock))
+        raise RefusalError("the test needs no more")
+
+    with relay(server, sendnewtransaction=note_the_lock) as node:
+        laptop.fails(EXIT_FAILURE, *line.split(), "--node-url", node.url)
+
+    assert was_locked == [True]
 
 
 # --- bumps
