@@ -49,6 +49,10 @@ def run_tests(folder: Path, tests: str, *arguments: str) -> str:
         pytest.param("shapes.py::test_called_in_a_wait", "undone-block", "height 1", marks=wide),
         pytest.param("shapes.py::test_called_in_an_asynchronous_wait", "undone-block", "height 1", marks=wide),
         pytest.param("shapes.py::test_with_sleep", "undone-block", "height 1", marks=wide),
+        pytest.param("shapes.py::test_called_once_for_each_block", "undone-block-later", "height 1", marks=wide),
+        pytest.param("shapes.py::test_with_a_slow_poller", "undone-block", "height 1", marks=wide),
+        pytest.param("pollers.py::test_height_in_a_task_group", "restart", "node 0 restarts", marks=wide),
+        pytest.param("pollers.py::test_deposits_in_a_queue", "failed-call", "getblock.* gets an error", marks=wide),
     ],
 )
 def test_fault_fails_the_buggy_program_and_not_its_twin(project: Path, test: str, kind: str, cause: str) -> None:
@@ -188,6 +192,43 @@ def test_counts_its_polls(node, rpc):
     output = run_tests(project, test, "--pychain-faults=undone-block")
     assert "not judged: 1 whose pauses or repeated statements alone fail the test" in output, output
     assert "1 passed in" in output
+
+
+@wide
+def test_program_without_a_further_turn_is_not_blamed_for_a_failed_call(project: Path) -> None:
+    test = """
+def confirm(node, ledger):
+    node.mine()
+    ledger.poll_quietly()
+
+def test_helper(node, rpc):
+    ledger = Ledger(rpc, node.wallet("shop").address, buggy=False)
+    node.wallet(0).send(ledger.address, 500)
+    confirm(node, ledger)
+    assert ledger.total == 500
+"""
+    output = run_tests(project, test, "--pychain-faults=failed-call@2.1.getbestblockhash")
+    assert "not judged: 1 after which the test did not call the program again" in output, output
+    assert "1 passed in" in output
+
+
+@wide
+def test_program_that_has_seen_only_the_undone_block_has_not_survived_it(project: Path) -> None:
+    test = """
+def test_stops_at_the_first_block(node, rpc, in_background):
+    heights = [0]
+    in_background(lambda: heights[-1] or heights.append(rpc("getblockcount")))
+    node.mine()
+    node.wait(lambda: heights[-1])
+
+@pytest.mark.pychain(faults="-undone-block,undone-block-later")
+def test_is_not_called_after_the_last_block(node, rpc):
+    node.mine()
+    rpc("getblockcount")
+    node.mine()
+"""
+    output = run_tests(project, test, "--pychain-faults=undone-block")
+    assert output.count("not judged: 1 that the program did not meet") == 2, output
 
 
 @wide

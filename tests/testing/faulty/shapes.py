@@ -1,6 +1,7 @@
 """One ledger in the shapes of tests that people write. Its bug is to keep the payments of an undone block."""
 
 import asyncio
+import threading
 import time
 
 import pytest
@@ -17,11 +18,14 @@ class Ledger:
 
     def poll(self):
         while (self.blocks[-1]["hash"] if self.blocks else self.rpc("getblockhash", 0)) != self.rpc("getbestblockhash"):
-            if self.blocks and self.rpc("getblockheader", self.blocks[-1]["hash"])["confirmations"] < 0:
-                self.undo(self.blocks.pop())
-            else:
-                self.blocks.append(self.rpc.block_at(len(self.blocks) + 1))
-                self.total += sum(received(self.blocks[-1], self.address).values())
+            self.step()
+
+    def step(self):
+        if self.blocks and self.rpc("getblockheader", self.blocks[-1]["hash"])["confirmations"] < 0:
+            self.undo(self.blocks.pop())
+        elif self.rpc("getblockcount") > len(self.blocks):
+            self.blocks.append(self.rpc.block_at(len(self.blocks) + 1))
+            self.total += sum(received(self.blocks[-1], self.address).values())
 
     def undo(self, block):
         if not self.buggy:
@@ -53,6 +57,14 @@ def test_called_directly(node, ledger):
     assert ledger.total == 500
 
 
+def test_called_once_for_each_block(node, ledger):
+    node.wallet(0).send(ledger.address, 500)
+    for _ in range(2):
+        node.mine()
+        ledger.step()
+    assert (len(ledger.blocks), ledger.total) == (2, 500)
+
+
 def test_crash_inside_a_with_block(buggy):
     with network(1) as net:
         ledger = CrashingLedger(JsonRpc(net[0].url, net[0].login), net[0].wallet("shop").address, buggy)
@@ -76,6 +88,23 @@ def test_with_sleep(node, ledger, in_background):
     while not ledger.blocks:
         time.sleep(0.1)
     assert ledger.total == 500
+
+
+def test_with_a_slow_poller(node, ledger):
+    stopped = threading.Event()
+
+    def run():
+        while not stopped.wait(1):  # without pauses, its first poll is its only one
+            ledger.poll_quietly()
+
+    threading.Thread(target=run).start()
+    try:
+        node.wallet(0).send(ledger.address, 500)
+        node.mine()
+        node.wait(lambda: ledger.total)
+        assert ledger.total == 500
+    finally:
+        stopped.set()
 
 
 @pytest.mark.parametrize("way", ["transaction", "interval", "miner"])

@@ -11,6 +11,7 @@ result. Without that, the program would miss the fault, or the test would accept
 The test also pauses before each step until the fault is over, so that the program makes the same calls in each run.
 """
 
+import asyncio
 import threading
 from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager, suppress
@@ -55,13 +56,18 @@ class Pace(NamedTuple):
     first_step: int | None
 
 
+def interval_for(sleep_s: float) -> float:
+    """Returns `Pace.interval_s` for a program that sleeps this long between two polls."""
+    return min(max(SHORTEST_INTERVAL_S, 2 * sleep_s), LONGEST_INTERVAL_S)
+
+
 class Injection:
     """The fault of one run, and a record of the faults that would fit the test.
 
     The first run has no `pace` and no pauses. The second has no `fault` and the longest pauses, and lists the faults.
 
     is_control: the run has the pauses and repetitions of the fault, but not the fault.
-    repeats_call: the statement whose call has got an error is repeated.
+    repeats_call: the program gets further turns after its call's error, or after a lasting fault.
     """
 
     def __init__(
@@ -87,11 +93,17 @@ class Injection:
         """What the fault is, in the user's terms. It is empty until the fault has begun."""
         self.is_seen = False
         """Whether the program has met the fault. Otherwise the run shows nothing."""
+        self.is_partly_missed = False
+        """Whether the program may have missed a part of the fault, so that only a failure shows anything."""
+        self.is_end_unseen = False
+        """Whether the program has made no call since a lasting fault has replaced a block or a transfer."""
         self.is_lasting = False
         """Whether the fault stays on the nodes while the test goes on, so that any call meets it."""
         self.is_spoilt = False
         """Whether the fault could not be completed, so that it may have changed the test's results."""
         self.paused_s = 0.0
+        self.longest_silence_s = 0.0
+        """The longest time after which the program has made a call without having a stream or a long poll."""
         self.served_s = 0.0
         """The time at which the test has first read a URL."""
         self.streams: list[Callable[[], int]] = []
@@ -126,9 +138,8 @@ class Injection:
         """Returns the pace for the next runs."""
         traffic = self.traffic
         if self.pace is None:
-            interval_s = min(max(SHORTEST_INTERVAL_S, 2 * traffic.longest_sleep_s), LONGEST_INTERVAL_S)
             start_s = min(2 * (traffic.first_request_s - self.served_s), LONGEST_START_S)
-            return Pace(interval_s, start_s, frozenset(), first_step=0)
+            return Pace(interval_for(traffic.longest_sleep_s), start_s, frozenset(), first_step=0)
         start_s = self.pace.start_s + GRACE_S
         return Pace(self.pace.interval_s, start_s, frozenset(traffic.unchanged_s), self._first_background_step)
 
@@ -148,12 +159,25 @@ class Injection:
     def listeners(self) -> int:
         return self.traffic.open_long_polls + sum(count() for count in self.streams)
 
+    @property
+    def _can_hear(self) -> bool:
+        """Whether the program listens during a pause. A task cannot, if the pause blocks its event loop."""
+        return bool(self.listeners) and asyncio._get_running_loop() is None
+
+    @property
+    def has_had_further_turn(self) -> bool:
+        """Whether the program has been able to handle its call's error."""
+        return self.is_in_background or self.traffic.repeated_s > self._error_s
+
     def record_background(self) -> None:
         if self._first_background_step is None:
             self._first_background_step = self.step
 
     def record_request(self) -> None:
         self.is_seen |= self.is_lasting
+        self.is_end_unseen = False
+        if not self.listeners:
+            self.longest_silence_s = max(self.longest_silence_s, self.traffic.silence_s)
         if self._waits and not self.checks:
             self.record_background()
 
@@ -239,6 +263,18 @@ class Injection:
             self.pause(until=lambda: self.traffic.called_s[call] > self._error_s)
         return bool(call)
 
+    def pause_for_error(self) -> None:
+        """Let a program in the background get its call's error now, so that no statement is repeated for it.
+
+        The next statement may wait for that program's output, which a repetition would wait for in vain.
+        """
+        is_due = self.repeats_call and self.fault and self.fault.step == self.step and not self.description
+        if is_due and self.is_in_background:
+            self.pause(until=lambda: self.description)
+            if call := self.failed_call:
+                self.idle(GRACE_S, until=lambda: self.traffic.called_s[call] > self._error_s)
+                self.pause_after_error()
+
     def idle(self, limit_s: float, until: Callable[[], object] = bool) -> None:
         """Sleep until `until()` is true, for at most `limit_s`. Served nodes run meanwhile."""
         began_s = steady_s()
@@ -306,8 +342,19 @@ class Injection:
             while self._script is not None and self.is_in_background:
                 requests = self.traffic.requests
                 self.pause()
-                self.is_seen |= self.traffic.requests > requests or bool(self.listeners)
+                has_seen_part = self.traffic.requests > requests or self._can_hear
+                self.is_seen |= has_seen_part
+                self.is_partly_missed |= not has_seen_part
                 self._advance_script()
+
+    def show_lasting_fault(self) -> None:
+        """Let the program see the end of a lasting fault. One that handles a block in each turn needs further turns."""
+        if self.is_in_background:
+            self.pause()
+            return
+        self.can_repeat_call = True
+        if self.repeats_call:
+            self.play((each for each in [None]), self.description)
 
     def _advance_script(self) -> None:
         """Run the next part of the script."""
@@ -353,6 +400,10 @@ class Injection:
             self.can_repeat_call = is_repeatable
             if self.repeats_call and is_repeatable:
                 return True
+        if self.repeats_call and self.served_s:
+            with self.turn() as is_first:
+                if is_first:
+                    self.pause_for_error()
         if self._script is None and not self.is_in_background:
             for action in self.after_statement:
                 action()

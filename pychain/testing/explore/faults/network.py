@@ -121,8 +121,9 @@ class FaultyNetwork(ExploredNetwork):
         injection.unfit_steps += not is_fit
         with self._outage():
             yield is_fit
-        if has_ended_fault and injection.is_in_background:
-            injection.pause()
+        if has_ended_fault:
+            injection.show_lasting_fault()
+        injection.pause_for_error()
         if not is_payment:
             self._remember_tip()
 
@@ -397,6 +398,8 @@ class FaultyNetwork(ExploredNetwork):
             injection.pause()
         injection.is_seen |= bool(injection.listeners)
         injection.is_lasting = False
+        if injection.fault is not None and injection.fault.kind != kinds.DROPPED_TRANSFER:
+            injection.is_end_unseen = not injection.listeners
         end()
         return True
 
@@ -420,10 +423,10 @@ class FaultyNetwork(ExploredNetwork):
             with outage if not injection.is_control else self._no_outage():
                 yield
             requests = injection.traffic.requests
-            injection.is_seen = bool(streams)
+            injection.is_seen = True  # a program that has ended at the outage makes no further call
             is_back = partial(self._is_program_back, node, streams, requests)
             injection.idle(GRACE_S if streams else injection.interval_s, until=is_back)
-            injection.is_seen |= injection.traffic.requests > requests
+            injection.is_partly_missed = not streams and injection.traffic.requests == requests
             injection.pause()
             return
         yield

@@ -13,7 +13,7 @@ from traceback import walk_tb
 from pychain.base.text import counted
 from pychain.client import UnreachableError
 from pychain.testing.errors import WaitError
-from pychain.testing.explore.faults.injection import Injection, Place
+from pychain.testing.explore.faults.injection import Injection, Place, interval_for
 from pychain.testing.explore.faults.kinds import CUT_STREAM, KINDS, RESTART, Fault, Selection
 from pychain.testing.explore.search import NO_NETWORK, SHARED, UNREPEATABLE, Run, Verdict
 from pychain.testing.explore.timing import Timing
@@ -35,6 +35,7 @@ class _Result(StrEnum):
     SURVIVED = "survived"
     MISSED = "that the program did not meet"
     PASSED_ON = "whose error reached the test"
+    NO_TURN = "after which the test did not call the program again"
     NO_CONTROL = "whose pauses or repeated statements alone fail the test"
 
 
@@ -47,8 +48,7 @@ def search_faults(selection: Selection, command: Callable[[Fault], str]) -> Sear
     if not first.traffic.requests:
         return Verdict(usual, "not explored (no program called node.url)")
 
-    listing = Injection(first.learn_pace())
-    paused = yield Timing({}, usual.timing, faults=listing)
+    paused, listing = yield from _list_faults(usual.timing, first)
     if paused.obstacle == NO_NETWORK:  # the test has kept the network of its first run
         return Verdict(usual, f"not explored ({SHARED})")
     if paused.failure is not None:
@@ -70,6 +70,20 @@ def search_faults(selection: Selection, command: Callable[[Fault], str]) -> Sear
     outcome = PASSED if _Result.SURVIVED in results.values() else "not explored (no fault could be judged)"
     note = "; ".join(_describe_coverage(selection, results, left_out, listing.unfit_steps))
     return accident or Verdict(usual, outcome if plan else "not explored (no fault fits)", notes=(note,))
+
+
+def _list_faults(usual: Timing, first: Injection) -> Search[tuple[Run, Injection]]:
+    """Run the test with only pauses. Returns that run, and its record of the faults that fit."""
+    pace = first.learn_pace()
+    listing = Injection(pace)
+    paused = yield Timing({}, usual, faults=listing)
+    # Without pauses, a slow poller may need only one poll, which does not show how long it sleeps.
+    interval_s = interval_for(listing.longest_silence_s)
+    has_polled_more = listing.is_in_background and listing.traffic.requests > first.traffic.requests
+    if paused.failure is None and has_polled_more and interval_s > 2 * pace.interval_s:
+        listing = Injection(pace._replace(interval_s=interval_s))
+        paused = yield Timing({}, usual, faults=listing)
+    return paused, listing
 
 
 def _plan(selection: Selection, fitting: dict[Fault, Place]) -> tuple[list[Fault], int]:
@@ -104,16 +118,22 @@ class _Trial:
         if not _is_complete(injection) or run.obstacle == "skipped":
             return _Result.MISSED
         if run.failure is None:
-            return _Result.SURVIVED
+            return _Result.MISSED if injection.is_partly_missed or injection.is_end_unseen else _Result.SURVIVED
         if _has_passed_error_on(run, injection):
             return _Result.PASSED_ON
         details = []
-        if injection.can_repeat_call and (statement := injection.error_statement):
+        if injection.can_repeat_call:
             # The program may have left its work for its next turn, which the test does not give it.
-            repeated, _ = yield from self._run(repeats_call=True)
+            repeated, retry = yield from self._run(repeats_call=True)
+            if repeated.failure is None:
+                return _Result.SURVIVED
             if repeated.failure != run.failure:
-                return _Result.SURVIVED if repeated.failure is None else _Result.PASSED_ON
-            details.append(f"It also fails if the test runs its line {statement.lines.start} again after the error.")
+                return _Result.PASSED_ON if self._fault.call else _Result.NO_CONTROL
+            if statement := retry.error_statement:
+                line = statement.lines.start
+                details.append(f"It also fails if the test runs its line {line} again after the error.")
+        elif injection.was_error_prompt and not injection.has_had_further_turn:
+            return _Result.NO_TURN
         control, _ = yield from self._run(is_control=True)
         if control.failure is not None:
             return _Result.NO_CONTROL
@@ -148,7 +168,8 @@ def _has_passed_error_on(run: Run, injection: Injection) -> bool:
     if any(isinstance(error, WaitError) for error in errors):
         return False
     if injection.fault.kind in (CUT_STREAM, RESTART):
-        return any(isinstance(error, _CONNECTION_ERRORS) for error in errors)
+        has_task_ended = any(isinstance(error, BaseExceptionGroup) for error in errors)  # from a task group
+        return not has_task_ended and any(isinstance(error, _CONNECTION_ERRORS) for error in errors)
     statement = injection.error_statement
     if statement is None or not injection.was_error_prompt:
         return False

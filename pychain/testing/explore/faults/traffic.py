@@ -38,9 +38,16 @@ class Traffic:
         """For each poll, the times of its last two requests that got an unchanged answer, the later one first."""
         self.longest_sleep_s = 0.0
         """The longest time between two calls, or between two equal requests. It estimates the polling interval."""
+        self.repeated_s = 0.0
+        """The time of the last request that was equal to an earlier one."""
         self._active_s = 0.0
         self._answers: dict[Key, tuple[int, float]] = {}
         """The hash and the time of the last answer to each request."""
+
+    @property
+    def silence_s(self) -> float:
+        """For how long the program has had no open call. It is 0 before the first call."""
+        return steady_s() - self._active_s if self.requests and not self.open_calls else 0
 
     def record_request(self, key: Key) -> float:
         """Count a request, and return the time of its arrival."""
@@ -48,6 +55,8 @@ class Traffic:
         _, answered_s = self._answers.get(key, (0, now_s if self.open_calls else self._active_s or now_s))
         self.longest_sleep_s = max(self.longest_sleep_s, now_s - answered_s)
         self.first_request_s = self.first_request_s or now_s
+        if key in self._answers:
+            self.repeated_s = now_s
         self.called_s[key[0]] = self._active_s = now_s
         self.requests += 1
         return now_s
