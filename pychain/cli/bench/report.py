@@ -73,12 +73,12 @@ def _list_facts(report: Report) -> list[tuple[str, str]]:
 
 
 def _choose_summary(report: Report) -> list[Row]:
-    """Returns the rows that fit one screen: one kernel for each benchmark, and the baselines of the first suite."""
-    first_suite = labels.find_suite(report.rows[0])
+    """Returns the rows that fit one screen: one kernel for each benchmark, and Python's rows for a single suite."""
+    is_one_suite = len(set(map(labels.find_suite, report.rows))) == 1
     return [
         row
         for row in choose_rows(report.rows, report.results)
-        if labels.find_suite(row) == first_suite
+        if is_one_suite
         or labels.row_kind(row) in (labels.C_CORE, labels.MINER)
         or (not native.compiled and row is labels.find_baseline(row, report.rows))
     ]
