@@ -1,7 +1,10 @@
 """`pychain bench --against`: what it compares, and how it reports a build that does not work."""
 
 import ast
+import os
 import shutil
+import signal
+import subprocess
 import sys
 import tempfile
 import venv
@@ -118,6 +121,7 @@ def test_each_round_loads_a_new_copy_of_the_c_core(other: OtherBuild, tmp_path: 
         ("raise ImportError('no module named cffi')", "does not start: ImportError: no module named cffi"),
         ("def kernels(): return ['python']", "fails its self-test"),
         ("print('hello')", "it prints 'hello'"),
+        ("input('Password:')", "it prints 'Password:'"),
         ("def search_rolling(*_): raise ValueError('bad range')", "fails with sha256:"),
         ("import os\ndef search(*_): os.kill(os.getpid(), 9)", "signal 9 has ended it"),
     ],
@@ -131,13 +135,41 @@ def test_failing_build_gets_one_message(shell: Shell, other: OtherBuild, change:
     assert expected in message
 
 
-def test_hanging_build_is_ended(shell: Shell, other: OtherBuild, monkeypatch: pytest.MonkeyPatch) -> None:
-    other.change("import time; time.sleep(600)")
-    monkeypatch.setattr(builds, "ANSWER_TIMEOUT_S", 0.1)
+@pytest.mark.parametrize("first", ["pass", "os.close(1)"])
+def test_hanging_build_is_ended(shell: Shell, other: OtherBuild, monkeypatch: pytest.MonkeyPatch, first: str) -> None:
+    other.change(f"import os, time; {first}; time.sleep(600)")
+    monkeypatch.setattr(builds, "ANSWER_TIMEOUT_S", 0.1 if first == "pass" else 1)
     children = psutil.Process().children()
 
     assert "has not answered" in shell.fails(EXIT_USAGE, "bench", "--against", other.python)
     assert set(psutil.Process().children()) <= set(children)
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP], ids=lambda number: number.name)
+def test_signal_leaves_no_copies(other: OtherBuild, tmp_path: Path, number: signal.Signals) -> None:
+    if signal.getsignal(number) == signal.SIG_IGN:
+        pytest.skip("the command would ignore the signal too")
+    other.change(f"import os; os.kill(os.getppid(), {number}); input()")
+    temporary = tmp_path / "temporary"
+    temporary.mkdir()
+    command = [sys.executable, "-m", "pychain", "bench", "--against", other.python]
+
+    done = subprocess.run(command, env=os.environ | {"TMPDIR": str(temporary)}, capture_output=True, check=False)
+
+    assert done.returncode != 0
+    assert list(temporary.iterdir()) == []
+
+
+def test_other_clone_that_was_not_rebuilt_is_refused(shell: Shell, other: OtherBuild) -> None:
+    package = Path(pychain.__file__).resolve().parent
+    for name in ("base", "system"):
+        shutil.copytree(package / name, other.package / name)
+    if not (package.parent / "csrc").is_dir():
+        pytest.skip("needs a clone")
+    sources = shutil.copytree(package.parent / "csrc", other.package.parent / "csrc")
+    (sources / "sha256" / "search.c").write_text("/* edited */")
+
+    assert "built from other sources" in shell.fails(EXIT_USAGE, "bench", "--against", other.python)
 
 
 def test_incomplete_installation_gets_one_message(shell: Shell, other: OtherBuild) -> None:

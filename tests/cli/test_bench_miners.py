@@ -1,12 +1,17 @@
 """`pychain bench --miner`: which functions it accepts, how it refuses the others, and what it reports."""
 
+import json
+import shutil
+import subprocess
 import sys
 import time
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
 
 from pychain import native
+from pychain.base.errors import ConfigError
 from pychain.cli.bench.miner_files import MinerFiles
 from pychain.cli.bench.miners import Miner, compare_miners
 from pychain.cli.bench.timing import measure_in_turns
@@ -72,6 +77,8 @@ WRONG = {
     "has signed nonces": SEARCH + "return nonce and nonce % 2**31, tried",
     "skips a lane": SEARCH + "return (None, count) if tried == 38 else (nonce, tried)",
     "finds nothing late in a long range": SEARCH + "return (None, count) if tried > 250 else (nonce, tried)",
+    "misses the highest nonce": SEARCH + "return (None, count) if nonce == 2**32 - 1 else (nonce, tried)",
+    "takes the last valid lane": SEARCH + "return (start + 7, 8) if count > 7 and target >> 255 else (nonce, tried)",
     "counts too many": SEARCH + "return nonce, 2 * count",
     "returns only the nonce": SEARCH + "return nonce",
 }
@@ -85,6 +92,35 @@ def test_wrong_miner_is_refused_with_a_call_that_shows_it(shell: Shell, fault: s
     call, module = message.rpartition(" for ")[2], {}
     exec(Path("wrong.py").read_text(), module)
     assert eval(call, module) != eval(call, {"search": reference.search})
+
+
+WRONG_IN_CHUNKS = {
+    "leaves a gap after each chunk": "[(at, 1024) for at in range(0, count, 1025)]",
+    "ends each chunk early": "[(at, 999) for at in range(0, count, 1000)]",
+    "lets the last chunk win": "[(at, 1024) for at in range(0, count, 1024)][::-1]",
+    "gives two threads the same part": "[(0, count // 2), (0, count // 4), (count * 3 // 4, count)]",
+    "drops the remainder": "[(0, count // 4 * 4)]",
+}
+
+
+@pytest.mark.parametrize("fault", WRONG_IN_CHUNKS)
+def test_miner_that_splits_a_long_range_wrongly_is_refused(tmp_path: Path, monkeypatch, fault: str) -> None:
+    body = (
+        f"for at, size in {WRONG_IN_CHUNKS[fault]} if count > 999 else [(0, count)]:\n"
+        "    if (nonce := right(header, target, start + at, min(size, count - at))[0]) is not None:\n"
+        "        return nonce, count\n"
+        "return None, count"
+    )
+    monkeypatch.setattr(Miner, "find_count", lambda *_: 4096)
+    with MinerFiles() as files, pytest.raises(ConfigError, match="is wrong"):
+        Miner(write_miner(tmp_path / "chunks.py", body), files)
+
+
+def test_miner_that_overwrites_the_header_is_refused(shell: Shell) -> None:
+    body = SEARCH + "ctypes.memmove(header, header[::-1], 80)\nreturn nonce, tried"
+    assert "changes the header" in shell.fails(
+        EXIT_USAGE, "bench", "--miner", write_miner("swapping.py", body, "import ctypes")
+    )
 
 
 def test_miner_that_does_not_search_for_an_impossible_target_is_refused(shell: Shell) -> None:
@@ -105,6 +141,7 @@ def test_miner_that_does_not_search_for_an_impossible_target_is_refused(shell: S
         ("mine.py:search", "def search(header): pass", "mine.py:search fails: mine.py:1: TypeError"),
         ("mine.py:search", "def search(*_):\n    1 / 0", "mine.py:search fails: mine.py:2: ZeroDivisionError"),
         ("mine.py:search", "def search(*_):\n    raise SystemExit(0)", "mine.py:2: SystemExit"),
+        ("mine.py:search", "import asyncio\ndef search(*_): raise asyncio.CancelledError", "mine.py:2: CancelledError"),
     ],
 )
 def test_unusable_miner_gets_one_message(shell: Shell, name: str, source: str, expected: str) -> None:
@@ -148,6 +185,68 @@ def test_versions_in_two_folders_import_their_own_modules(tmp_path: Path) -> Non
     assert found == ["old", "new"]
     assert sys.path == search_path
     assert not {"miner", "rounds"} & {*sys.modules}
+
+
+@pytest.mark.parametrize("is_on_path", [False, True], ids=["pychain", "python -m pychain"])
+def test_import_inside_a_miner_gets_the_module_of_its_folder(shell: Shell, monkeypatch, is_on_path: bool) -> None:
+    names = []
+    for folder in ("old", ".", "new"):
+        body = f"import rounds\nassert rounds.FOLDER == {folder!r}\nreturn right(header, target, start, count)"
+        names.append(write_miner(f"{folder}/miner.py", body))
+        Path(folder, "rounds.py").write_text(f"FOLDER = {folder!r}")
+    if is_on_path:
+        monkeypatch.syspath_prepend(Path.cwd())
+
+    shell.ok("bench", *(f"--miner={name}" for name in [*names, f"./{names[0]}"]))
+
+
+@needs_core
+def test_versions_in_two_folders_import_their_own_extension_modules(tmp_path: Path) -> None:
+    core = find_spec("pychain.native._core").origin
+    folders = [tmp_path.resolve() / version for version in ("old", "new")]
+    for folder in folders:
+        write_miner(folder / "miner.py", top="import _core")
+        shutil.copy(core, folder)
+    program = (
+        "import sys\nfrom pychain.cli.bench.miner_files import MinerFiles\n"
+        "with MinerFiles() as files:\n"
+        "    for folder in sys.argv[1:]: print(files.import_file(f'{folder}/miner.py').module._core.__file__)"
+    )
+
+    # An extension module cannot be unloaded, so the copies stay out of this process.
+    shown = subprocess.check_output([sys.executable, "-c", program, *folders], text=True)
+
+    assert [Path(line).parent for line in shown.splitlines()] == folders
+
+
+def test_miner_that_changes_the_directory_moves_no_other_path(shell: Shell) -> None:
+    first, second = write_miner("own/moving.py", top="import os; os.chdir('own')"), write_miner("other.py")
+    folder = Path.cwd()
+
+    shell.ok("bench", "--miner", first, "--miner", second, "--plot", "rates.svg")
+
+    assert (folder / "rates.svg").exists()
+
+
+def test_output_of_a_miners_programs_and_c_code_stays_out_of_the_json(tmp_path: Path) -> None:
+    top = "import ctypes, os; os.system('echo from make'); ctypes.CDLL(None).puts(b'from C')"
+    options = ["--json", "--seconds", "0.001", "--miner", write_miner(tmp_path / "noisy.py", top=top)]
+
+    done = subprocess.run([sys.executable, "-m", "pychain", "bench", *options], capture_output=True, check=True)
+
+    assert json.loads(done.stdout)["rows"]
+    assert done.stderr == b"from make\nfrom C\n"
+
+
+def test_long_name_leaves_the_bars_their_width(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    figures = []
+    monkeypatch.setattr("pychain.cli.bench.plot.save", lambda figure, path: figures.append(figure))
+
+    shell.ok("bench", "--miner", write_miner("a-long-name-" * 9 + ".py"), "--plot", "rates.png")
+
+    [figure] = figures
+    figure.draw_without_rendering()
+    assert figure.axes[0].get_position().width * figure.get_figwidth() > 5
 
 
 @pytest.mark.wide

@@ -36,6 +36,7 @@ ROUNDS = 20
 MOST_ROUNDS = 100
 """Each round leaves 2 MB in the temporary folder."""
 ANSWER_TIMEOUT_S = 60
+LONGEST_ANSWER_BYTES = 8192
 _VERSIONS = {MINING: 1, VERSION_ROLLING: native.MAX_VERSIONS}
 
 
@@ -87,19 +88,21 @@ class _Process:
         return self._read(int, f"fails with {search.kernel}")
 
     def _read[T](self, kind: type[T], failure: str) -> T:
-        if not select.select([self._answers], [], [], ANSWER_TIMEOUT_S)[0]:
-            cause = f"it has not answered for {ANSWER_TIMEOUT_S} s"
-        elif line := self._answers.readline():
-            try:
-                return msgspec.json.decode(line, type=kind)
-            except ValueError:
-                cause = f"it prints {line.decode(errors='replace').strip()[:80]!r}"
-        else:
-            cause = self._describe_exit()
+        cause = f"it has not answered for {ANSWER_TIMEOUT_S} s"
+        if select.select([self._answers], [], [], ANSWER_TIMEOUT_S)[0]:
+            # Waiting for the end of a line would hang after a prompt.
+            if answer := self._answers.read(LONGEST_ANSWER_BYTES):
+                with suppress(ValueError):
+                    return msgspec.json.decode(answer, type=kind)
+                line = answer.decode(errors="replace").strip().partition("\n")[0]
+                cause = f"it prints {line[:80]!r}"
+            else:
+                with suppress(subprocess.TimeoutExpired):
+                    cause = self._describe_exit()
         raise ConfigError(f"{self._build.label} {failure}: {cause}")
 
     def _describe_exit(self) -> str:
-        code = self._child.wait()
+        code = self._child.wait(ANSWER_TIMEOUT_S)
         if code < 0:
             return f"signal {-code} has ended it"
         self._errors.seek(0)

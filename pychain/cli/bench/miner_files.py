@@ -3,11 +3,15 @@
 They are not loaded as plug-ins, because a miner may use threads and clocks. It may also send its functions to other
 processes, which find them by the name of their module. So a file keeps its own name if that is free, and its folder
 joins `sys.path`. The folder comes last there, so that it hides no installed module.
+
+Two versions of a miner may have equally named modules in their folders. Each must import its own, because the
+comparison would otherwise time the same code twice.
 """
 
 import builtins
 import os
 import sys
+from importlib.machinery import PathFinder
 from importlib.util import find_spec
 from pathlib import Path
 from types import ModuleType
@@ -19,58 +23,67 @@ from pychain.system.plugins.neighbours import module_name
 
 
 class MinerFile(NamedTuple):
-    """A file's module, and the kernel that it has forced for its own miners if they build on `pychain.native`."""
+    """A file's module and folder, and the kernel that it has forced for its miners if they use `pychain.native`."""
 
     module: ModuleType
+    folder: Path
     kernel: str | None
 
 
 class MinerFiles:
-    """A context in which miners are imported. At its end, their modules and folders are removed again."""
+    """A context in which miners are imported. Its end removes their modules, and restores the working directory."""
 
     def __init__(self) -> None:
+        self._directory = Path.cwd()
         self._search_path = [*sys.path]
         self._imported_before = {*sys.modules}
         self._files: dict[Path, MinerFile] = {}
+        # `python -m pychain` puts the working directory first, where it would hide the modules of a miner's folder.
+        self._folders = [self._directory] if any(Path(each).resolve() == self._directory for each in sys.path) else []
 
     def __enter__(self) -> MinerFiles:
         return self
 
     def __exit__(self, *_: object) -> None:
+        os.chdir(self._directory)
         for file in self._files:
-            self._forget_modules(file.parent)
+            for name in self.list_modules(file.parent):
+                del sys.modules[name]
         sys.path[:] = self._search_path
 
     def import_file(self, path: str) -> MinerFile:
         """Import a file once. Raises ConfigError, with the file and line, if it cannot be read or executed."""
+        os.chdir(self._directory)  # an earlier miner may have left it
         absolute_path, source = read_source(path, MAX_SOURCE_BYTES)
         file = Path(absolute_path).resolve()
+        self._prefer_folder(file.parent)
         if file in self._files:
             return self._files[file]
-        # Two versions of a miner may have equally named modules, and each version must import its own.
-        for earlier in self._files:
-            if earlier.parent != file.parent:
-                self._forget_modules(earlier.parent, hidden_by=file.parent)
-        sys.path.insert(len(self._search_path), str(file.parent))
         name = file.stem if _is_imported_by_name(file) else module_name(os.fsencode(file) + source)
         with using_kernel(None):
             module = sys.modules.get(name) or execute_module(name, path, parse_source(path, source), vars(builtins))
-            self._files[file] = MinerFile(module, forced_kernel())
+            self._files[file] = MinerFile(module, file.parent, forced_kernel())
         return self._files[file]
 
-    def _forget_modules(self, folder: Path, hidden_by: Path | None = None) -> None:
-        """Remove the modules that miners have imported from a folder. With `hidden_by`, only those that it has too."""
-        for name in [*sys.modules]:
-            top = name.partition(".")[0]
-            if (
-                top in self._imported_before
-                or not _has_module(folder, top)
-                or not _has_module(hidden_by or folder, top)
-            ):
-                continue
-            origin = getattr(sys.modules[name], "__file__", None)
-            if origin is None or Path(origin).resolve().is_relative_to(folder):  # a namespace package has no file
+    def list_modules(self, folder: Path) -> dict[str, ModuleType]:
+        """Returns the entries of `sys.modules` that miners have imported from a folder."""
+        modules = {}
+        for name, module in [*sys.modules.items()]:
+            if name.partition(".")[0] not in self._imported_before and _has_module(folder, name):
+                origin = getattr(module, "__file__", None)
+                if origin is None or Path(origin).resolve().is_relative_to(folder):  # a namespace package has no file
+                    modules[name] = module
+        return modules
+
+    def _prefer_folder(self, folder: Path) -> None:
+        """Let imports find the modules of this folder instead of equally named ones of the other folders."""
+        others = [each for each in self._folders if each != folder]
+        if self._folders[:1] != [folder]:
+            for name in {name for other in others for name in self.list_modules(other) if _has_module(folder, name)}:
                 del sys.modules[name]
+        self._folders = [folder, *others]
+        installed = [each for each in sys.path if Path(each).resolve() not in self._folders]
+        sys.path[:] = [*installed, *map(str, self._folders)]
 
 
 def _is_imported_by_name(file: Path) -> bool:
@@ -83,4 +96,5 @@ def _is_imported_by_name(file: Path) -> bool:
 
 
 def _has_module(folder: Path, name: str) -> bool:
-    return (folder / f"{name}.py").is_file() or (folder / name).is_dir()
+    """Returns True if a folder has the module, or its top package. That may also be a compiled extension."""
+    return PathFinder.find_spec(name.partition(".")[0], [str(folder)]) is not None

@@ -1,6 +1,7 @@
 """Checks, times and compares the user's own search functions, for `--miner`."""
 
 import reprlib
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from hashlib import sha256
@@ -29,6 +30,10 @@ LONG_SLICE_NS = 4_000_000
 """A busy machine interrupts each slice that is so long, so repeating it in a turn would only leave fewer pairs."""
 MOST_LANES = 64
 """The check puts a valid nonce at each position up to this one, so that it finds a fault in a single lane."""
+
+_ANY_HASH = 2**256 - 1
+_CHUNK_SIZES = sorted([*(2**power for power in range(7, 31)), *(10**power for power in range(2, 10))])
+"""The usual sizes of the parts into which a miner splits a long range."""
 
 _GENESIS = bytes.fromhex(
     "01000000" + "00" * 32 + "3ba3edfd7a7b12b27ac72c3e67768f617fc81bc3888a51323a9fb8aa4b1e5e4a29ab5f49ffff001d00000000"
@@ -62,18 +67,18 @@ class Miner:
         path, _, self._function_name = name.rpartition(":")
         if not (path.endswith(".py") and self._function_name):
             raise ConfigError(f"--miner {name}: name a file and its function, as in miner.py:search")
-        self._module, kernel = files.import_file(path)
+        self._module, folder, kernel = files.import_file(path)
         self._search = _find_function(self._module, path, self._function_name)
         # The file or the function may force a kernel. That must apply only to the miner's own turns.
         with using_kernel(kernel):
             for call in _list_checks():
                 self._check(call, reference.search(*call))
             self._kernel = forced_kernel()
+            self._neighbours = files.list_modules(folder)
             self.shortest_ns = self._find_shortest_slice()
             self._count = self.find_count(self.shortest_ns)
-            # A fault may show only in a range that is as long as the timed ones.
-            last_is_valid = Call(_GENESIS, _GENESIS_HASH, _GENESIS_NONCE + 1 - self._count, self._count)
-            self._check(last_is_valid, (_GENESIS_NONCE, self._count))
+            for call, expected in _list_long_checks(self._count):
+                self._check(call, expected)
 
     def as_case(self) -> Case:
         """Returns the miner's case for the mining suite."""
@@ -96,6 +101,7 @@ class Miner:
             return take_turn(partial(self._run_slice, count), slices)
 
     def _run_slice(self, count: int) -> None:
+        sys.modules.update(self._neighbours)  # for an `import` inside the function
         self._check(Call(HEADER, 0, 0, count), (None, count))  # no hash meets a target of 0
 
     def _find_shortest_slice(self) -> int:
@@ -106,12 +112,15 @@ class Miner:
 
     def _check(self, call: Call, expected: tuple[int | None, int]) -> None:
         """Call the function. Raises ConfigError, with the arguments, unless its result agrees with `expected`."""
+        header = bytes(bytearray(call.header))  # a copy, because C code can write to `bytes`
         try:
-            result = self._search(*call)
-        except (Exception, SystemExit) as error:
+            result = self._search(header, call.target, call.start, call.nonces)
+        except BaseException as error:
             raise_if_signalled(error)
             cause = to_config_error(self._module, self.name.rpartition(":")[0], error, self._first_line())
             raise ConfigError(f"{self.name} fails: {cause}. The call was {call.format(self._function_name)}") from None
+        if header[:-4] != call.header[:-4]:  # the header's own nonce is ignored
+            raise ConfigError(f"{self.name} is wrong: it changes the header in {call.format(self._function_name)}")
         if not _is_right(result, expected, call.nonces):
             raise ConfigError(
                 f"{self.name} is wrong: it returns {reprlib.repr(result)} instead of {expected} "
@@ -148,7 +157,8 @@ def _list_checks() -> Iterator[Call]:
     headers = [sha256(bytes([seed])).digest() * 2 + HEADER[seed : seed + 16] for seed in range(8)]
     for index, header in enumerate(headers):
         yield Call(header, 2**250, 1_000 * index, 200 + index)  # several nonces are valid, and the first counts
-    yield Call(HEADER, 2**256 - 1, 0, 2)  # 0 is a nonce too
+    yield Call(HEADER, _ANY_HASH, 0, 2 * MOST_LANES)  # 0 is a nonce too, and the first valid lane counts
+    yield Call(HEADER, _ANY_HASH, 2**32 - 1, 1)
     yield Call(HEADER, 0, 0, 100)
     for start in (2**31 - 2, 2**32 - 100):  # nonces are unsigned, and the last one is 2^32 - 1
         yield Call(HEADER, 2**251, start, 100)
@@ -158,6 +168,21 @@ def _list_checks() -> Iterator[Call]:
     yield Call(_GENESIS, _GENESIS_HASH, _GENESIS_NONCE - 5, 5)  # the valid nonce is just outside the range
     yield Call(_GENESIS, _GENESIS_HASH, _GENESIS_NONCE + 1, 5)
     yield Call(_GENESIS, _GENESIS_HASH - 1, _GENESIS_NONCE, 1)  # all 256 bits count
+
+
+def _list_long_checks(count: int) -> Iterator[tuple[Call, tuple[int, int]]]:
+    """Yields searches of up to `count` nonces, with their results. They show faults in how a miner splits a range."""
+
+    def valid_at(position: int, nonces: int) -> tuple[Call, tuple[int, int]]:
+        return Call(_GENESIS, _GENESIS_HASH, _GENESIS_NONCE - position, nonces), (_GENESIS_NONCE, position + 1)
+
+    yield Call(HEADER, _ANY_HASH, 0, count), (0, 1)  # the first chunk counts, and not the one that finishes first
+    for size in _CHUNK_SIZES:
+        if size < count:
+            for position in (size - 1, size):
+                yield valid_at(position, min(4 * size, count))
+    for nonces in (count, max(1, count - 1)):  # the odd length leaves a remainder
+        yield valid_at(nonces - 1, nonces)
 
 
 def compare_miners(miners: Sequence[Miner], seconds: float) -> list[Judgement]:

@@ -21,6 +21,8 @@ COLOURS = {labels.C_CORE: "#2f6db3", labels.MINER: "#3f9a5c", labels.FALLBACK: "
 GRID, INK, FAINT = "#b4bac4", "#1f2430", "#6b7280"
 SMALL = 8.5
 LINE_CHARACTERS = 100
+LABEL_CHARACTERS, CHARACTER_IN = 30, 0.07
+"""A longer label, such as a miner's path, widens the picture, so that the bars keep their room."""
 
 
 @default_style()
@@ -32,7 +34,8 @@ def draw(path: Path, rows: list[Row], results: Sequence[Result], notes: Sequence
     footnotes = _wrap(notes)
     heights = [len(lines) * LINE_IN for _, lines in panels]
     text_in = LINE_IN * (len(headlines) + len(footnotes))
-    figure = Figure(figsize=(WIDTH_IN, sum(heights) + text_in + MARGIN_IN * len(panels)), layout="constrained")
+    width_in = WIDTH_IN + CHARACTER_IN * max(0, *(len(labels.row_label(row)) - LABEL_CHARACTERS for row in rows))
+    figure = Figure(figsize=(width_in, sum(heights) + text_in + MARGIN_IN * len(panels)), layout="constrained")
     figure.suptitle("\n".join(headlines), fontsize=10, weight="bold", color=INK, linespacing=1.5)
     figure.supxlabel("\n".join(footnotes), fontsize=SMALL, color=FAINT)
     grid = figure.subplots(len(panels), 1, squeeze=False, height_ratios=heights)

@@ -6,7 +6,7 @@ FOLDER receives a copy of the C core, and the directories replace `sys.path`. Th
 that describes the build. It then reads requests, one on each line, and answers each with the time of a turn.
 
 The other build's interpreter runs this file by its path. So it must work on Python 3.11, and may use only what
-`pychain.native` had in version 0.19.
+pychain had in version 0.19.
 """
 
 import json
@@ -53,15 +53,26 @@ def _load_copy_of_core(folder: str) -> Path:
     return root
 
 
+def _answer(value: object) -> None:
+    """Print a line of JSON in a single write, because the reader does not wait for the rest of a line."""
+    print(f"{json.dumps(value)}\n", end="", flush=True)
+
+
 def _serve(folder: str, *directories: str) -> None:
     sys.path[:] = directories or sys.path
     root = _load_copy_of_core(folder)
     from pychain import native
 
+    # An installed copy is meant to be older than the sources in the working directory, so only a clone is checked.
+    if (root.parent / "csrc" / "pychain.h").is_file():
+        from pychain.system.core_check import find_core_fault
+
+        if fault := find_core_fault():
+            sys.exit(str(fault))
     kernels = [name for name in native.kernels() if name.startswith("sha256:")]
     if "sha256:portable" not in kernels:
         sys.exit(f"the C core in {root} fails its self-test")
-    print(json.dumps({"package": str(root), "kernels": kernels}), flush=True)
+    _answer({"package": str(root), "kernels": kernels})
     setups_ns: dict[tuple[str, int], int] = {}
     for request in sys.stdin:
         kernel, versions, count = json.loads(request)
@@ -73,7 +84,7 @@ def _serve(folder: str, *directories: str) -> None:
         # The set-up is next to nothing in a miner's long searches, and it depends on the version of Python.
         setup_ns = take_turn(partial(search, 0))
         setup_ns = setups_ns[kernel, versions] = min(setup_ns, setups_ns.get((kernel, versions), setup_ns))
-        print(max(1, take_turn(partial(search, count)) - setup_ns), flush=True)
+        _answer(max(1, take_turn(partial(search, count)) - setup_ns))
 
 
 if __name__ == "__main__":
