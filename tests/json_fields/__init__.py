@@ -32,7 +32,8 @@ NULL = "null"
 MAPS = (".tips", ".messagessent", ".messagesrecv", ".features", ".mined", ".transactions")
 """The objects whose keys are data, such as hashes. The record has `*` for their keys."""
 SPEEDUPS = tuple(
-    f".results[]{name}" for name in ("", ".benchmark", ".name", ".ratio_to_fallback", ".reliable", ".text")
+    f".results[]{name}"
+    for name in ("", ".benchmark", ".name", ".ratio", ".baseline", ".ratio_to_fallback", ".reliable", ".text")
 )
 OPTIONAL = (".*", ".cycles", *SPEEDUPS)
 """The fields that may be absent: the entries of `MAPS`, and what `bench` knows only with the C core or some CPUs."""

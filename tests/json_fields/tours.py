@@ -231,6 +231,9 @@ def simulation(pychain: Recorder) -> None:
     pychain("sim shrink failing.toml")
     pychain.add("sim serve", _read_until("sim serve --nodes 1 --port 0 --paused", "}"))
     pychain("bench mining signatures --seconds 0.01", nullable=[".load", ".sources", ".caveat"])
+    Path("miner.py").write_text("from pychain.native import search")
+    twice = "--miner miner.py:search --miner miner.py:search"
+    pychain(f"bench --seconds 0.001 {twice}", nullable=[".load", ".sources", ".caveat"])
 
 
 def devnet(pychain: Recorder) -> None:
