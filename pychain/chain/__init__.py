@@ -6,7 +6,7 @@ their input. A hash is 32 raw bytes ("internal order"), and `hash_hex` gives the
 
 from typing import TYPE_CHECKING
 
-from pychain import lazy_exports
+from pychain.base.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.base.errors import DecodeError as DecodeError

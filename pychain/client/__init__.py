@@ -6,7 +6,7 @@ with BlockingClient.connect("dev") as node:
 
 from typing import TYPE_CHECKING
 
-from pychain import lazy_exports
+from pychain.base.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.client.apps import AppClient as AppClient, AsyncAppClient as AsyncAppClient

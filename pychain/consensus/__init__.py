@@ -12,7 +12,7 @@ chain spec selects.
 
 from typing import TYPE_CHECKING
 
-from pychain import lazy_exports
+from pychain.base.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.consensus.branch import Branch as Branch

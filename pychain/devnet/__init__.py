@@ -11,7 +11,7 @@ This package starts daemons and controls them through their API. It does not imp
 
 from typing import TYPE_CHECKING
 
-from pychain import lazy_exports
+from pychain.base.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.devnet.errors import DevnetError as DevnetError

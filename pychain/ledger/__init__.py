@@ -6,7 +6,7 @@ transfer, 1 for the second, and so on. Start reading at `pychain.ledger.ledger`.
 
 from typing import TYPE_CHECKING
 
-from pychain import lazy_exports
+from pychain.base.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.ledger.entry import Entry as Entry

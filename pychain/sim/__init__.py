@@ -9,7 +9,7 @@ and returns a `Report`.
 
 from typing import TYPE_CHECKING
 
-from pychain import lazy_exports
+from pychain.base.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
     from pychain.base.registry import Plugin as Plugin

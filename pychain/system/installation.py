@@ -17,7 +17,7 @@ from glob import glob
 from itertools import dropwhile
 from pathlib import Path
 
-from pychain import _FIRST_WORKING_DIRECTORY
+from pychain.system.first_directory import FIRST_WORKING_DIRECTORY
 
 ROOT = os.path.realpath(Path(__file__).parents[2])
 """The directory from which pychain was imported."""
@@ -66,12 +66,12 @@ def _find_chosen_directories() -> set[str]:
 
 def _resolve(entry: str) -> str:
     """Returns a path that means the same directory in every process, because it is absolute and has no links."""
-    return os.path.realpath(os.path.join(_FIRST_WORKING_DIRECTORY, entry))
+    return os.path.realpath(os.path.join(FIRST_WORKING_DIRECTORY, entry))
 
 
 def _is_working_directory(path: str) -> bool:
     # Only the shell's PWD remembers a directory that the program left before it imported pychain.
-    for directory in (os.curdir, _FIRST_WORKING_DIRECTORY, os.environ.get("PWD", os.curdir)):
+    for directory in (os.curdir, FIRST_WORKING_DIRECTORY, os.environ.get("PWD", os.curdir)):
         with suppress(OSError):  # it may be deleted, or inaccessible after `sudo -u`
             if os.path.samefile(path, directory):
                 return True

@@ -62,10 +62,11 @@ def test_every_dependency_is_pinned_to_its_lower_bound() -> None:
 
 
 def copy_smallest_clone(clone: Path) -> list[str]:
-    """Copy what a build needs. Returns the files of the package."""
+    """Copy what a build reads. Returns the files of the package."""
     shutil.copytree(ROOT / "csrc", clone / "csrc", ignore=shutil.ignore_patterns("__pycache__"))
-    (clone / "pychain" / "system").mkdir(parents=True)
-    sources = ["pychain/__init__.py", "pychain/system/core_sources.py"]  # the build itself reads these
+    for package in ("base", "system"):
+        (clone / "pychain" / package).mkdir(parents=True)
+    sources = ["pychain/__init__.py", "pychain/base/version.py", "pychain/system/core_sources.py"]
     for name in ("pyproject.toml", "setup.py", "README.md", "LICENSE", *sources):
         shutil.copy(ROOT / name, clone / name)
     return sources

@@ -16,7 +16,7 @@ from prometheus_client.core import (
     Metric,
 )
 
-from pychain import __version__, native
+from pychain import native
 from pychain.api.backend import Stratum
 from pychain.api.context import Context
 from pychain.api.http.message import Counters
@@ -24,6 +24,7 @@ from pychain.api.meters import Distribution
 from pychain.api.methods.mining import network_hash_rate
 from pychain.api.views.targets import difficulty
 from pychain.base.time import NS
+from pychain.base.version import __version__
 from pychain.base.warnings import WarningCode
 from pychain.chain.hashes import hash_hex
 from pychain.consensus.rules import Rule

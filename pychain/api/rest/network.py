@@ -4,7 +4,6 @@ from typing import Annotated, cast
 
 from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
-from pychain import __version__
 from pychain.api.context import Context
 from pychain.api.endpoint import Resources
 from pychain.api.http.message import Audience
@@ -21,6 +20,7 @@ from pychain.api.views.stratum import StratumInfo
 from pychain.api.views.targets import difficulty, work_hex
 from pychain.api.views.warnings import CodedWarnings, public_warning_views, warning_views
 from pychain.base.time import NS
+from pychain.base.version import __version__
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.ledger.template import template_on

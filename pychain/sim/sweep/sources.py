@@ -6,7 +6,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-import pychain
+from pychain.base.version import __version__
 
 
 class Code(Struct, frozen=True):
@@ -22,9 +22,9 @@ class Code(Struct, frozen=True):
 @cache
 def own_code() -> Code:
     """Returns the version of this process's pychain, and a digest of its Python source files."""
-    folder = Path(pychain.__file__).parent
+    folder = Path(__file__).parents[2]
     digest = hashlib.sha256()
     for path in sorted(folder.rglob("*.py")):
         content = path.read_bytes()
         digest.update(f"{path.relative_to(folder).as_posix()}\0{len(content)}\0".encode() + content)
-    return Code(pychain.__version__, digest.hexdigest())
+    return Code(__version__, digest.hexdigest())

@@ -16,10 +16,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from urllib.parse import unquote, urlsplit
 
-from pychain import __version__
 from pychain.base.errors import DecodeError, PychainError
 from pychain.base.input import advise_on_url_login
 from pychain.base.time import NS
+from pychain.base.version import __version__
 from pychain.extras.stratum.client import (
     MAX_LINE_BYTES,
     Assignment,
