@@ -16,6 +16,7 @@ import msgspec
 
 from pychain.base.text import escape_controls, is_safe_line, printable
 from pychain.base.units import COIN, format_coins
+from pychain.cli.manual import locate_pages
 from pychain.system.files import is_standard_output
 from pychain.system.streams import write_without_blocking as say_to
 
@@ -39,7 +40,7 @@ def warn(*lines: str) -> None:
     ctx = click.get_current_context(silent=True)
     for line in lines:
         shown = line if ctx is None or ctx.obj is None else ctx.obj.hide_login(ctx.obj.add_options_to_hints(line))
-        note(f"warning: {shown}")
+        note(f"warning: {locate_pages(shown)}")
 
 
 def note(*lines: str) -> None:

@@ -129,7 +129,7 @@ def install_copy(folder: Path, compiler: str, *options: str) -> subprocess.Compl
     """Copies the project to `folder`/source, and lets pip install it in `folder`/target."""
     source = folder / "source"
     source.mkdir()
-    for name in ("csrc", "pychain"):
+    for name in ("csrc", "docs", "pychain"):
         shutil.copytree(ROOT / name, source / name, ignore=shutil.ignore_patterns("*.so", "__pycache__"))
     for path in ROOT.iterdir():
         if path.is_file():

@@ -1,6 +1,8 @@
 """Installation: unsupported systems, the allowed versions of dependencies, and the CI scripts."""
 
+import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -66,10 +68,13 @@ def copy_smallest_clone(clone: Path) -> list[str]:
     shutil.copytree(ROOT / "csrc", clone / "csrc", ignore=shutil.ignore_patterns("__pycache__"))
     for package in ("base", "system"):
         (clone / "pychain" / package).mkdir(parents=True)
-    sources = ["pychain/__init__.py", "pychain/base/version.py", "pychain/system/core_sources.py"]
-    for name in ("pyproject.toml", "setup.py", "README.md", "LICENSE", *sources):
+    modules = ["__init__", "base/lazy_exports", "base/version", "system/core_sources", "system/first_directory"]
+    sources = [f"pychain/{module}.py" for module in modules]
+    (clone / "docs").mkdir()
+    pages = ["CHANGELOG.md", "SECURITY.md", "docs/README.md"]
+    for name in ("pyproject.toml", "setup.py", "README.md", "LICENSE", *sources, *pages):
         shutil.copy(ROOT / name, clone / name)
-    return sources
+    return sorted([*sources, *[f"pychain/{page}" for page in pages]])
 
 
 @pytest.mark.wide
@@ -99,7 +104,36 @@ def test_wheel_holds_no_file_of_an_earlier_build(tmp_path: Path) -> None:
     subprocess.check_call([sys.executable, "-c", build], **without_compiler)
 
     with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
-        assert [name for name in wheel.namelist() if name.startswith("pychain/")] == sources
+        assert sorted(name for name in wheel.namelist() if name.startswith("pychain/")) == sources
+
+
+@pytest.mark.wide
+def test_page_that_a_message_names_exists_after_an_installation_from_a_wheel(tmp_path: Path) -> None:
+    build = f"from setuptools.build_meta import build_wheel; build_wheel({str(tmp_path)!r})"
+    subprocess.check_call([sys.executable, "-I", "-c", build], cwd=ROOT, env=os.environ | {"CC": "false"})
+    site = (tmp_path / "site").resolve()
+    with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
+        wheel.extractall(site)
+    (tmp_path / "data").symlink_to(tmp_path / "lost")
+
+    def run(*words: str) -> str:
+        command = [sys.executable, "-B", "-m", "pychain", *words]  # with an option, the tests start a new Python
+        done = subprocess.run(command, cwd=site, capture_output=True, text=True, check=False, timeout=60)
+        return done.stdout + done.stderr
+
+    manual = Path(json.loads(run("version", "--json"))["manual"])
+    assert manual == site / "pychain" / "docs"
+    for name in ("operations/pychain.service", "operations/pychain.rules.yml", "grafana/pychain.json"):
+        assert (manual / name).is_file()
+    message = run("node", "--network", "dev", "--datadir", str(tmp_path / "data"))
+    assert f"'Replace a lost disk' in {manual}/operations/storage.md" in message
+
+
+def test_each_page_that_the_source_names_is_in_the_manual() -> None:
+    texts = [path.read_text("utf-8") for path in (ROOT / "pychain").rglob("*.py")]
+    pages = {page for text in texts for page in re.findall(r"(?<![\w/])docs/[\w/-]+\.md", text)}
+    assert pages
+    assert [page for page in sorted(pages) if not (ROOT / page).is_file()] == []
 
 
 @pytest.mark.wide
