@@ -118,7 +118,8 @@ def test_page_that_a_message_names_exists_after_an_installation_from_a_wheel(tmp
 
     def run(*words: str) -> str:
         command = [sys.executable, "-B", "-m", "pychain", *words]  # with an option, the tests start a new Python
-        done = subprocess.run(command, cwd=site, capture_output=True, text=True, check=False, timeout=60)
+        variables = os.environ | {"PYTHONPATH": str(site)}
+        done = subprocess.run(command, cwd=site, env=variables, capture_output=True, text=True, check=False, timeout=60)
         return done.stdout + done.stderr
 
     manual = Path(json.loads(run("version", "--json"))["manual"])
