@@ -109,9 +109,9 @@ def test_each_round_loads_a_new_copy_of_the_c_core(other: OtherBuild, tmp_path: 
 
     builds.compare_builds(builds.this_build(), builds.Build("other", other.python), 0.002)
 
-    first, second = map(Path, log.read_text().splitlines())
-    assert first != second
-    assert first.is_relative_to(temporary)
+    cores = [*map(Path, log.read_text().splitlines())]
+    assert len(set(cores)) == len(cores) == 8, "even a very short run has enough rounds for an interval"
+    assert all(core.is_relative_to(temporary) for core in cores)
     assert list(temporary.iterdir()) == []
 
 

@@ -28,7 +28,15 @@ from pychain.base.time import NS
 from pychain.cli.bench import turns
 from pychain.cli.bench.suites import MINING, VERSION_ROLLING
 from pychain.cli.bench.timing import confine_to_core
-from pychain.cli.bench.verdicts import SHORTEST_SLICE_NS, Judgement, Side, find_count, judge, measure_pairs
+from pychain.cli.bench.verdicts import (
+    FEWEST_RATIOS,
+    SHORTEST_SLICE_NS,
+    Judgement,
+    Side,
+    find_count,
+    judge,
+    measure_pairs,
+)
 from pychain.cli.output import progress
 
 ROUNDS = 20
@@ -143,7 +151,7 @@ def compare_builds(this: Build, other: Build, seconds: float) -> Outcome:
     Raises ConfigError if a build does not start, or fails later.
     """
     most_turns = ceil(seconds * NS / (turns.SLICES * SHORTEST_SLICE_NS))
-    rounds = min(ceil(ROUNDS * max(1, seconds)), MOST_ROUNDS, most_turns)
+    rounds = min(ceil(ROUNDS * max(1, seconds)), MOST_ROUNDS, max(most_turns, FEWEST_RATIOS))
     counts: dict[_Search, int] = {}
     ratios: defaultdict[_Search, list[float]] = defaultdict(list)
     # All copies stay until the end, because a new one could otherwise get the memory of an earlier one.

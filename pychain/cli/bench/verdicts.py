@@ -29,6 +29,8 @@ SMALLEST_CHANGE = 1.01
 LARGEST_SAME = 1.02
 LONGEST_S = 600
 """The limit of `--seconds`."""
+_STEADY_RATIOS = 12
+"""With fewer ratios, the interval is their whole range."""
 _ADVISED_S = (1, 2, 3, 5, 10, 20, 30, 60, 120, 300, LONGEST_S)
 
 type Verdict = Literal["faster", "slower", "same", "unclear"]
@@ -109,8 +111,8 @@ def _advise_seconds(unclear: Comparison, count: int, seconds: float) -> int:
     change = abs(log(unclear.ratio))
     margin = max(log(unclear.high / unclear.ratio), log(unclear.ratio / unclear.low))
     wanted_margin = max(change, log(LARGEST_SAME) - change)
-    # The margin shrinks with the square root of the time. With too few ratios, it means nothing yet.
-    factor = FEWEST_RATIOS / count if count < FEWEST_RATIOS else max(1, (margin / wanted_margin) ** 2)
+    # The margin shrinks with the square root of the time. With few ratios, it shows only the worst outlier.
+    factor = _STEADY_RATIOS / count if count < _STEADY_RATIOS else max(1, (margin / wanted_margin) ** 2)
     needed_s = 2 * seconds * factor
     return next((each for each in _ADVISED_S if each >= needed_s), LONGEST_S)
 
