@@ -271,3 +271,55 @@ def test_selection_combines_kinds_single_faults_and_exceptions() -> None:
 def test_invalid_selection_is_refused(text: object) -> None:
     with pytest.raises(ValueError, match=r"no kind of fault|not a single fault|write a text"):
         parse_selection(text)
+
+
+@wide
+def test_payment_inside_a_wait_is_not_repeated_by_pychain(project: Path) -> None:
+    test = """
+from send_screen import send
+
+def test_pays_in_a_wait(node, rpc, buggy):
+    friend = node.wallet("friend")
+    node.wait(lambda: send(rpc, node.wallet(1), friend.address, 500, buggy))
+    node.mine()
+    assert friend.balance() == 500
+"""
+    output = run_tests(project, test, "--pychain-faults=lost-answer")
+    assert "pychain explore: 1 failed with a fault, 1 passed with faults\n" in output, output
+
+
+@wide
+@pytest.mark.parametrize("check", ["node.wait(lambda: {}, timeout=1)", "assert {}"])
+def test_dropped_transfer_returns_if_the_test_looks_for_it(project: Path, check: str) -> None:
+    test = f"""
+def test_sends_once(node, rpc, in_background):
+    raw, txids = node.wallet(1).sign(node.wallet("ann"), 500), []
+    in_background(lambda: rpc("getblockcount") if txids else txids.append(rpc("sendrawtransaction", raw)))
+    node.wait(lambda: txids)
+    {check.format('txids == node.call("getrawmempool")')}
+    node.mine()
+    assert node.wallet("ann").balance() == 500
+"""
+    output = run_tests(project, test, "--pychain-faults=dropped-transfer")
+    assert "pychain explore: 1 passed with faults\n" in output, output
+
+
+@wide
+def test_program_that_retries_late_gets_the_whole_timeout(project: Path) -> None:
+    test = """
+import time
+
+def test_backs_off(node, rpc, in_background):
+    heights = []
+
+    def poll():
+        try:
+            heights.append(rpc("getblockcount"))
+        except FAILURES:
+            time.sleep(4)
+
+    in_background(poll)
+    node.wait(lambda: heights)
+"""
+    output = run_tests(project, test, "--pychain-faults=failed-call")
+    assert "pychain explore: 1 passed with faults\n" in output, output

@@ -41,7 +41,7 @@ class CallFaults:
         """The requests that can get a fault, by step and method."""
         self.nodes: set[int] = set()
         """The nodes that the program has called."""
-        self.has_written = False
+        self.writes = 0
 
     def attach(self, node: int, site: HostSite) -> None:
         site.intercept = partial(self._serve, node)
@@ -79,7 +79,7 @@ class CallFaults:
             return "", 0
         methods = re.findall(r"[\w.]+", name.removeprefix("a batch"))
         is_write = request.method == b"POST" and not all(method.startswith(READS) for method in methods)
-        self.has_written |= is_write
+        self.writes += is_write
         counted = self._counted[self._injection.step, name]
         # A poller repeats its reads, so only the first of equal reads counts.
         if len(counted) == MOST_PER_STEP or (key in counted and not is_write):

@@ -48,12 +48,14 @@ class Pace(NamedTuple):
     start_s: how long to wait for the program's first call.
     polls: the calls that the program repeats.
     first_step: the first step before which the program has run in the background, or None if it never has.
+    wait_s: the time of the longest wait that has succeeded.
     """
 
     interval_s: float
     start_s: float
     polls: frozenset[str]
     first_step: int | None
+    wait_s: float = 0
 
 
 def interval_for(sleep_s: float) -> float:
@@ -68,6 +70,7 @@ class Injection:
 
     is_control: the run has the pauses and repetitions of the fault, but not the fault.
     repeats_call: the program gets further turns after its call's error, or after a lasting fault.
+    is_hasty: a wait ends soon after the time that it needs without the fault, because a long timeout costs much.
     """
 
     def __init__(
@@ -77,11 +80,15 @@ class Injection:
         *,
         is_control: bool = False,
         repeats_call: bool = False,
+        is_hasty: bool = False,
     ) -> None:
         self.pace = pace
         self.fault = fault
         self.is_control = is_control
         self.repeats_call = repeats_call
+        self.is_hasty = is_hasty
+        self.has_cut_wait_short = False
+        self.longest_wait_s = 0.0
         self.traffic = Traffic()
         self.statements = Statements(self._on_statement_end)
         self.fitting: dict[Fault, Place] = {}
@@ -141,7 +148,8 @@ class Injection:
             start_s = min(2 * (traffic.first_request_s - self.served_s), LONGEST_START_S)
             return Pace(interval_for(traffic.longest_sleep_s), start_s, frozenset(), first_step=0)
         start_s = self.pace.start_s + GRACE_S
-        return Pace(self.pace.interval_s, start_s, frozenset(traffic.unchanged_s), self._first_background_step)
+        polls = frozenset(traffic.unchanged_s)
+        return Pace(self.pace.interval_s, start_s, polls, self._first_background_step, self.longest_wait_s)
 
     @property
     def is_in_background(self) -> bool:
@@ -152,8 +160,7 @@ class Injection:
 
     @property
     def interval_s(self) -> float:
-        assert self.pace is not None
-        return self.pace.interval_s
+        return SHORTEST_INTERVAL_S if self.pace is None else self.pace.interval_s
 
     @property
     def listeners(self) -> int:
@@ -259,9 +266,10 @@ class Injection:
     def pause_after_error(self) -> bool:
         """Let a program in the background handle its call's error, if it has just had one. Returns True if so."""
         call, self.failed_call = self.failed_call, ""
-        if call and self.is_in_background:
-            self.pause(until=lambda: self.traffic.called_s[call] > self._error_s)
-        return bool(call)
+        if not (call and self.is_in_background):
+            return False
+        self.pause(until=lambda: self.traffic.called_s[call] > self._error_s)
+        return True
 
     def pause_for_error(self) -> None:
         """Let a program in the background get its call's error now, so that no statement is repeated for it.

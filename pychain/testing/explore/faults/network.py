@@ -37,6 +37,7 @@ STRANGER = 999
 _PAYMENTS = ("send", "dev_callapp")
 _STEPS = (*_PAYMENTS, "generate", "dev_fund", "dev_reorg")
 """The prefixes of the methods that pay or mine."""
+_READS_OF_PENDING = ("getrawmempool", "getmempool", "getrawtransaction", "gettransferstatus", "getaccountpending")
 _VOLATILE = ("dev_snapshot", "dev_misbehave", "setmocktime", "setnetworkactive", "addnode", "preciousblock")
 """The methods whose effect a restart would end."""
 
@@ -65,6 +66,8 @@ class FaultyNetwork(ExploredNetwork):
         self._lasting: dict[kinds.Fault, Place] = {}
         """The lasting faults that will fit as soon as the test makes a change that ends them."""
         self._end_lasting: Callable[[], None] | None = None
+        self._writes_before_drop: int | None = None
+        """The number of the program's writes at the time when its transfer was dropped."""
         self._counts: Counter[tuple[int, str]] = Counter()
         """The number of waits and of automatic blocks, by step."""
         self._known_tips: set[str] = set()
@@ -162,6 +165,8 @@ class FaultyNetwork(ExploredNetwork):
             self._would_lose_state.add(node)
         if method.startswith(READS) and method not in _VOLATILE:
             self._before_read()
+            if method.startswith(_READS_OF_PENDING) and not self._injection.checks:
+                self._return_unmissed_transfer()
             return plain()
         if not method.startswith(_STEPS):
             self._interrupt()
@@ -186,13 +191,21 @@ class FaultyNetwork(ExploredNetwork):
         injection = self._injection
 
         def check() -> bool:
+            if self.now_s() > began_s + injection.interval_s:
+                self._return_unmissed_transfer()
             return injection.check(condition) & (not self._catch_up())
 
+        began_s = self.now_s()
         paused_s = injection.paused_s
+        limit_s = min(timeout_s, 2 * injection.pace.wait_s) if injection.is_hasty and injection.pace else timeout_s
         with injection.waiting():
-            is_met = super().wait(check, timeout_s)
+            is_met = super().wait(check, limit_s)
             if not is_met and injection.paused_s > paused_s:  # the pauses must not use up the timeout
                 is_met = VirtualNetwork.wait(self, check, injection.paused_s - paused_s)
+        if is_met:
+            injection.longest_wait_s = max(injection.longest_wait_s, self.now_s() - began_s)
+        elif limit_s < timeout_s:
+            injection.has_cut_wait_short = True
         with self._turn() as is_first:
             if is_first and is_met:
                 self._drop_transfer()
@@ -355,7 +368,7 @@ class FaultyNetwork(ExploredNetwork):
     def _drop_transfer(self) -> None:
         """Offer to drop the program's oldest pending transfer, after a wait."""
         injection, node = self._injection, next(iter(self._sites))
-        if injection.description or not self._is_whole() or not self._calls_of_program.has_written:
+        if injection.description or not self._is_whole() or not self._calls_of_program.writes:
             return
         txids = self._rpc(node, "getrawmempool")
         txid = next((each for each in txids if each not in self._cheaper), None)
@@ -363,12 +376,24 @@ class FaultyNetwork(ExploredNetwork):
         if txid is None or nth > FIRST_FEW or self._automatic_mining():
             return
         text = f"the nodes drop the pending transfer {txid[:16]} after the wait of {line_in_test()}, "
-        if self._is_lasting_fault_due(kinds.DROPPED_TRANSFER, nth, f"{text}and get it back only for the next block"):
+        if self._is_lasting_fault_due(kinds.DROPPED_TRANSFER, nth, f"{text}and get it back only later"):
             self._end_lasting = partial(self._changes.submit, [self._rpc(node, "getrawtransaction", t) for t in txids])
+            self._writes_before_drop = self._calls_of_program.writes
             if not injection.is_control:
                 self._changes.drop(txid)
             if injection.is_in_background:
                 injection.pause()
+
+    def _return_unmissed_transfer(self) -> None:
+        """Return a dropped transfer that the test is looking for, if the program has sent nothing since the drop.
+
+        Such a program relies on the node to keep its transfer, which only delays the payment.
+        """
+        if self._writes_before_drop == self._calls_of_program.writes:
+            with self._turn() as is_first:
+                if is_first:
+                    self._writes_before_drop = None
+                    self._end_lasting_fault()
 
     # --- lasting faults
 

@@ -107,14 +107,14 @@ class _Trial:
         self._progress = progress
         self._command = command
 
-    def _run(self, *, is_control: bool = False, repeats_call: bool = False) -> Search[tuple[Run, Injection]]:
-        injection = Injection(self._pace, self._fault, is_control=is_control, repeats_call=repeats_call)
+    def _run(self, **options: bool) -> Search[tuple[Run, Injection]]:
+        injection = Injection(self._pace, self._fault, **options)
         timing = Timing({}, self._usual, faults=injection)
         timing.progress = self._progress
         return (yield timing), injection
 
-    def judge(self) -> Search[_Result | Verdict]:
-        run, injection = yield from self._run()
+    def judge(self, is_hasty: bool = True) -> Search[_Result | Verdict]:
+        run, injection = yield from self._run(is_hasty=is_hasty)
         if not _is_complete(injection) or run.obstacle == "skipped":
             return _Result.MISSED
         if run.failure is None:
@@ -142,6 +142,8 @@ class _Trial:
             if again.failure == run.failure and _is_complete(repetition):
                 cause = f"The test fails if {repetition.description}. Without that fault, it passes."
                 return Verdict(again, FAILED, (cause, *details, *self._advice()))
+            if injection.has_cut_wait_short:  # the program may only have needed the test's whole timeout
+                return (yield from self.judge(is_hasty=False))
         cause = f"The test failed once in a run in which {injection.description}."
         doubt = "It did not fail like that again, perhaps because a program on node.url runs in real time."
         return Verdict(run, UNREPEATABLE, (cause, doubt, *self._advice()))
