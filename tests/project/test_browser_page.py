@@ -35,7 +35,6 @@ def test_page_leads_from_a_class_list_to_answers_by_name(tmp_path: Path, monkeyp
     text = PAGE.read_text("utf-8")
     Path("lunch.py").write_text(re.findall(r"```python\n(.*?)```", text, re.DOTALL)[0])
     Path("class.csv").write_text('name\n"Müller, Jörg"\nAnna Lee\n', "utf-8")
-    Path("dishes.csv").write_text("Dish\nrice\n", "utf-8")
     with internet() as lan, ExitStack() as stack:
         admin = Machine(lan.public(), tmp_path / "admin", stack)
         for line in commands_by_hand(PAGE):
