@@ -9,6 +9,7 @@ import pytest
 
 from pychain.base.units import COIN
 from pychain.chain.transaction import decode_transfer
+from pychain.wallet.keys import PrivateKey
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.node import SPEC, ApiNode
 from tests.api.visitor import TEXT
@@ -461,6 +462,37 @@ def test_other_payment_of_another_phone_is_not_taken_for_ones_own(anna: Particip
 
     anna.wait_for_text("Not sent: your account has sent something else at the same time. Look at its history")
     assert anna.mine_payments() == 3
+
+
+@in_chromium
+@pytest.mark.parametrize(("other_coins", "state", "paid"), [(7, "failed", 7), (3, "pending", 10)])
+def test_unsigned_payment_is_not_sent_after_an_equal_one_of_another_phone(
+    anna: Participant, other_coins: int, state: str, paid: int
+) -> None:
+    anna.fill_payment(7)
+    anna.tap("Pay")
+    anna.until(lambda: anna.find("Confirm and send"))
+    anna.link.fail(Fault.CUT_REQUEST, b"/api/")
+    anna.tap("Confirm and send")
+    anna.wait_for_states("sending")
+    anna.node.call("sendrawtransaction", anna.node.transfer(anna.key, PrivateKey(anna.secret * 2), other_coins * COIN))
+
+    anna.link.heal()
+
+    anna.until(lambda: anna.states != ["sending"])
+    assert (anna.states, anna.mine_payments()) == ([state], paid)
+
+
+@in_chromium
+def test_refused_payment_is_reported_if_an_earlier_attempt_arrives_after_all(anna: Participant) -> None:
+    anna.pay(150)
+    anna.wait_for_text("Not sent: you do not have enough coins")
+    anna.node.call("dev_fund", anna.address, 100 * COIN)
+
+    anna.node.call("sendrawtransaction", *anna.sent_transfers)  # as from a slow link, or from another tab
+
+    assert anna.mine_payments() == 150
+    anna.wait_for_states("done")
 
 
 @in_chromium

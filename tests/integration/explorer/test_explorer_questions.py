@@ -128,6 +128,19 @@ def test_form_with_a_name_is_stored_before_any_request(anna: Participant) -> Non
     anna.wait_for_states("pending")
 
 
+def test_signed_payment_is_not_sent_to_a_card_that_was_revoked_meanwhile(anna: Participant, teacher: Teacher) -> None:
+    anna.open("/wallet")
+    anna.link.fail(Fault.CUT_REQUEST, SUBMISSION)
+    anna.pay(7)
+    anna.until(lambda: anna.link.faulted)
+    assert teacher.shell("network", "revoke", "jan-meier").code == 0
+
+    anna.link.heal()
+
+    anna.until(lambda: anna.states != ["sending"])
+    assert ("Not sent: the card of jan-meier is revoked" in anna.text, anna.mine_payments()) == (True, 0)
+
+
 # --- questions
 
 
@@ -148,20 +161,37 @@ def test_new_question_gets_a_fresh_form(anna: Participant, teacher: Teacher, rou
     anna.until(lambda: "What you sent last" not in anna.text)
 
 
+@pytest.mark.parametrize("lost", [b"/api/", SUBMISSION], ids=["unsigned", "signed"])
 def test_answer_that_waits_for_the_link_does_not_count_for_the_next_question(
-    anna: Participant, teacher: Teacher
+    anna: Participant, teacher: Teacher, lost: bytes
 ) -> None:
     anna.open(FORM)
     anna.fill_form(5)
-    anna.link.fail(Fault.CUT_REQUEST, b"/api/")
+    anna.link.fail(Fault.CUT_REQUEST, lost)
     anna.tap("Send")
     anna.wait_for_states("sending")
+    anna.until(lambda: anna.link.faulted)
     teacher.ask()
 
     anna.link.heal()
 
     anna.until(lambda: anna.states != ["sending"])
     assert ("Not sent: the question has changed" in anna.text, anna.mine_calls()) == (True, [])
+
+
+def test_answer_that_has_arrived_unconfirmed_stays_done_after_the_next_question(
+    anna: Participant, teacher: Teacher
+) -> None:
+    anna.open(FORM)
+    anna.link.choose_fault = lambda request: Fault.CUT_ANSWER if SUBMISSION in request or b"/tx/" in request else None
+    anna.send_form(5)
+    anna.wait_for_transfers(1)
+    teacher.ask()
+
+    anna.link.heal()
+
+    anna.until(lambda: anna.states not in (["sending"], ["pending"]))
+    assert (anna.states, anna.mine_calls()) == (["done"], [5])
 
 
 def test_last_answer_counts_although_it_equals_an_earlier_one(anna: Participant) -> None:

@@ -119,18 +119,23 @@ export class Payer {
    * Sends a signed payment unless the node has it, and returns the txid of the transfer that makes the payment.
    *
    * key: an idempotency key, or null. With a key, the same bytes from another caller do not count as this payment.
+   * check: runs before each attempt, and may throw. Its error counts like a refusal by the node.
    */
-  async sendPayment(hex, key = null) {
+  async sendPayment(hex, key = null, check = () => {}) {
     const txid = await txidOf(fromHex(hex));
     const deadline = new Deadline();
     const { hrp } = await this.#waitForSync(await this.#session.get("status"), deadline);
+    const attempt = async () => {
+      await check();
+      return this.#session.call("sendnewtransaction", { hex, idempotency_key: key }, ATTEMPT_MS);
+    };
     for (;;) {
       try {
-        return await deadline.repeat(() => this.#session.call("sendnewtransaction", { hex, idempotency_key: key }, ATTEMPT_MS));
+        return await deadline.repeat(attempt);
       } catch (error) {
         if (key !== null && isSequenceTaken(error)) throw error;
         if (error.code === ALREADY_MINED) return txid;
-        if (error.isTransient) throw new NodeError(error.code, error.message, { status: error.status, txid });
+        if (error.isTransient) throw new NodeError(error.code ?? null, error.message, { status: error.status, txid });
         const known = await deadline.repeat(() => fetchStatus(this.#session, txid));
         if (known.status === "pending" || known.status === "mined") return txid;
         // The node compares two transfers only if it has seen both.

@@ -99,9 +99,9 @@ class Node {
     return this.#payer.sendPayment(hex);
   }
 
-  /** Like `sendPayment`, under an idempotency key or null. Only the explorer uses it. */
-  sendOrder(hex, key) {
-    return this.#payer.sendPayment(hex, key);
+  /** Like `sendPayment`, under an idempotency key or null, and with a `check` before each attempt. Only the explorer uses it. */
+  sendOrder(hex, key, check) {
+    return this.#payer.sendPayment(hex, key, check);
   }
 
   /** Returns whether a transfer is pending, mined, dropped or unknown. */

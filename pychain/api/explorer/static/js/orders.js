@@ -23,7 +23,8 @@
  *     { kind: "funding", to, amount }
  *     { kind: "call", app, action, json, developmentKey }
  *
- * It may also have what the person saw: the `question` of its form, and the `names` of its addresses.
+ * It may also have what the person saw: the `question` of its form, the `names` of its addresses, and for a payment the
+ * account's next sequence, as `seenSequence`.
  */
 
 import { bumpOf, fetchStatus, get } from "./api.js";
@@ -45,11 +46,14 @@ const POLL_MS = 3_000, CROWDED_POLL_MS = 30_000;
 /** The node warns when a transfer has waited for this many block times. There is no event for that. */
 const OVERDUE_BLOCKS = 10;
 const TRANSFERS_WAITING = "transfers-waiting";
+/** The entries of an account's history that are searched for an equal payment. */
+const HISTORY = 100;
 const MINED = ["done", "refused", "failed"];
 const LOST = { state: "unclear", isUnanswered: false };
 /** Refusals that say nothing about an order, and pass by themselves. */
 const PASSING = ["bad-login", "catching-up"];
 const SEQUENCE_TAKEN = "your account has sent something else at the same time. Look at its history before you send this again.";
+const PAID_ELSEWHERE = "another device has just paid the same amount to the same account. Send this again only if you want to pay twice.";
 const REFUSAL_WORDS = new Map([
   ["bad-tx-balance", "you do not have enough coins."],
   ["bad-tx-sequence-gap", "the node lacks something that you sent earlier, which must arrive first."],
@@ -60,7 +64,6 @@ const REFUSAL_WORDS = new Map([
 export const isUnderWay = ({ state }) => state === "new" || state === "sending";
 export const isFinished = ({ state }) => state === "unsent" || MINED.includes(state);
 const isFollowed = ({ state }) => state === "pending" || state === "unclear";
-const isShownAsMined = ({ state, isDismissed }) => MINED.includes(state) && !isDismissed;
 const isSameForm = (one, other) => one.account === other.account && ["kind", "app", "action"].every((name) => one.subject[name] === other.subject[name]);
 const isEqual = (one, other) => one.account === other.account && writeJson(one.subject) === writeJson(other.subject) && (one.question ?? other.question) === other.question;
 /** An HTTP error in plain text may be a proxy's. It has no code, or from the client the code -1. */
@@ -84,13 +87,13 @@ class Orders extends EventTarget {
   start(live) {
     this.#live = live;
     const reread = () => this.#edit(deleteOld).catch(() => {}); // Without a storage, there are no orders.
-    const checkShown = (isReorganised) => this.#checkAll((order) => isFollowed(order) || isShownAsMined(order), isReorganised);
-    const resume = () => reread().then(() => (this.#sendAll(), checkShown(false)));
+    const resume = () => reread().then(() => (this.#sendAll(), this.#checkAll(() => true)));
     this.#otherTabs.onmessage = reread;
     live.addEventListener("resync", resume);
     identity.addEventListener("change", resume);
-    live.addEventListener("reorg", () => checkShown(true));
-    live.addEventListener("change", () => this.#checkAll(isFollowed));
+    live.addEventListener("reorg", () => this.#checkAll(() => true, true));
+    // This includes unsent orders, because an attempt on a slow link or in another tab may be accepted after a refusal.
+    live.addEventListener("change", () => this.#checkAll((order) => !MINED.includes(order.state)));
     live.addEventListener("tip", () => this.#setWarning(null));
     // A tab that was frozen has missed the messages of the others.
     document.addEventListener("visibilitychange", reread);
@@ -223,8 +226,8 @@ class Orders extends EventTarget {
     const chain = this.#chain;
     let signed;
     try {
-      const signing = kind === "call" ? node.app(app).signNext(action, parseJson(json)) : node.signNext(to, amount, { memo });
-      [signed] = await Promise.all([signing, requireSameNames(order.names), requireSameQuestion(order)]);
+      signed = await (kind === "call" ? node.app(app).signNext(action, parseJson(json)) : node.signNext(to, amount, { memo }));
+      if (signed.sequence > order.seenSequence) await requireNotPaidElsewhere(order, signed.sequence - order.seenSequence, this.all);
     } catch (error) {
       if (!isRefusal(error)) throw error;
       return this.#move(order, { state: "unsent", reason: reasonOf(error) });
@@ -239,8 +242,9 @@ class Orders extends EventTarget {
   async #sendBytes(order) {
     const { node, client } = identity;
     const isLost = order.idempotencyKey === null;
+    const check = () => Promise.all([requireSameNames(order.names), requireSameQuestion(order)]);
     try {
-      const txid = await node.sendOrder(order.hex, order.idempotencyKey).catch(async (error) => {
+      const txid = await node.sendOrder(order.hex, order.idempotencyKey, check).catch(async (error) => {
         if (isLost || !client.isSequenceTaken(error)) throw error;
         // Another device has used the sequence. Without the key, this returns its transfer if that is an equal one.
         const equal = await node.sendOrder(order.hex, null);
@@ -281,16 +285,17 @@ class Orders extends EventTarget {
 
   // --- following
 
+  /** Reads the state of the chosen orders, except for those that are finished and dismissed. */
   #checkAll(isChosen, isReorganised = false) {
-    const chosen = this.#chain === null ? [] : this.all.filter((order) => order.txid && isChosen(order));
+    const chosen = this.#chain === null ? [] : this.all.filter((order) => order.txid && !(isFinished(order) && order.isDismissed) && isChosen(order));
     return Promise.all(chosen.map((order) => this.#attempt(order, () => this.#check(order, isReorganised))));
   }
 
   async #check(order, isReorganised) {
     // A node that knows nothing of a mined order has begun a new chain, unless it has just reported a reorganisation.
     const found = (await readState(order)) ?? (isFinished(order) && !isReorganised ? {} : LOST);
-    // It is no news that the node lacks an order that is still being sent.
-    if (found === LOST && order.state === "sending") return;
+    // It is no news that the node lacks an order that it has never accepted.
+    if (found === LOST && (order.state === "sending" || order.state === "unsent")) return;
     if (Object.entries(found).every(([name, value]) => order[name] === value)) return;
     // If another answer has come first, it may still be the older one.
     if (!(await this.#move(order, found))) await this.#checkAll((each) => each.id === order.id && isFollowed(each));
@@ -336,6 +341,14 @@ async function requireSameQuestion({ subject: { app, action }, question }) {
   if (question === undefined) return;
   const { actions } = await get(`apps/${app}`);
   if (Object.hasOwn(actions, action) && (actions[action].description ?? "") !== question) throw new Error("the question has changed meanwhile. Answer the new one.");
+}
+
+/** Throws if one of the account's last `count` transfers repeats a payment, and belongs to none of the `own` orders. */
+async function requireNotPaidElsewhere({ account, subject: { to, amount } }, count, own) {
+  const { transactions } = await get(`account/${account}/history`, { limit: HISTORY, include_pending: true });
+  const sent = transactions.filter(({ direction }) => direction === "out" || direction === "self").slice(0, count);
+  const isRepetition = (tx) => tx.counterparty === to && BigInt(tx.amount) === amount && !own.some(({ txid }) => txid === tx.txid);
+  if (sent.some(isRepetition)) throw new Error(PAID_ELSEWHERE);
 }
 
 /** Returns the state of an order whose time for sending is over. */

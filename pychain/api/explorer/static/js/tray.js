@@ -47,11 +47,12 @@ export function showOrders(live) {
  *
  * subject: as in orders.js. The browser's key signs, unless it is a funding or names a `developmentKey`.
  * question: the docstring of a call's form.
+ * seenSequence: the account's next sequence when a payment was shown for confirmation.
  * onPlaced: is called with the order's id as soon as it is stored.
  */
-export async function sendOrder(subject, { question: asked, onPlaced = () => {} } = {}) {
+export async function sendOrder(subject, { question: asked, seenSequence, onPlaced = () => {} } = {}) {
   const account = subject.kind === "funding" || subject.developmentKey !== undefined ? null : identity.node.address;
-  const wanted = { account, subject, question: asked, names: namesIn(writeJson(subject)) };
+  const wanted = { account, subject, question: asked, seenSequence, names: namesIn(writeJson(subject)) };
   let id = await orders.place(wanted, false);
   if (id === null) {
     if (!(await askBeforeSending(EQUAL, "Send it twice"))) return null;

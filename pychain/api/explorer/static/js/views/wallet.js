@@ -131,10 +131,10 @@ function paymentCard(node, isClosed, onSent) {
   const texts = () => [to.value, amount.value, memo.value];
   const hasTexts = (expected) => texts().every((text, index) => text === expected[index]);
   const attempt = (work) => whileBusy(pay, () => work().catch((error) => outcome.replaceChildren(problem(`Not sent: ${plainReason(reasonOf(error))}`))));
-  const send = async ({ fee, ...payment }, typed) => {
-    // The name may have been revoked while the question was open. The order checks that again before it is signed.
+  const send = async ({ fee, seenSequence, ...payment }, typed) => {
+    // The name may have been revoked while the question was open. The order checks that again before it is sent.
     if (addressOf(typed[0]).toLowerCase() !== payment.to) throw new Error("this name now stands for another account. Try again.");
-    const order = await sendOrder({ kind: "payment", ...payment });
+    const order = await sendOrder({ kind: "payment", ...payment }, { seenSequence });
     if (order === null || order.state === "unsent") return;
     if (hasTexts(typed)) form.reset();
     onSent();
@@ -159,9 +159,11 @@ function paymentCard(node, isClosed, onSent) {
   return stableCard(`pay-${node.address}`, "Payment", form, outcome);
 }
 
-/** Checks the texts of the form, and returns the payment with its fee. */
+/** Checks the texts of the form, and returns the payment with its fee and the account's next sequence. */
 async function preparePayment(node, recipient, amountText, memo) {
-  return { to: await findRecipient(node, recipient), amount: units(amountText), memo, fee: await node.fee({ memo }) };
+  const payment = { to: await findRecipient(node, recipient), amount: units(amountText), memo };
+  const [fee, account] = await Promise.all([node.fee({ memo }), node.get(`account/${node.address}`)]);
+  return { ...payment, fee, seenSequence: account.pending_sequence };
 }
 
 /** Returns the address for a typed name or address. A name may be new or just revoked, so the names are read first. */
