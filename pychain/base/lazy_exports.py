@@ -41,14 +41,16 @@ def lazy_exports(package: str) -> tuple[Callable[[str], Any], Callable[[], list[
 
 
 def _find_imports(code: CodeType) -> dict[str, str]:
-    """Returns the module of each name that `code` imports from a module of pychain, even in a branch that never runs.
+    """Returns the module of each name that `code` imports from a module of pychain after `if TYPE_CHECKING`.
 
     This reads the bytecode, because a frozen program has no source files.
     """
     from dis import get_instructions
+    from itertools import dropwhile
 
     found, module = {}, ""
-    for instruction in get_instructions(code):
+    guard = "LOAD_NAME", "TYPE_CHECKING"
+    for instruction in dropwhile(lambda each: (each.opname, each.argval) != guard, get_instructions(code)):
         if instruction.opname == "IMPORT_NAME":
             module = instruction.argval
         elif instruction.opname == "IMPORT_FROM" and module.startswith("pychain."):

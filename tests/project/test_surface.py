@@ -16,6 +16,7 @@ import pytest
 from pychain.cli.main import cli
 from pychain.client import Client
 from pychain.testing import plugin
+from tests.support.environment import IMPORTED_BY_THE_ROOT
 from tests.surface import (
     HELP_BROKEN,
     HELP_NEW,
@@ -206,7 +207,8 @@ def test_public_packages_import_their_modules_lazily() -> None:
     program = f"import sys; import {', '.join(f'pychain.{package_name}' for package_name in PUBLIC_PACKAGES)}; "
     program += "import json; print(json.dumps([name for name in sys.modules if name.startswith('pychain.')]))"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
-    assert sorted(json.loads(done.stdout)) == [f"pychain.{package_name}" for package_name in PUBLIC_PACKAGES]
+    packages = [f"pychain.{package_name}" for package_name in PUBLIC_PACKAGES]
+    assert json.loads(done.stdout) == [*IMPORTED_BY_THE_ROOT, *packages]
 
 
 def imports_shown() -> Iterator[tuple[str, str, str]]:

@@ -22,6 +22,15 @@ NO_NAME_SERVER = {"RES_OPTIONS": "attempts:0"}
 WITH_NAME_SERVER = {"RES_OPTIONS": ""}
 """For a command that downloads packages, or that has a name server of its own."""
 
+IMPORTED_BY_THE_ROOT = (
+    "pychain.system",
+    "pychain.system.first_directory",
+    "pychain.base",
+    "pychain.base.lazy_exports",
+    "pychain.base.version",
+)
+"""The modules that `import pychain` loads, in order."""
+
 
 @contextmanager
 def isolated_environment(home, *, keep_home=False):
