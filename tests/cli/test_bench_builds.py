@@ -191,3 +191,7 @@ def test_against_refuses_other_measurements(shell: Shell, more: list[str]) -> No
 
 def test_program_of_the_other_build_has_the_syntax_of_python_3_11() -> None:
     assert ast.parse(Path(turns.__file__).read_text("utf-8"), feature_version=(3, 11)).body
+
+
+def test_environment_in_place_of_its_python_is_named_as_a_directory(shell: Shell, tmp_path: Path) -> None:
+    assert "it is a directory; give its bin/python" in shell.fails(EXIT_USAGE, "bench", "--against", str(tmp_path))

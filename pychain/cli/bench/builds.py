@@ -130,7 +130,8 @@ def _start(build: Build, copies: str, core: int) -> Iterator[_Process]:
                 command, bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, env=environment
             )
         except OSError as error:
-            raise ConfigError(f"{build.label} does not start: {format_os_error(error)}") from None
+            cause = "it is a directory; give its bin/python" if os.path.isdir(build.python) else format_os_error(error)
+            raise ConfigError(f"{build.label} does not start: {cause}") from None
         with child:
             try:
                 process = _Process(build, child, errors)
