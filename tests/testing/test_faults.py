@@ -323,3 +323,13 @@ def test_backs_off(node, rpc, in_background):
 """
     output = run_tests(project, test, "--pychain-faults=failed-call")
     assert "pychain explore: 1 passed with faults\n" in output, output
+
+
+@wide
+def test_block_that_only_an_earlier_statement_has_seen_is_not_survived(project: Path) -> None:
+    output = run_tests(
+        project,
+        PAYMENT.replace("ledger.poll()", 'rpc("getblockcount")\n    ledger.poll()'),
+        "--pychain-faults=undone-block",
+    )
+    assert "test_payment: not judged: 1 that the program did not meet" in output, output

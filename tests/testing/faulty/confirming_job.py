@@ -1,4 +1,4 @@
-"""A job in its own process fails a paid deposit for good at any error but "not found". elizaOS/eliza 11154."""
+"""A job in its own process marks a paid deposit as failed at any error but "not found". elizaOS/eliza 11154."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""An indexer stops for good when a new block does not follow its last one. ordinals/ord 1945."""
+"""An indexer makes no more progress once a new block does not follow its last one. ordinals/ord 1945."""
 
 from json_rpc import received
 

@@ -5,8 +5,10 @@ final heights, balances and fees, so the test's own assertions judge the program
 
 - `kinds` names the faults, and parses the text that chooses them.
 - `search` plans the runs and judges their results.
-- `injection` holds the fault of one run, and lets the program see each state that the fault causes.
-- `traffic` records the program's calls, and knows when the program has caught up.
+- `injection` holds the fault of one run, and decides when it is due.
+- `traffic` records the program's calls, and `pacing` pauses the test until the program has caught up.
+- `scripts` lets the program see each state that a fault of the chain causes.
 - `statements` follows the test's statements, and can repeat one that has called the program.
+- `calls` gives one of the program's calls an error.
 - `network` places the faults among the test's steps, and `changes` makes them on the nodes.
 """

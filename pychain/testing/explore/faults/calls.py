@@ -45,15 +45,16 @@ class CallFaults:
 
     def attach(self, node: int, site: HostSite) -> None:
         site.intercept = partial(self._serve, node)
-        self._injection.streams.append(lambda: site.streams)
-        self._injection.served_s = self._injection.served_s or steady_s()
+        self._injection.pacer.streams.append(lambda: site.streams)
+        self._injection.pacer.served_s = self._injection.pacer.served_s or steady_s()
 
     async def _serve(self, node: int, name: str, request: Request, serve: Callable[[], Awaitable[Outcome]]) -> Outcome:
         injection, traffic = self._injection, self._injection.traffic
         key = key_of(f"{name} on node {node}", request)
         is_long_poll = name in LONG_POLLS
         self.nodes |= {node}
-        injection.record_request()
+        injection.pacer.record_request()
+        injection.exposure.record_request()
         arrived_s = traffic.record_request(key)
         traffic.open_long_polls += is_long_poll
         traffic.open_calls += not is_long_poll
@@ -80,7 +81,7 @@ class CallFaults:
         methods = re.findall(r"[\w.]+", name.removeprefix("a batch"))
         is_write = request.method == b"POST" and not all(method.startswith(READS) for method in methods)
         self.writes += is_write
-        counted = self._counted[self._injection.step, name]
+        counted = self._counted[self._injection.pacer.step, name]
         # A poller repeats its reads, so only the first of equal reads counts.
         if len(counted) == MOST_PER_STEP or (key in counted and not is_write):
             return "", 0

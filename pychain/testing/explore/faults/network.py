@@ -19,7 +19,8 @@ from pychain.sim.world import World
 from pychain.testing.explore.faults import kinds
 from pychain.testing.explore.faults.calls import CallFaults
 from pychain.testing.explore.faults.changes import Changes, Mining
-from pychain.testing.explore.faults.injection import Injection, Place, Script
+from pychain.testing.explore.faults.injection import Injection, Place
+from pychain.testing.explore.faults.scripts import Script
 from pychain.testing.explore.network import READS, ExploredNetwork
 from pychain.testing.explore.timing import GRACE_S, line_in_test
 from pychain.testing.runtime import CALL_TIMEOUT_S, Tip
@@ -59,6 +60,8 @@ class FaultyNetwork(ExploredNetwork):
         super().__init__(simulation)
         assert self._timing.faults is not None
         self._injection: Injection = self._timing.faults
+        self._pacer = self._injection.pacer
+        self._exposure = self._injection.exposure
         self._calls_of_program = CallFaults(self._injection)
         self._changes = Changes(self._rpc, lambda: self.count)
         self._cheaper: dict[str, Callable[[], Transfer]] = {}
@@ -102,7 +105,7 @@ class FaultyNetwork(ExploredNetwork):
         """Returns True if the network is whole, and its nodes have the same tip or get it soon."""
         if not self._is_whole():
             return False
-        self._injection.idle(0.25, until=lambda: len(self._tips()) == 1)
+        self._pacer.idle(0.25, until=lambda: len(self._tips()) == 1)
         return len(self._tips()) == 1
 
     def _automatic_mining(self) -> list[Mining]:
@@ -114,11 +117,9 @@ class FaultyNetwork(ExploredNetwork):
     def _fault_step(self, name: str, is_payment: bool) -> Iterator[bool]:
         """Surround a step with its pauses, and perhaps with an outage. Yields True if the chain can get a fault."""
         injection = self._injection
-        injection.abandon_script()
-        injection.pause_after_error()
         injection.begin_step(name)
         self._undo_automatic_block()
-        injection.abandon_script()
+        injection.scripts.abandon()
         has_ended_fault = not is_payment and self._end_lasting_fault()
         is_fit = self._is_in_agreement()
         injection.unfit_steps += not is_fit
@@ -134,9 +135,9 @@ class FaultyNetwork(ExploredNetwork):
         """End any fault, because the test is about to change the nodes in another way than by a step."""
         with self._turn() as is_first:
             if is_first:
-                self._injection.abandon_script()
-                if self._end_lasting_fault() and self._injection.is_in_background:
-                    self._injection.pause()
+                self._injection.scripts.abandon()
+                if self._end_lasting_fault() and self._pacer.is_in_background:
+                    self._pacer.pause()
                 if self._is_whole():
                     self._changes.bar_undone_blocks()
 
@@ -146,11 +147,11 @@ class FaultyNetwork(ExploredNetwork):
             return is_first and (self._injection.pause_after_error() | self._undo_automatic_block())
 
     def _before_read(self) -> None:
-        if not self._injection.checks:
+        if not self._pacer.checks:
             self._catch_up()
             with self._turn() as is_first:
                 if is_first:  # the test must not keep a hash or a txid that is about to be replaced
-                    self._injection.abandon_script()
+                    self._injection.scripts.abandon()
 
     def _play(self, script: Script, description: str) -> None:
         def without_mining() -> Script:
@@ -165,7 +166,7 @@ class FaultyNetwork(ExploredNetwork):
             self._would_lose_state.add(node)
         if method.startswith(READS) and method not in _VOLATILE:
             self._before_read()
-            if method.startswith(_READS_OF_PENDING) and not self._injection.checks:
+            if method.startswith(_READS_OF_PENDING) and not self._pacer.checks:
                 self._return_unmissed_transfer()
             return plain()
         if not method.startswith(_STEPS):
@@ -191,19 +192,19 @@ class FaultyNetwork(ExploredNetwork):
         injection = self._injection
 
         def check() -> bool:
-            if self.now_s() > began_s + injection.interval_s:
+            if self.now_s() > began_s + self._pacer.pace.interval_s:
                 self._return_unmissed_transfer()
             return injection.check(condition) & (not self._catch_up())
 
         began_s = self.now_s()
-        paused_s = injection.paused_s
-        limit_s = min(timeout_s, 2 * injection.pace.wait_s) if injection.is_hasty and injection.pace else timeout_s
-        with injection.waiting():
+        paused_s = self._pacer.paused_s
+        limit_s = min(timeout_s, 2 * self._pacer.pace.wait_s) if injection.is_hasty else timeout_s
+        with self._pacer.waiting():
             is_met = super().wait(check, limit_s)
-            if not is_met and injection.paused_s > paused_s:  # the pauses must not use up the timeout
-                is_met = VirtualNetwork.wait(self, check, injection.paused_s - paused_s)
+            if not is_met and self._pacer.paused_s > paused_s:  # the pauses must not use up the timeout
+                is_met = VirtualNetwork.wait(self, check, self._pacer.paused_s - paused_s)
         if is_met:
-            injection.longest_wait_s = max(injection.longest_wait_s, self.now_s() - began_s)
+            self._pacer.longest_wait_s = max(self._pacer.longest_wait_s, self.now_s() - began_s)
         elif limit_s < timeout_s:
             injection.has_cut_wait_short = True
         with self._turn() as is_first:
@@ -213,7 +214,7 @@ class FaultyNetwork(ExploredNetwork):
 
     def sleep(self, seconds: float) -> None:
         self._catch_up()
-        with self._injection.waiting():
+        with self._pacer.waiting():
             super().sleep(seconds)
         self._catch_up()
 
@@ -224,7 +225,7 @@ class FaultyNetwork(ExploredNetwork):
         injection = self._injection
         has_payment = not self._cheaper.keys().isdisjoint(self._rpc(node, "getrawmempool"))
         # Only the last block can wait for a program that the test calls, because the step must return all hashes.
-        numbers = {*range(1, min(blocks, FIRST_FEW) + 1), blocks} if injection.is_in_background else {blocks}
+        numbers = {*range(1, min(blocks, FIRST_FEW) + 1), blocks} if self._pacer.is_in_background else {blocks}
         places = [(kinds.UNDONE_BLOCK, nth) for nth in sorted(numbers)]
         if has_payment and 1 in numbers:
             places.append((kinds.OTHER_TXID, 1))
@@ -267,7 +268,7 @@ class FaultyNetwork(ExploredNetwork):
         if has_other_txids:
             pending |= {txid: sign().raw.hex() for txid, sign in self._cheaper.items() if txid in pending}
         self._rpc(node, "generateblock", node_address(self.spec, STRANGER), [*pending.values()])
-        self._injection.idle(GRACE_S, until=lambda: len(self._tips()) == 1)
+        self._pacer.idle(GRACE_S, until=lambda: len(self._tips()) == 1)
         yield
         self._changes.replace_tip(final["hash"], final["hex"])
         self._remember_tip()
@@ -275,7 +276,7 @@ class FaultyNetwork(ExploredNetwork):
     def _mine_again(self, block_hash: str) -> None:
         """Replace a block with one that has another hash, unless another block has followed it."""
         if not (self._is_in_agreement() and self._tips() == {block_hash}):
-            self._injection.is_spoilt = True
+            self._exposure.is_spoilt = True
         elif not self._injection.is_control:
             self._changes.mine_tip_again()
         self._remember_tip()
@@ -317,7 +318,7 @@ class FaultyNetwork(ExploredNetwork):
                 can_halve_fee = is_fit and isinstance(fee, int) and fee > 1
                 txid = self._pay_with_fault(node, submit, sign, fee) if can_halve_fee else submit(fee)
             if any(each.start[1] == "transaction" for each in self._automatic_mining()):
-                self._injection.idle(0.25, until=lambda: self._tips().isdisjoint(self._known_tips))
+                self._pacer.idle(0.25, until=lambda: self._tips().isdisjoint(self._known_tips))
                 self._undo_automatic_block()
             return txid
 
@@ -381,8 +382,8 @@ class FaultyNetwork(ExploredNetwork):
             self._writes_before_drop = self._calls_of_program.writes
             if not injection.is_control:
                 self._changes.drop(txid)
-            if injection.is_in_background:
-                injection.pause()
+            if self._pacer.is_in_background:
+                self._pacer.pause()
 
     def _return_unmissed_transfer(self) -> None:
         """Return a dropped transfer that the test is looking for, if the program has sent nothing since the drop.
@@ -398,17 +399,17 @@ class FaultyNetwork(ExploredNetwork):
     # --- lasting faults
 
     def _count_up(self, what: str) -> int:
-        self._counts[self._injection.step, what] += 1
-        return self._counts[self._injection.step, what]
+        self._counts[self._pacer.step, what] += 1
+        return self._counts[self._pacer.step, what]
 
     def _is_lasting_fault_due(self, kind: str, nth: int, description: str) -> bool:
         injection = self._injection
         is_due = injection.is_due(kind, nth)
-        fault = kinds.Fault(kind, injection.step, nth)
+        fault = kinds.Fault(kind, self._pacer.step, nth)
         self._lasting[fault] = injection.fitting.pop(fault)
         if is_due:
             injection.description = description
-            injection.is_lasting = True
+            self._exposure.is_lasting = True
         return is_due
 
     def _end_lasting_fault(self) -> bool:
@@ -419,12 +420,12 @@ class FaultyNetwork(ExploredNetwork):
         end, self._end_lasting = self._end_lasting, None
         if end is None:
             return False
-        if injection.is_in_background:
-            injection.pause()
-        injection.is_seen |= bool(injection.listeners)
-        injection.is_lasting = False
+        if self._pacer.is_in_background:
+            self._pacer.pause()
+        self._exposure.is_seen |= bool(self._pacer.listeners)
+        self._exposure.is_lasting = False
         if injection.fault is not None and injection.fault.kind != kinds.DROPPED_TRANSFER:
-            injection.is_end_unseen = not injection.listeners
+            self._exposure.is_end_unseen = not self._pacer.listeners
         end()
         return True
 
@@ -448,11 +449,11 @@ class FaultyNetwork(ExploredNetwork):
             with outage if not injection.is_control else self._no_outage():
                 yield
             requests = injection.traffic.requests
-            injection.is_seen = True  # a program that has ended at the outage makes no further call
+            self._exposure.is_seen = True  # a program that has ended at the outage makes no further call
             is_back = partial(self._is_program_back, node, streams, requests)
-            injection.idle(GRACE_S if streams else injection.interval_s, until=is_back)
-            injection.is_partly_missed = not streams and injection.traffic.requests == requests
-            injection.pause()
+            self._pacer.idle(GRACE_S if streams else self._pacer.pace.interval_s, until=is_back)
+            self._exposure.is_partly_missed = not streams and injection.traffic.requests == requests
+            self._pacer.pause()
             return
         yield
 
@@ -462,11 +463,11 @@ class FaultyNetwork(ExploredNetwork):
     def _can_restart(self, node: int) -> bool:
         has_plugins = self._settings.get(self._hosts[node].name, {}).get("plugins")
         has_state = has_plugins or node in self._would_lose_state
-        return self._injection.is_in_background and self._is_whole() and not has_state
+        return self._pacer.is_in_background and self._is_whole() and not has_state
 
     @contextmanager
     def _no_outage(self) -> Iterator[None]:
-        self._injection.idle(self._injection.interval_s)
+        self._pacer.idle(self._pacer.pace.interval_s)
         yield
 
     @contextmanager
@@ -476,7 +477,7 @@ class FaultyNetwork(ExploredNetwork):
         site.is_holding_streams = True
         try:
             loop.run(site.cut_streams())
-            self._injection.idle(GRACE_S, until=lambda: not site.streams)
+            self._pacer.idle(GRACE_S, until=lambda: not site.streams)
             yield
             self._await_step(node)
         finally:
@@ -485,25 +486,27 @@ class FaultyNetwork(ExploredNetwork):
     @contextmanager
     def _restart_unreachable(self, node: int) -> Iterator[None]:
         """Restart a node, and keep its port closed during the block."""
-        site, loop, injection = self._sites[node], self._loop, self._injection
+        site, loop = self._sites[node], self._loop
         assert loop is not None
         peers, ways = self.peers(node), self._changes.automatic_mining([node])
         VirtualNetwork.restart(self, node)
         self._close_port(node)
         try:
             self.wait_for_mempool(node, CALL_TIMEOUT_S)
-            injection.idle(GRACE_S, until=lambda: self.peers(node) >= peers)
+            self._pacer.idle(GRACE_S, until=lambda: self.peers(node) >= peers)
             self._changes.start_mining(ways)
             yield
             self._await_step(node)
-            injection.idle(injection.interval_s / 2)  # one polling interval, so that the program meets the closed port
+            self._pacer.idle(
+                self._pacer.pace.interval_s / 2
+            )  # one polling interval, so that the program meets the closed port
         finally:
             loop.run(site.start(site.port))
 
     def _await_step(self, node: int) -> None:
         """Wait until a step's block has reached the program's node, even if another node or a miner has made it."""
         is_automatic = any(each.start[1] == "transaction" for each in self._automatic_mining())
-        self._injection.idle(0.25, until=lambda: not (is_automatic and self._rpc(node, "getrawmempool")))
+        self._pacer.idle(0.25, until=lambda: not (is_automatic and self._rpc(node, "getrawmempool")))
         self._is_in_agreement()
 
     # --- the other steps of a test
@@ -535,7 +538,7 @@ class FaultyNetwork(ExploredNetwork):
         super().heal()
 
     def close(self) -> None:
-        self._injection.abandon_script()
+        self._injection.scripts.abandon()
         self._injection.after_statement.remove(self._catch_up)
         super().close()
 

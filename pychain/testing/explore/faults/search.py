@@ -13,8 +13,9 @@ from traceback import walk_tb
 from pychain.base.text import counted
 from pychain.client import UnreachableError
 from pychain.testing.errors import WaitError
-from pychain.testing.explore.faults.injection import Injection, Place, interval_for
+from pychain.testing.explore.faults.injection import Injection, Place
 from pychain.testing.explore.faults.kinds import CUT_STREAM, KINDS, RESTART, Fault, Selection
+from pychain.testing.explore.faults.pacing import interval_for
 from pychain.testing.explore.search import NO_NETWORK, SHARED, UNREPEATABLE, Run, Verdict
 from pychain.testing.explore.timing import Timing
 from pychain.testing.failure_report import linked_errors
@@ -74,12 +75,12 @@ def search_faults(selection: Selection, command: Callable[[Fault], str]) -> Sear
 
 def _list_faults(usual: Timing, first: Injection) -> Search[tuple[Run, Injection]]:
     """Run the test with only pauses. Returns that run, and its record of the faults that fit."""
-    pace = first.learn_pace()
+    pace = first.pacer.estimate_pace()
     listing = Injection(pace)
     paused = yield Timing({}, usual, faults=listing)
     # Without pauses, a slow poller may need only one poll, which does not show how long it sleeps.
-    interval_s = interval_for(listing.longest_silence_s)
-    has_polled_more = listing.is_in_background and listing.traffic.requests > first.traffic.requests
+    interval_s = interval_for(listing.pacer.longest_silence_s)
+    has_polled_more = listing.pacer.is_in_background and listing.traffic.requests > first.traffic.requests
     if paused.failure is None and has_polled_more and interval_s > 2 * pace.interval_s:
         listing = Injection(pace._replace(interval_s=interval_s))
         paused = yield Timing({}, usual, faults=listing)
@@ -102,7 +103,7 @@ class _Trial:
 
     def __init__(self, usual: Timing, listing: Injection, fault: Fault, progress: str, command: str) -> None:
         self._usual = usual
-        self._pace = listing.learn_pace()
+        self._pace = listing.pacer.learn_pace()
         self._fault = fault
         self._progress = progress
         self._command = command
@@ -115,10 +116,10 @@ class _Trial:
 
     def judge(self, is_hasty: bool = True) -> Search[_Result | Verdict]:
         run, injection = yield from self._run(is_hasty=is_hasty)
-        if not _is_complete(injection) or run.obstacle == "skipped":
+        if not injection.exposure.can_show_bug or run.obstacle == "skipped":
             return _Result.MISSED
         if run.failure is None:
-            return _Result.MISSED if injection.is_partly_missed or injection.is_end_unseen else _Result.SURVIVED
+            return _Result.SURVIVED if injection.exposure.can_show_survival else _Result.MISSED
         if _has_passed_error_on(run, injection):
             return _Result.PASSED_ON
         details = []
@@ -139,7 +140,7 @@ class _Trial:
             return _Result.NO_CONTROL
         for _ in range(REPETITIONS):
             again, repetition = yield from self._run()
-            if again.failure == run.failure and _is_complete(repetition):
+            if again.failure == run.failure and repetition.exposure.can_show_bug:
                 cause = f"The test fails if {repetition.description}. Without that fault, it passes."
                 return Verdict(again, FAILED, (cause, *details, *self._advice()))
             if injection.has_cut_wait_short:  # the program may only have needed the test's whole timeout
@@ -157,10 +158,6 @@ class _Trial:
             f"if the test need not survive it, leave it out: --pychain-faults=all,-{kind}, "
             f'or for this test @pytest.mark.pychain(faults="-{kind}")'
         )
-
-
-def _is_complete(injection: Injection) -> bool:
-    return injection.is_seen and not injection.is_spoilt
 
 
 def _has_passed_error_on(run: Run, injection: Injection) -> bool:

@@ -1,0 +1,130 @@
+"""Runs a fault of the chain in parts, so that the program sees each state that the fault causes.
+
+Such a fault is a *script*: a generator that changes the nodes, and yields whenever the program must see the result.
+Without that, the program would miss the fault, or the test would accept what the program has made of it.
+
+- A program *in the background* runs while the test pauses. So the script runs within the test's step.
+- Any other program runs only when the test calls it. So the step returns after the script's first part, and the script
+  continues after each *turn* in which the program has caught up. A turn is a statement, or a check of a wait's
+  condition, and it is repeated until the script has ended.
+"""
+
+import threading
+from collections.abc import Generator
+from contextlib import suppress
+from dataclasses import dataclass
+
+from pychain.base.errors import PychainError
+from pychain.testing.explore.faults.pacing import Pacer
+from pychain.testing.explore.timing import GRACE_S
+
+MOST_TURNS = 10
+"""A program that the test calls gets this many turns to catch up with one part of a script."""
+
+type Script = Generator[None]
+
+
+@dataclass
+class Exposure:
+    """How much of its run's fault the program has met.
+
+    is_seen: the program has met the fault. Otherwise the run shows nothing.
+    is_spoilt: the fault could not be completed, so it may have changed the test's results.
+    is_partly_missed: the program may have missed a part of the fault, so only a failure shows anything.
+    is_lasting: the fault stays on the nodes while the test goes on, so any call meets it.
+    is_end_unseen: the program has made no call since a lasting fault has replaced a block or a transfer.
+    """
+
+    is_seen: bool = False
+    is_spoilt: bool = False
+    is_partly_missed: bool = False
+    is_lasting: bool = False
+    is_end_unseen: bool = False
+
+    def record_request(self) -> None:
+        self.is_seen |= self.is_lasting
+        self.is_end_unseen = False
+
+    @property
+    def can_show_bug(self) -> bool:
+        return self.is_seen and not self.is_spoilt
+
+    @property
+    def can_show_survival(self) -> bool:
+        return self.can_show_bug and not (self.is_partly_missed or self.is_end_unseen)
+
+
+class ScriptRunner:
+    """Runs the script of one run, and records what the program has seen of it."""
+
+    def __init__(self, pacer: Pacer, exposure: Exposure) -> None:
+        self._pacer = pacer
+        self._exposure = exposure
+        self._script: Script | None = None
+        self._lock = threading.RLock()
+        self._watchdog: threading.Timer | None = None
+        self._turns = 0
+        self._news_at_end: int | None = None
+        """The number of new answers when the last turn of the script ended."""
+
+    @property
+    def is_pending(self) -> bool:
+        return self._script is not None
+
+    def start(self, script: Script) -> None:
+        """Run a script, or only its first part if the program is not in the background."""
+        pacer, exposure = self._pacer, self._exposure
+        with self._lock:
+            self._script = script
+            self._advance()
+            while self.is_pending and pacer.is_in_background:
+                requests = pacer.traffic.requests
+                pacer.pause()
+                has_seen_part = pacer.traffic.requests > requests or pacer.is_listening_in_pause
+                exposure.is_seen |= has_seen_part
+                exposure.is_partly_missed |= not has_seen_part
+                self._advance()
+
+    def end_turn(self, has_had_news: bool) -> bool:
+        """Continue the script if the program has caught up in its turn. Returns True if it needs another turn."""
+        with self._lock:
+            self._turns += 1
+            if self.is_pending and (not has_had_news or self._turns == MOST_TURNS):
+                self._exposure.is_seen = True
+                self._advance()
+                self._news_at_end = None if self.is_pending else self._pacer.traffic.news
+            return self.is_pending
+
+    def abandon(self) -> None:
+        """Run the rest of a script at once, because the test goes on before the program has seen all of it."""
+        with self._lock, suppress(PychainError):
+            while self.is_pending:
+                self._exposure.is_spoilt = True
+                self._advance()
+
+    def end_step(self) -> None:
+        """End the script's step. A new answer after its last turn means that another caller has missed the script."""
+        self.abandon()
+        if self._news_at_end is not None:
+            self._exposure.is_partly_missed |= self._pacer.traffic.news > self._news_at_end
+            self._news_at_end = None
+
+    def _advance(self) -> None:
+        """Run the next part of the script."""
+        script = self._script
+        assert script is not None
+        self._script = None
+        self._turns = 0
+        if self._watchdog is not None:
+            self._watchdog.cancel()
+        try:
+            next(script)
+        except StopIteration:
+            return
+        except PychainError:
+            self._exposure.is_spoilt = True
+            raise
+        self._script = script
+        if not self._pacer.is_in_background:  # the program may block until it sees the script's result
+            self._watchdog = threading.Timer(2 * GRACE_S, self.abandon)
+            self._watchdog.start()
