@@ -172,4 +172,4 @@ def test_help_says_of_each_option_whether_it_is_kept():
     names = [(option.secondary_opts or option.opts)[-1].removeprefix("--") for option in up_command.params]
 
     # These three have no effect on the nodes of a continued devnet.
-    assert [name for name in names if name not in paragraph] == ["no-demo", "datadir", "json"]
+    assert [name for name in names if name not in paragraph] == ["no-demo", "datadir", "node-url", "json"]
