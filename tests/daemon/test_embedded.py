@@ -9,6 +9,7 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,7 @@ import psutil
 import pytest
 
 from pychain import NodeError, RunningNode, open_node
+from pychain.api.http.server import close_servers
 from pychain.chain.address import encode_address
 from pychain.cli.main import run as run_command
 from pychain.daemon import notify
@@ -255,3 +257,23 @@ def test_interrupted_nodes_leave_the_process_as_it_was(loop: str, cycles: int, r
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False, timeout=800)
 
     assert (done.returncode, done.stderr) == (0, ""), done.stdout[-20:] + done.stderr
+
+
+def test_stratum_port_closes_although_the_stop_is_cancelled_amid_closing_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The end of an event loop cancels the node's own task too, which then repeats the cleanup."""
+    servers: list[asyncio.Server] = []
+
+    async def cancel_once(closing: list[asyncio.Server]) -> None:
+        if not servers:
+            servers.extend(closing)
+            asyncio.current_task().cancel()
+        await close_servers(closing)
+
+    async def scenario() -> None:
+        with suppress(NodeError, asyncio.CancelledError):
+            async with open_node(stratum_port=0):
+                pass
+        assert [server.is_serving() for server in servers] == [False]
+
+    monkeypatch.setattr("pychain.daemon.stratum.server.close_servers", cancel_once)
+    asyncio.run(scenario())
