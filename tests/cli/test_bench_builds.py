@@ -25,7 +25,8 @@ KERNELS = [name for name in native.kernels() if name.startswith("sha256:")]
 
 
 @pytest.fixture
-def shell(capsys: pytest.CaptureFixture[str]) -> Shell:
+def shell(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Shell:
+    monkeypatch.setattr(builds, "FEWEST_RATIOS", 1)  # one round is quick, and its verdict does not depend on timing
     return Shell(capsys, "--seconds", "0.001")
 
 
