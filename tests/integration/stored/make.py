@@ -9,6 +9,7 @@ release's answers about them. Commands that a release does not have are skipped.
 
 import json
 import os
+import re
 import subprocess
 import sys
 import tarfile
@@ -23,11 +24,13 @@ from shutil import copy, copytree, ignore_patterns, rmtree
 from typing import Any
 
 import mnemonic
+import pytest
 from packaging.version import Version
 
 from pychain.base.units import COIN
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_spec
+from pychain.client import BlockingClient, RefusedError
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.daemon.process import TIMEOUT_S, DaemonApi, DaemonProcess
@@ -705,6 +708,26 @@ def write_keyed_payments(release: Release) -> dict[str, Any]:
         return {"rent": rent, "pending": pay_rent(release, "deposit", "15")}
 
 
+ADOPTION = r"`pychain (rpc adopttransfers \w+ \d+ \w+)`"
+
+
+def write_adopted_payment(release: Release) -> None:
+    """Write a node that has seen a gift and a loan of another node, and has adopted only the gift, as 0.20 can."""
+    (release.home / "node").mkdir(mode=0o700, parents=True)
+    (release.home / "node" / "pychain.toml").write_text('network = "dev"\np2p_port = 0\napi_port = 0\n')
+    genesis, landlord = packaged_spec("dev").genesis_hash, dev_key(5).public_key
+    transfers = [
+        sign_transfer(dev_key(0), genesis, sequence, Payment(landlord, COIN, memo=memo))
+        for sequence, memo in enumerate((b"loan", b"gift"))
+    ]
+    with release.node("node") as node, BlockingClient.connect(datadir=node.datadir) as client:
+        node.rpc("generateblock", DEV_ADDRESS, [each.raw.hex() for each in transfers])
+        with pytest.raises(RefusedError, match=ADOPTION) as refusal:
+            client.pay(dev_key(0), LANDLORD, COIN, memo="gift", idempotency_key="another gift")
+        (arguments,) = re.findall(ADOPTION, refusal.value.message)
+        assert release.try_run(*arguments.split(), "--datadir", "node", "--network", "dev") is not None
+
+
 def make(program: Path, target: Path) -> None:
     """Run the release `program`, and store its files and answers in the directory `target`."""
     with tempfile.TemporaryDirectory() as name:
@@ -748,6 +771,8 @@ def make(program: Path, target: Path) -> None:
             answers["replaced"] = write_replaced_files(Release(program, release.home / "replaced"))
         if version >= Version("0.18"):
             answers["keyed"] = write_keyed_payments(Release(program, release.home / "keyed", has_password=False))
+        if version >= Version("0.20"):
+            write_adopted_payment(Release(program, release.home / "adopted", has_password=False))
         pack(release.home, target, answers)
 
 

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from packaging.version import Version
 
 from pychain.base.units import COIN
 from pychain.client import BlockingClient, RefusedError
@@ -13,6 +14,7 @@ from tests.integration.stored.make import LANDLORD
 from tests.integration.stored.test_stored_data import RELEASES, ReleaseData
 
 WITH_KEYS = [release for release in RELEASES if '\n "keyed": {' in (release / "answers.json").read_text()]
+WITH_ADOPTION = [release for release in RELEASES if Version(release.name) >= Version("0.20")]
 
 
 def pay(datadir: Path, key: str, coins: int = 5, memo: str = "rent") -> str:
@@ -60,3 +62,17 @@ def test_store_with_an_archive_remembers_another_nodes_payment(tmp_path):
     datadir = tmp_path / "keyed" / "node"
     with Daemon(datadir, network="dev").wait_ready(), pytest.raises(RefusedError, match="idempotency-key-ambiguous"):
         pay(datadir, "new here", coins=1, memo="")
+
+
+@pytest.mark.parametrize("first_step", ["start", pytest.param("reindex", marks=pytest.mark.wide)])
+@pytest.mark.parametrize("release", WITH_ADOPTION, ids=lambda release: release.name)
+def test_stored_node_repeats_only_the_payment_that_it_has_adopted(release, first_step, tmp_path, capsys):
+    ReleaseData(release, tmp_path)
+    datadir = tmp_path / "adopted" / "node"
+    if first_step == "reindex":
+        Shell(capsys, "--datadir", str(datadir)).ok("chain", "reindex")
+
+    with Daemon(datadir, network="dev").wait_ready() as node:
+        assert pay(datadir, "a new gift", coins=1, memo="gift") in node.rpc("getrawmempool")
+        with pytest.raises(RefusedError, match="idempotency-key-ambiguous"):
+            pay(datadir, "a new loan", coins=1, memo="loan")
