@@ -11,7 +11,9 @@ from pychain.chain.address import decode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import packaged_text
 from pychain.chain.transaction import decode_transfer, new_transfer, transfer_body
+from pychain.cli.manual import find_manual
 from pychain.cli.sending import MAX_UNTRUSTED_SURCHARGE
+from pychain.ledger.store import RESYNC_ADVICE
 from pychain.system.layout import FAUCET_FILE
 from pychain.system.locks import is_locked
 from pychain.wallet.keys import dev_key
@@ -308,3 +310,48 @@ def test_nodes_text_cannot_control_the_terminal(
         printed = result.out + result.err
         assert "title" in printed
         assert not {"\x1b", "\x07", "\x9b"} & set(printed)
+
+
+# --- answers in the wrong form
+
+
+@pytest.mark.parametrize("answer", [{}, [{}], None], ids=["object", "list", "null"])
+@pytest.mark.parametrize(
+    ("line", "method"),
+    [
+        ("chain block 1", "getblock"),
+        ("app show ballot", "getapp"),
+        ("app call ballot open poll=lunch --dev-key 0", "getapp"),
+        ("app receipts ballot", "listappreceipts"),
+        ("console", "getblockcount"),
+    ],
+)
+def test_answer_in_the_wrong_form_gives_one_message(
+    laptop: Shell, server: Daemon, line: str, method: str, answer: Any
+) -> None:
+    with relay(server, **{method: lambda _: answer}) as node:
+        assert "wrong form" in laptop.fails(EXIT_FAILURE, *line.split(), "--node-url", node.url)
+
+
+def test_faucet_says_that_it_may_have_paid_if_the_answer_has_no_txid(laptop: Shell, server: Daemon) -> None:
+    with relay(server, dev_fund=lambda _: {}) as node:
+        error = laptop.fails(EXIT_FAILURE, "faucet", PAYEE, "1", "--node-url", node.url)
+
+    assert "wrong form" in error
+    assert "the node may have the payment" in error
+
+
+def test_bug_before_the_first_answer_keeps_its_traceback(
+    laptop: Shell, server: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pychain.cli.chain.query_chain", None)
+
+    with pytest.raises(TypeError):
+        laptop("chain", "block", "1", "--node-url", url_of(server))
+
+
+def test_status_gives_the_full_path_of_a_page_that_a_warning_names(laptop: Shell, server: Daemon) -> None:
+    warnings = {"coded_warnings": [{"code": "branch-too-deep", "text": RESYNC_ADVICE}]}
+
+    with relay(server, getblockchaininfo=lambda info: info | warnings) as node:
+        assert f"{find_manual()}/operations/storage.md" in laptop.ok("status", "--node-url", node.url).out
