@@ -582,3 +582,8 @@ def test_plugin_that_observes_the_protocol_is_called_once_for_a_test(tmp_path: P
     assert "node 2" in cause_in(output)
     assert "AttributeError" not in output
     assert "calls: wrapper plain\n" in output
+
+
+def test_summary_after_ctrl_c_does_not_deny_that_a_test_has_run(tmp_path: Path) -> None:
+    output = explore(tmp_path, "def test_it(): raise KeyboardInterrupt")
+    assert "pychain explore: no test has finished\n" in output
