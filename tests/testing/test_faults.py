@@ -326,6 +326,29 @@ def test_backs_off(node, rpc, in_background):
 
 
 @wide
+def test_wait_that_must_time_out_gets_the_whole_timeout(project: Path) -> None:
+    test = """
+import time
+
+def test_raises_no_alarm(node, rpc, in_background):
+    heights, alarms = [], []
+
+    def poll():
+        try:
+            heights.append(rpc("getblockcount"))
+        except FAILURES:
+            alarms.append(time.monotonic() + 4)
+
+    in_background(poll)
+    node.wait(lambda: heights)
+    with pytest.raises(AssertionError):
+        node.wait(lambda: alarms and time.monotonic() > alarms[0], timeout=5)
+"""
+    output = run_tests(project, test, "--pychain-faults=failed-call")
+    assert "pychain explore: 1 failed with a fault\n" in output, output
+
+
+@wide
 def test_block_that_only_an_earlier_statement_has_seen_is_not_survived(project: Path) -> None:
     output = run_tests(
         project,

@@ -116,6 +116,8 @@ class _Trial:
 
     def judge(self, is_hasty: bool = True) -> Search[_Result | Verdict]:
         run, injection = yield from self._run(is_hasty=is_hasty)
+        if run.failure is None and injection.has_cut_wait_short:  # the test expects a timeout, and needs all of it
+            return (yield from self.judge(is_hasty=False))
         if not injection.exposure.can_show_bug or run.obstacle == "skipped":
             return _Result.MISSED
         if run.failure is None:
