@@ -63,15 +63,20 @@ def _find_others_code(settings: Settings) -> dict[str, Path]:
 
 def _become(user: User, settings: Settings, names: list[str]) -> None:
     who = f"the directory's user {name_user(user.uid)}"
+    paths = (sys.executable, os.path.dirname(os.__file__), os.path.join(ROOT, "pychain"), settings.datadir)
     try:
         os.setgroups([])
         os.setgid(user.gid)
-        os.setuid(user.uid)
+        # A refusal is reported as root, because it imports modules that the user may be unable to read.
+        os.seteuid(user.uid)
+        unreadable = [path for path in paths if not os.access(path, os.R_OK | os.X_OK, effective_ids=True)]
+        os.seteuid(0)
+        if not unreadable:
+            os.setuid(user.uid)
     except OSError as error:
         _refuse(settings.datadir, names, f"It cannot become {who} ({error.strerror}), so start the node as that user")
-    for path in (sys.executable, os.path.dirname(os.__file__), os.path.join(ROOT, "pychain"), settings.datadir):
-        if not os.access(path, os.R_OK | os.X_OK):
-            _refuse(settings.datadir, names, f"The node must run as {who}, who cannot read {path}")
+    if unreadable:
+        _refuse(settings.datadir, names, f"The node must run as {who}, who cannot read {unreadable[0]}")
 
 
 def _refuse(path: Path, names: list[str], remedy: str) -> NoReturn:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+import pychain
 from pychain import NodeError
 from pychain.chain.address import encode_address
 from pychain.daemon.settings import load_settings
@@ -166,6 +167,29 @@ def test_node_refuses_the_code_if_it_cannot_become_a_user(shell: Shell, obstacle
     with start_node() as node:
         wait_until(lambda: node.ready or "root does not execute" in node.log)
     assert read_users() == set()
+
+
+def test_node_refuses_in_one_line_if_the_user_cannot_read_the_installation(shell: Shell, tmp_path: Path) -> None:
+    write_code("node/own.py", RULE)
+    Path("node/pychain.toml").write_text('plugins = ["own.py"]')
+    give_away()
+    shutil.copytree(Path(pychain.__file__).parent, tmp_path / "pychain")  # Only root can enter `tmp_path`.
+    environment = os.environ | {"PYTHONPATH": str(tmp_path)}
+
+    result = subprocess.run([*PYCHAIN, "node", *NODE], env=environment, capture_output=True, text=True, check=False)
+
+    assert (result.returncode, result.stderr.count("\n")) == (2, 1), result.stderr
+    assert f"who cannot read {tmp_path}" in result.stderr
+    assert read_users() == set()
+
+
+def test_node_cannot_become_root_again(shell: Shell) -> None:
+    write_code("node/own.py", f"{RULE}\nimport os\nassert os.getresuid() == ({SERVICE},) * 3")
+    Path("node/pychain.toml").write_text('plugins = ["own.py"]')
+    give_away()
+
+    with start_node().wait_ready():
+        assert read_users() == {SERVICE}
 
 
 def test_node_runs_roots_code_in_a_directory_that_roots_group_can_write(shell: Shell) -> None:
