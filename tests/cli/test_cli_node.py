@@ -13,6 +13,7 @@ import pytest
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import packaged_spec
+from pychain.cli.manual import find_manual
 from pychain.cli.mempool import fetch_top_transfers
 from pychain.cli.output import memo_text
 from pychain.client import Client
@@ -156,6 +157,7 @@ def test_rpc_formats_a_result_by_its_type(shell: Shell) -> None:
     assert shell.ok("rpc", "setmining", "null").out == ""
     assert shell.ok("rpc", "setmining", "null", "--json").out == "null\n"
     assert "getblock blockhash" in shell.ok("rpc", "help", "getblock").out
+    assert f"{find_manual()}/topics/payments.md" in shell.ok("rpc", "help", "droptransaction").out
 
 
 def test_rpc_reports_why_a_call_failed(shell: Shell) -> None:
