@@ -3,6 +3,7 @@
 import re
 import shlex
 import shutil
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,8 @@ from pychain.testing.explore.faults.kinds import ALL, KINDS, Fault, parse_select
 from tests.testing.runtimes import run_pytest
 
 PROGRAMS = Path(__file__).with_name("faulty")
+ASYNCIO = ("-p", "pytest_asyncio.plugin") if find_spec("pytest_asyncio") else ()
+"""Only wide cases need this plugin, which the extra `test-basic` lacks."""
 wide = pytest.mark.wide
 
 
@@ -56,7 +59,7 @@ def run_tests(folder: Path, tests: str, *arguments: str) -> str:
     ],
 )
 def test_fault_fails_the_buggy_program_and_not_its_twin(project: Path, test: str, kind: str, cause: str) -> None:
-    output = pytest_output(project, "-p", "pytest_asyncio.plugin", test, f"--pychain-faults={kind}")
+    output = pytest_output(project, *ASYNCIO, test, f"--pychain-faults={kind}")
     assert "pychain explore: 1 failed with a fault, 1 passed with faults\n" in output, output
     assert re.search(rf"^The test fails if .*{cause}.*\. Without that fault, it passes\.$", output, re.M), output
     assert re.search(rf"\[twin\]: survived \d+ {kind}", output), output
@@ -77,7 +80,7 @@ def test_fault_fails_the_buggy_program_and_not_its_twin(project: Path, test: str
     ],
 )
 def test_all_faults_find_the_bug_and_spare_the_twin(project: Path, test: str) -> None:
-    output = pytest_output(project, "-p", "pytest_asyncio.plugin", "shapes.py", "-k", test, "--pychain-faults=all")
+    output = pytest_output(project, *ASYNCIO, "shapes.py", "-k", test, "--pychain-faults=all")
     assert "pychain explore: 1 failed with a fault, 1 passed with faults\n" in output, output
     assert re.search(r"twin\S*: survived \d+ undone-block, .*\d+ failed-call", output), output
 
