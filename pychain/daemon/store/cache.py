@@ -5,9 +5,8 @@ a layer is retired. Two generations bound its size: when the young one is full i
 are dropped.
 """
 
-from threading import Lock
-
 from pychain.consensus.accounts import ROW, AccountTable
+from pychain.system.thread_lock import Lock
 
 CACHED_BYTES = 112
 """Estimated memory per account: its row and two hash slots, doubled because the hash table may just have grown."""

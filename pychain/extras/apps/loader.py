@@ -9,7 +9,6 @@ import hashlib
 import io
 import os
 import sys
-import threading
 from collections.abc import Callable, Iterator
 from types import ModuleType
 from typing import Any, NamedTuple
@@ -22,6 +21,7 @@ from pychain.system.plugins.files import MAX_SOURCE_BYTES, execute_module, parse
 from pychain.system.plugins.purity import Guards, builtins_of_plugins
 from pychain.system.plugins.settings import FileSettings
 from pychain.system.reading import read_bytes
+from pychain.system.thread_lock import Lock
 
 _GUARDS = Guards(
     randomness="derive the value from `tx.txid`, or let the caller pass it",
@@ -29,7 +29,7 @@ _GUARDS = Guards(
     waiting="store a deadline, and compare it with `tx.height`",
     allows_timing=False,
 )
-_LOADING = threading.Lock()
+_LOADING = Lock()
 """Copies of one file have the same module name, which is in `sys.modules` while the file is executed."""
 
 
