@@ -55,7 +55,7 @@ def open_card(link: str, host: str, address: str, admin: Machine) -> None:
     with Browser(host=host) as phone:
         phone.view(LARGE_PHONE)
         phone.pass_warning(link)
-        wait_for_route(phone, "/apps")
+        wait_for_route(phone, "/wallet")
         phone.go(f"/account/{address}")
         admin.run("pychain faucet ben 123.45 --network club")
         phone.wait_for_text("123.45")
