@@ -283,6 +283,7 @@ def order_at_random(anna: Participant, rng: random.Random, payments: list[int], 
 
     is_payment = rng.random() < 0.5
     anna.open("/apps")  # This ends a form that still waits for the node.
+    anna.until(lambda: anna.browser.js("return !document.querySelector('main form')"))  # or it could be filled in
     anna.open("/wallet" if is_payment else FORM)
     if is_payment:
         anna.fill_payment(value)
@@ -320,8 +321,11 @@ def test_chain_has_exactly_the_confirmed_orders_after_random_taps_reloads_and_fa
         )
 
     def reload() -> None:
+        had_orders = bool(anna.states)
         anna.browser.reload()
         anna.until(lambda: anna.browser.js("return document.querySelector('#wallet.has-key') !== null"))
+        # The tray is drawn later. Until then, it would seem as if no order were waiting.
+        anna.until(lambda: bool(anna.states) == had_orders)
 
     def ask_new_question() -> None:
         anna.link.heal()  # An answer that is still unsigned would be refused.
