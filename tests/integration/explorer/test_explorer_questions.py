@@ -276,7 +276,19 @@ def order_at_random(anna: Participant, rng: random.Random, payments: list[int], 
     value = rng.choice([1, 2])
 
     def tap(text: str) -> None:
-        anna.tap(text, again_after_ms=rng.choice([None, 0, 50, DOUBLE_TAP_MS]))
+        """Tap again after a miss, as a person would. A late answer can move a control, or cover it for a moment."""
+        again_after_ms = rng.choice([None, 0, 50, DOUBLE_TAP_MS])
+        anna.browser.js("window.tapped = []; window.onclick = (event) => void tapped.push(event.target.textContent)")
+
+        def has_hit() -> bool:
+            point = anna.find(text)
+            if text in anna.browser.js("return tapped"):
+                return True
+            if point is not None:
+                anna.tap_at(point, again_after_ms)
+            return False
+
+        anna.until(has_hit)
 
     def newest_order() -> int:
         return int(anna.browser.js("return document.querySelector('#orders li')?.dataset.key ?? 0"))
