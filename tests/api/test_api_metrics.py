@@ -3,6 +3,7 @@
 import json
 import re
 import subprocess
+import urllib.error
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
@@ -255,6 +256,9 @@ def test_prometheus_scrapes_and_answers_the_dashboard_queries(pair: tuple[ApiNod
         def count_series(expression: str) -> int:
             try:
                 return len(query_prometheus(expression))
+            except urllib.error.HTTPError as starting:
+                starting.close()  # or its file causes a ResourceWarning
+                return 0
             except OSError:
                 return 0
 
