@@ -9,7 +9,10 @@ import threading
 
 
 class Lock:
-    """Like `threading.Lock`, or like the reentrant lock `inner`."""
+    """A replacement for `threading.Lock`.
+
+    inner: a reentrant lock to wrap instead of a new plain one, for example to share it with a `threading.Condition`.
+    """
 
     # `__exit__` is the inner lock's C function, because a signal handler can run at the start of a Python function.
     __slots__ = ("__exit__", "acquire", "release")

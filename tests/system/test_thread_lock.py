@@ -49,4 +49,6 @@ def test_node_creates_no_plain_lock():
     package = Path(pychain.__path__[0])
     files = [file for folder in ("api", "daemon", "extras", "mining") for file in (package / folder).rglob("*.py")]
 
-    assert [file for file in files if re.search(r"threading\.Lock\(|from threading import", file.read_text())] == []
+    plain = [file for file in files if re.search(r"threading\.Lock\(|from threading import", file.read_text())]
+
+    assert plain == [], "use pychain.system.thread_lock.Lock, which Ctrl-C cannot leave locked"
