@@ -68,9 +68,10 @@ def _become(user: User, settings: Settings, names: list[str]) -> None:
         os.setgroups([])
         os.setgid(user.gid)
         # A refusal is reported as root, because it imports modules that the user may be unable to read.
-        os.seteuid(user.uid)
-        unreadable = [path for path in paths if not os.access(path, os.R_OK | os.X_OK, effective_ids=True)]
-        os.seteuid(0)
+        # The check uses the real user, because before Linux 5.8 `effective_ids` lets a real root read everything.
+        os.setreuid(user.uid, 0)
+        unreadable = [path for path in paths if not os.access(path, os.R_OK | os.X_OK)]
+        os.setreuid(0, 0)
         if not unreadable:
             os.setuid(user.uid)
     except OSError as error:

@@ -28,6 +28,8 @@ pytestmark = pytest.mark.wide
 SERVICE = 4321
 PYCHAIN = ("venv/bin/python", "-m", "pychain")
 NODE = ("--datadir", "node")
+WITHOUT_FACCESSAT2 = ("strace", "-qq", "-o", "/dev/null", "-e", "inject=faccessat2:error=ENOSYS")
+"""Imitates Linux before 5.8."""
 RULE = """
 from pychain.consensus import RetargetRule
 
@@ -169,14 +171,24 @@ def test_node_refuses_the_code_if_it_cannot_become_a_user(shell: Shell, obstacle
     assert read_users() == set()
 
 
-def test_node_refuses_in_one_line_if_the_user_cannot_read_the_installation(shell: Shell, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "wrapper",
+    [
+        pytest.param((), id="plain"),
+        pytest.param(WITHOUT_FACCESSAT2, id="old-kernel", marks=pytest.mark.needs("strace")),
+    ],
+)
+def test_node_refuses_in_one_line_if_the_user_cannot_read_the_installation(
+    shell: Shell, wrapper: tuple[str, ...], tmp_path: Path
+) -> None:
     write_code("node/own.py", RULE)
     Path("node/pychain.toml").write_text('plugins = ["own.py"]')
     give_away()
     shutil.copytree(Path(pychain.__file__).parent, tmp_path / "pychain")  # Only root can enter `tmp_path`.
     environment = os.environ | {"PYTHONPATH": str(tmp_path)}
 
-    result = subprocess.run([*PYCHAIN, "node", *NODE], env=environment, capture_output=True, text=True, check=False)
+    command = [*wrapper, *PYCHAIN, "node", *NODE]
+    result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
     assert (result.returncode, result.stderr.count("\n")) == (2, 1), result.stderr
     assert f"who cannot read {tmp_path}" in result.stderr
