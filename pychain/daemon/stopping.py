@@ -17,6 +17,7 @@ from typing import Any, Literal, NamedTuple
 from pychain.base.log import get_logger
 from pychain.base.shortage import is_shortage
 from pychain.system.interrupts import INTERRUPTS
+from pychain.system.thread_lock import Lock
 
 _log = get_logger(__name__)
 
@@ -129,6 +130,8 @@ class Pool(ThreadPoolExecutor):
 
     def __init__(self, threads: int | None, name: str) -> None:
         super().__init__(threads, name)
+        self._shutdown_lock = Lock()  # type: ignore[assignment]
+        """Replaces the plain lock of the base class, which an interrupt in `submit` could leave locked."""
         self._pid = os.getpid()
         self._max_threads = threads
         self._is_closed = False

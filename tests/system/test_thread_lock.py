@@ -38,9 +38,23 @@ lock.acquire()
 use_until_interrupted(lock, 0.01)
 assert not lock.acquire(blocking=False), "the waiter has released the holder's lock"
 """
+INTERRUPT_A_POOL = """
+from pychain.daemon.stopping import Pool
+
+for attempt in range(300):
+    pool = Pool(1, "test")
+    try:
+        signal.setitimer(signal.ITIMER_REAL, 1e-4)
+        while True:
+            pool.shutdown()
+    except KeyboardInterrupt:
+        assert pool._shutdown_lock.acquire(blocking=False), attempt
+"""
 
 
-@pytest.mark.parametrize("program", [INTERRUPT_A_BUSY_LOOP, INTERRUPT_A_WAIT], ids=["busy", "waiting"])
+@pytest.mark.parametrize(
+    "program", [INTERRUPT_A_BUSY_LOOP, INTERRUPT_A_WAIT, INTERRUPT_A_POOL], ids=["busy", "waiting", "pool"]
+)
 def test_interrupt_leaves_the_lock_as_it_was(program):
     subprocess.run([sys.executable, "-c", PRELUDE + program], check=True, timeout=TIMEOUT_S)
 
