@@ -14,6 +14,8 @@ A transfer must not survive a power cut elsewhere while its key is lost here. So
 commit, which may have the transfer in a block or in the saved mempool. A chosen or automatic key is synced at once,
 because peers and miners get its transfer in the same turn. All transfers of a turn share that sync. A browser's key
 needs none, because a browser repeats only the same signed bytes, which cannot pay twice.
+
+A drop is synced at once too. After a power cut, the node would otherwise send a transfer that it has called dropped.
 """
 
 from array import array
@@ -162,14 +164,15 @@ class LocalTable:
     # --- the log
 
     def write_log(self) -> None:
-        """Append the changes since the last call. Raises StoreError if the disk fails."""
+        """Append the changes since the last call, and sync any drop. Raises StoreError if the disk fails."""
         if self._local.unlogged:
             self._append(self._pop_changes())
 
     def write_log_with_keys(self, accepted: Iterable[Candidate], now: Now) -> None:
         """Append the changes since the last call, together with the idempotency keys of the accepted transfers.
 
-        This waits for the disk, unless all keys are those of browsers. Raises StoreError if the disk fails.
+        This waits for the disk, unless all keys are those of browsers and nothing was dropped.
+        Raises StoreError if the disk fails.
         """
         records: dict[bytes, tuple[bytes, ...]] = {}
         running_s, needs_sync = self._running.seconds, False
@@ -202,6 +205,8 @@ class LocalTable:
         entry = saved.dump(_LOG_MAGIC, changes)
         self._log.append(self._segment, len(entry).to_bytes(_LENGTH_BYTES, "big") + entry)
         self._log_bytes += _LENGTH_BYTES + len(entry)
+        if any(change is None or change.reason not in ("", _TAKEN_OVER) for change in changes):
+            self._log.sync()
 
     def recover(self, now: Now) -> list[str]:
         """Replay the log on the loaded checkpoint, and offer the transfers to the mempool. Returns warnings."""

@@ -187,6 +187,31 @@ def test_dropped_transfer_does_not_return_from_the_saved_mempool(origin):
     assert node.drop_reason(second) is None
 
 
+@pytest.mark.parametrize("reason", ["dropped", "replaced", "mempool-full", "forgotten"])
+def test_dropped_transfer_does_not_return_after_a_power_cut(reason):
+    node = NodeWithChain(mempool=MempoolLimits(max_bytes=1 * TRANSFER_BYTES))
+    peer, payment = node.connect_peer(), ALICE.pay(SHOP, fee=1_000)
+    node.submit(payment)
+    node.store.transfer_log.sync()  # as the timer of a real log does
+
+    node.hold(Commit)
+    match reason:
+        case "dropped":
+            node.drop(payment)
+        case "replaced":
+            peer.send_transfers(ALICE.pay(SHOP, fee=2_000))
+        case "mempool-full":
+            peer.send_transfers(BOB.pay(SHOP, fee=2_000))
+        case "forgotten":
+            node.request(DropTransfers(accounts=10))
+    assert node.pending(ALICE) != [payment]
+
+    node.store.transfer_log.cut_power()
+    node.restart(after="crash")
+    assert node.mempool() == []
+    assert node.drop_reason(payment) == (None if reason == "forgotten" else reason)
+
+
 def test_saved_mempool_does_not_replace_a_newer_local_transfer():
     node = NodeWithChain(mempool=MempoolLimits(max_bytes=1 * TRANSFER_BYTES))
     node.connect_peer().send_transfers(ALICE.pay(SHOP, sequence=0, fee=2_000))
