@@ -18,6 +18,7 @@ needs none, because a browser repeats only the same signed bytes, which cannot p
 A drop is synced at once too. After a power cut, the node would otherwise send a transfer that it has called dropped.
 """
 
+import errno
 from array import array
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -35,7 +36,7 @@ from pychain.ledger.mempool.local import MinedIn, TakenOver
 from pychain.ledger.mempool.origins import DroppedTransfer
 from pychain.ledger.mempool.pending import Pending
 from pychain.ledger.outcomes import Candidate
-from pychain.ledger.store import DamagedBlockError
+from pychain.ledger.store import DamagedBlockError, StoreError
 from pychain.node.idempotency import IdempotencyKeys, is_record, new_record
 from pychain.p2p import saved
 from pychain.p2p.messages import U32, U64, Hash
@@ -206,7 +207,15 @@ class LocalTable:
         self._log.append(self._segment, len(entry).to_bytes(_LENGTH_BYTES, "big") + entry)
         self._log_bytes += _LENGTH_BYTES + len(entry)
         if any(change is None or change.reason not in ("", _TAKEN_OVER) for change in changes):
+            self._sync_drops()
+
+    def _sync_drops(self) -> None:
+        """Sync the log. Without a free descriptor that is left to the next sync, because a peer can cause a drop."""
+        try:
             self._log.sync()
+        except StoreError as error:
+            if error.errno not in (errno.EMFILE, errno.ENFILE):
+                raise
 
     def recover(self, now: Now) -> list[str]:
         """Replay the log on the loaded checkpoint, and offer the transfers to the mempool. Returns warnings."""

@@ -3,6 +3,7 @@
 `test_local_transfers.py` explains the terms and the accounts.
 """
 
+import errno
 import re
 from random import Random
 
@@ -12,7 +13,8 @@ from pychain.base.errors import DecodeError
 from pychain.ledger.store import Batch, StoreError
 from pychain.node import local_table
 from pychain.node.effects import Commit, VerifyTransfers
-from pychain.node.requests import SubmitTransfer
+from pychain.node.inputs import Asked
+from pychain.node.requests import DropTransfer, SubmitTransfer
 from pychain.p2p import saved
 from tests.support.vocabulary import (
     ALICE,
@@ -73,6 +75,37 @@ def test_transfer_that_cannot_be_written_is_refused_and_not_announced(monkeypatc
     assert node.refusal_of(ALICE.pay(SHOP)).code == "stopping"
     assert node.stopped.fault == "the disk is full"
     assert peer.all("inv") == []
+
+
+@pytest.mark.parametrize("step", ["append", "sync"])
+def test_drop_that_cannot_be_stored_is_not_confirmed(step, monkeypatch):
+    def fail(*arguments):
+        raise StoreError("the disk is full", errno.ENOSPC)
+
+    node, payment = NodeWithChain(), ALICE.pay(SHOP)
+    node.submit(payment)
+    monkeypatch.setattr(node.store.transfer_log, step, fail)
+
+    node.feed(Asked(99, DropTransfer(txid(payment))))
+
+    assert 99 not in node.answers
+    assert node.stopped.fault == "the disk is full"
+
+
+@pytest.mark.parametrize("code", [errno.EMFILE, errno.ENFILE])
+def test_drop_during_a_shortage_of_descriptors_does_not_stop_the_node(code, monkeypatch):
+    def fail():
+        raise StoreError("too many open files", code)
+
+    node, replacement = NodeWithChain(), ALICE.pay(SHOP, fee=2_000)
+    peer = node.connect_peer()
+    node.submit(ALICE.pay(SHOP, fee=1_000))
+    monkeypatch.setattr(node.store.transfer_log, "sync", fail)
+
+    peer.send_transfers(replacement)
+
+    assert node.stopped is None
+    assert node.mempool() == [replacement]
 
 
 @pytest.mark.parametrize("lost_bytes", [1, 100, 185])
