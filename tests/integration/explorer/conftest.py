@@ -1,11 +1,15 @@
 """A node for a module's tests, and one browser for all of them."""
 
+import re
 from collections.abc import Iterator
 
 import pytest
 
 from tests.api.node import ApiNode
 from tests.integration.explorer.browser import DESKTOP, Browser
+
+_LEFT_THE_MEMPOOL = re.compile(r"/api/v1/mempool/[0-9a-f]{64} - Failed to load resource: .* 404 ")
+"""A transfer can leave the mempool between two reads of its page. The page expects that, but Chromium logs each 404."""
 
 
 @pytest.fixture(scope="module")
@@ -36,4 +40,4 @@ def browser(chromium: Browser, node: ApiNode) -> Iterator[Browser]:
     yield chromium
     foreign = [url for url in chromium.requests() if not url.startswith((f"{node.base}/", "data:", "about:"))]
     assert foreign == []
-    assert chromium.console_messages() == []
+    assert [message for message in chromium.console_messages() if not _LEFT_THE_MEMPOOL.search(message)] == []

@@ -172,6 +172,35 @@ def test_drop_button_names_the_later_transfers_that_go_too(node: ApiNode, browse
     assert node.call("getrawmempool") == []
 
 
+HOLD_MEMPOOL_READS = """
+const original = window.fetch;
+const released = new Promise((resolve) => (window.release = resolve));
+window.fetch = async (url, options) => {
+  if (!String(url).includes(`mempool/${arguments[0]}`)) return original(url, options);
+  window.isHeld = true;
+  await released;
+  const response = await original(url, options);
+  window.heldStatus = response.status;
+  return response;
+};
+"""
+
+
+def test_page_of_a_transfer_follows_a_drop_between_its_reads(node: ApiNode, browser: Browser) -> None:
+    txid = node.call("sendrawtransaction", node.transfer(dev_key(4), dev_key(1), 7, 100))
+    browser.visit(f"/tx/{txid}")
+    browser.wait_for_text("Only this node drops it")
+    browser.js(HOLD_MEMPOOL_READS, txid)
+    node.call("sendrawtransaction", node.transfer(dev_key(4), dev_key(1), 8, 100))  # makes the page read again
+    browser.until(lambda: browser.js("return window.isHeld"))
+
+    node.call("droptransaction", txid)
+    browser.js("window.release()")
+
+    browser.until(lambda: browser.js("return window.heldStatus") == 404)
+    browser.wait_for_text("operator removed it")
+
+
 CROSS_ORIGIN_PAGE = """<main id="main"></main><script>
 const post = (path, method, params, options) => () =>
   fetch("NODE" + path, {method: "POST", body: JSON.stringify({id: 1, method, params}), ...options});
