@@ -1,5 +1,7 @@
 """Runs a command with a prepared home and unfriendly variables, and fails if the command changes a file in that home.
 
+The variables also give pytest a large machine with long names.
+
 Usage: python3 .ci/unfriendly.py COMMAND...
 """
 
@@ -41,6 +43,9 @@ VARIABLES = {
     "PYCHAIN_NETWORK": "test",
     "PYCHAIN_PASSWORD": "wrong",
     "PYCHAIN_WORLD": "virtual",
+    "PYTEST_PLUGINS": "tests.support.large_machine",
+    "PYTEST_XDIST_AUTO_NUM_WORKERS": "3",  # `-n auto` would believe the next line
+    "PYTHON_CPU_COUNT": "192",
     "TERM": "dumb",
     "TZ": "LINT-14",
     "no_proxy": "",
