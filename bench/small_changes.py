@@ -32,7 +32,7 @@ from pychain import native
 from pychain.cli.bench.builds import Build, compare_builds
 from pychain.cli.bench.miner_files import MinerFiles
 from pychain.cli.bench.miners import Miner, compare_miners
-from pychain.cli.bench.verdicts import SMALLEST_CHANGE
+from pychain.cli.bench.verdicts import SMALLEST_CHANGE, Judgement
 from pychain.system.core_check import find_core_fault
 
 SECONDS = 1.0
@@ -70,6 +70,12 @@ class Answer(NamedTuple):
 
     verdict: str
     ratio: float
+    interval: tuple[float, float] | None = None
+
+
+def read_answer(judgement: Judgement) -> Answer:
+    comparison = judgement.comparison
+    return Answer(comparison.verdict, comparison.ratio, (comparison.low, comparison.high))
 
 
 type Trial = Callable[[Path, list[float]], list[list[Answer]]]
@@ -104,12 +110,12 @@ def run_python(folder: Path, *arguments: str) -> str:
 def try_miner(folder: Path, percents: list[float]) -> list[list[Answer]]:
     with MinerFiles() as files:
         miners = [Miner(f"{write_miner(folder, each)}:search", files) for each in [0.0, *percents]]
-        return [[Answer(each.verdict, each.ratio)] for each, _ in compare_miners(miners, SECONDS)]
+        return [[read_answer(each)] for each in compare_miners(miners, SECONDS)]
 
 
 def try_against(folder: Path, percents: list[float]) -> list[list[Answer]]:
     outcomes = [compare_builds(write_build(folder, each), write_build(folder, 0.0), SECONDS) for each in percents]
-    return [[Answer(each.verdict, each.ratio) for each, _ in outcome.judgements] for outcome in outcomes]
+    return [[*map(read_answer, outcome.judgements)] for outcome in outcomes]
 
 
 def try_pytest_benchmark(folder: Path, percents: list[float]) -> list[list[Answer]]:
@@ -177,10 +183,11 @@ def measure_tool(name: str, folder: Path, percents: list[float], trials: int) ->
     equal, *changed = answers
     counts = [sum(each.verdict in ("faster", "slower") for each in equal)]
     counts += [sum(each.verdict == "slower" for each in group) for group in changed]
-    error = max(
-        abs(each.ratio * (1 + p / 100) - 1) for p, group in zip(percents, answers, strict=True) for each in group
-    )
-    cells = [*(f"{count} of {len(equal)}" for count in counts), f"{error:.1%}", f"{mean(loads):.1f}"]
+    truths = [(each, 1 / (1 + p / 100)) for p, group in zip(percents, answers, strict=True) for each in group]
+    error = max(abs(each.ratio / truth - 1) for each, truth in truths)
+    covered = [each.interval[0] <= truth <= each.interval[1] for each, truth in truths if each.interval]
+    cells = [f"{count} of {len(equal)}" for count in counts]
+    cells += [f"{error:.1%}", f"{sum(covered)} of {len(covered)}" if covered else "", f"{mean(loads):.1f}"]
     print(f"{name:<18}" + "".join(f"{cell:>15}" for cell in cells), flush=True)
 
 
@@ -200,7 +207,8 @@ def main() -> None:
             raise SystemExit(f"{name} is missing. Run `pip install -e '.[bench]'`, or choose other tools with --only")
 
     print(f"{native.cpu().name}, {os.process_cpu_count()} cores, {options.load} busy processes\n")
-    columns = ["false alarms", *(f"noticed {each:g}%" for each in options.percent), "largest error", "load"]
+    noticed = [f"noticed {each:g}%" for each in options.percent]
+    columns = ["false alarms", *noticed, "largest error", "true intervals", "load"]
     print(f"{'':<18}" + "".join(f"{column:>15}" for column in columns))
     with TemporaryDirectory() as folder, busy_processes(options.load):
         for name in options.only:

@@ -96,7 +96,7 @@ def test_verdict_is_on_this_build_and_only_on_the_changed_search(other: OtherBui
 
     outcome = builds.compare_builds(builds.Build("this", this.python), builds.Build("other", other.python), 0.05)
 
-    assert [(each.benchmark, each.verdict, each.ratio) for each, _ in outcome.judgements] == [
+    assert [(each.benchmark, each.verdict, each.ratio) for each, *_ in outcome.judgements] == [
         ("mining", "same", 1.0),
         (VERSION_ROLLING, "faster", 1.05),
     ]

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import sys
 import time
+from contextlib import nullcontext
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -12,18 +13,30 @@ import pytest
 
 from pychain import native
 from pychain.base.errors import ConfigError
+from pychain.cli.bench import cores, miners, slices
 from pychain.cli.bench.miner_files import MinerFiles
 from pychain.cli.bench.miners import Miner, compare_miners
 from pychain.cli.bench.timing import measure_in_turns
 from pychain.native import reference
 from pychain.native.mining import forced_kernel
 from tests.cli.run import EXIT_USAGE, Shell
+from tests.support.waiting import TIMEOUT_S
 
 needs_core = pytest.mark.skipif(not native.compiled, reason="needs the C core")
 
 
 @pytest.fixture
-def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Shell:
+def short_calls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shortens what takes seconds. The tests that use this assert no rate."""
+    monkeypatch.setattr(cores, "RUN_S_PER_THREAD", 0)
+    monkeypatch.setattr(cores, "PROBE_ROUNDS", 100)
+    monkeypatch.setattr(slices, "LONG_CALL_NS", 10_000_000)
+    monkeypatch.setattr(slices, "LONGEST_CALL_NS", 20_000_000)
+    monkeypatch.setattr(slices, "SHORTEST_SHARED_SLICE_NS", 0)
+
+
+@pytest.fixture
+def shell(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, short_calls) -> Shell:
     monkeypatch.chdir(tmp_path)
     return Shell(capsys, "--seconds", "0.005")
 
@@ -45,13 +58,16 @@ def test_miners_get_rows_and_each_further_one_is_compared_with_the_first(shell: 
     assert [row["name"] for row in report["rows"] if row["benchmark"] == "mining"][-3:] == names
     assert [(each["benchmark"], each["name"]) for each in report["comparisons"]] == [("mining", n) for n in names[1:]]
     for each in report["comparisons"]:
-        assert list(each) == ["benchmark", "name", "ratio", "low", "high", "verdict"]
+        fields = ["benchmark", "name", "ratio", "low", "high", "verdict", "slice_nonces", "other_slice_nonces"]
+        assert list(each) == fields
         assert 0 < each["low"] <= each["ratio"] <= each["high"]
+    assert [row["name"] for row in report["rows"] if row.get("slice_nonces")] == names
     results = {each["name"]: each for each in report["results"]}
     assert all(results[name]["baseline"] in ("hashlib", "reference") for name in names)
 
 
-def test_table_and_picture_name_a_miner_as_typed(shell: Shell) -> None:
+def test_table_and_picture_name_a_miner_as_typed(shell: Shell, monkeypatch) -> None:
+    monkeypatch.setattr("pychain.cli.bench.verdicts._find_verdict", lambda *_: "unclear")
     first, second = write_miner("a.py"), write_miner("copy (1) of $a_$.py", top="print('loading')")
 
     result = shell("bench", "--miner", first, "--miner", second, "--plot", "rates.svg")
@@ -59,9 +75,8 @@ def test_table_and_picture_name_a_miner_as_typed(shell: Shell) -> None:
     assert (result.code, result.err) == (0, "loading\n")
     shown = " ".join(result.out.split())
     assert f"Mining with {second}: " in shown
-    # Five milliseconds are too short for eight pairs.
     assert f"{second} compared with {first}: unclear" in shown
-    assert "repeat the command with --seconds " in shown
+    assert "To settle what is unclear, " in shown
     assert f"<!-- {second} -->" in Path("rates.svg").read_text(encoding="utf-8")
 
 
@@ -111,7 +126,7 @@ def test_miner_that_splits_a_long_range_wrongly_is_refused(tmp_path: Path, monke
         "        return nonce, count\n"
         "return None, count"
     )
-    monkeypatch.setattr(Miner, "find_count", lambda *_: 4096)
+    monkeypatch.setattr(miners, "choose_slice", lambda _: slices.Slice(4096, 10**6, 1024, True))
     with MinerFiles() as files, pytest.raises(ConfigError, match="is wrong"):
         Miner(write_miner(tmp_path / "chunks.py", body), files)
 
@@ -166,7 +181,7 @@ def test_miner_needs_the_mining_suite(shell: Shell) -> None:
     assert "mining" in shell.fails(EXIT_USAGE, "bench", "hashing", "--miner", write_miner("mine.py"))
 
 
-def test_miner_may_return_numpy_integers_and_count_all_its_lanes(tmp_path: Path) -> None:
+def test_miner_may_return_numpy_integers_and_count_all_its_lanes(tmp_path: Path, short_calls) -> None:
     body = "nonce, _ = right(header, target, start, count)\nreturn nonce and numpy.uint32(nonce), numpy.int64(count)"
     name = write_miner(tmp_path / "numpy.py", body, "import numpy")  # its file must not hide the library
     with MinerFiles() as files:
@@ -249,13 +264,69 @@ def test_long_name_leaves_the_bars_their_width(shell: Shell, monkeypatch: pytest
     assert figure.axes[0].get_position().width * figure.get_figwidth() > 5
 
 
+def run_bench(folder: Path, *names: str) -> subprocess.CompletedProcess[str]:
+    """Run the command in a process of its own, which a miner may crash or fill with workers."""
+    command = [sys.executable, "-m", "pychain", "bench", "--seconds", "0.001", *(f"--miner={name}" for name in names)]
+    return subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
+
+
+WORKER = """
+import multiprocessing, os
+def locate(): return __file__, os.getcwd()
+def ask_worker():
+    with multiprocessing.Pool(1) as pool:
+        assert pool.apply_async(locate).get(30) == (__file__, os.path.dirname(__file__))
+os.chdir(os.path.dirname(__file__))
+"""
+
+
 @pytest.mark.wide
-def test_miner_may_send_its_functions_to_other_processes(tmp_path: Path) -> None:
-    top = "import concurrent.futures as f\npool = f.ProcessPoolExecutor(1)\ndef part(*call): return right(*call)"
-    path = tmp_path / "processes.py"
-    name = write_miner(path, "return pool.submit(part, header, target, start, count).result()", top)
-    with MinerFiles() as files, files.import_file(str(path)).module.pool:
-        assert Miner(name, files).as_case().name == name
+@pytest.mark.parametrize("file", ["miner.py", "queue.py", "miner.v2.py"])
+def test_new_workers_run_the_code_of_their_own_miner(tmp_path: Path, file: str) -> None:
+    # Each miner starts one worker once both are loaded.
+    body = f"""
+if os.path.exists({str(tmp_path / "new" / "loaded")!r}) and not os.path.exists("asked"):
+    open("asked", "w").close()
+    ask_worker()
+return right(header, target, start, count)"""
+    for version in ("old", "new"):
+        write_miner(tmp_path / version / file, body, WORKER + "open('loaded', 'w').close()")
+
+    done = run_bench(tmp_path, f"old/{file}:search", f"new/{file}:search")
+
+    assert done.returncode == 0, done.stderr
+    assert len([*tmp_path.glob("*/asked")]) == 2
+
+
+def test_miner_has_an_absolute_file_and_a_spec(shell: Shell) -> None:
+    top = "import os; assert os.path.isabs(__file__) and __spec__.origin == __file__"
+    shell.ok("bench", "--miner", write_miner("mine.py", top=top))
+
+
+def test_module_that_another_miner_hides_is_refused(shell: Shell) -> None:
+    top = "import os, sys; sys.path.insert(0, os.path.dirname(__file__) + '/src'); import hidden_rounds"
+    names = [write_miner(f"{version}/miner.py", top=top) for version in ("old", "new")]
+    for version in ("old", "new"):
+        write_miner(f"{version}/src/hidden_rounds.py")
+
+    try:
+        message = shell.fails(EXIT_USAGE, "bench", *(f"--miner={name}" for name in names))
+    finally:
+        sys.modules.pop("hidden_rounds", None)
+
+    assert "old/src/hidden_rounds.py instead of" in message
+
+
+@pytest.mark.parametrize("call", ["crash()", pytest.param("pool.submit(crash).result()", marks=pytest.mark.wide)])
+def test_crash_names_the_miners_file_and_line(tmp_path: Path, call: str) -> None:
+    top = "import ctypes, resource, concurrent.futures as f; resource.setrlimit(resource.RLIMIT_CORE, (0, 0))\n"
+    top += "def crash(): ctypes.string_at(1)\npool = f.ProcessPoolExecutor(1)"
+    write_miner(tmp_path / "crashing.py", call, top)
+
+    done = run_bench(tmp_path, "crashing.py:search")
+
+    assert done.returncode != 0
+    assert 'crashing.py", line 3 in crash' in done.stderr
 
 
 @needs_core
@@ -272,18 +343,28 @@ def test_kernel_that_a_miner_forces_applies_only_to_its_own_turns(shell: Shell) 
 
 
 class ScriptedMiners:
-    """Makes miners on a clock that advances only by their calls. A busy machine interrupts them every 3 ms."""
+    """Makes miners on clocks that advance only by their calls.
+
+    A busy machine takes the core away for 3 ms after each 3 ms, and leaves workers half of their time.
+    """
 
     def __init__(self, folder: Path, files: MinerFiles) -> None:
-        self.now_ns = 0
+        self.now_ns = self.cpu_ns = self.waited_ns = 0
         self.is_busy = False
         self._folder = folder
         self._files = files
 
-    def make(self, call_ns: int, nonce_ns: int) -> Miner:
+    def make(self, call_ns: int, nonce_ns: int, runs_on: str = "thread") -> Miner:
         def spend(count: int) -> None:
             cost_ns = call_ns + count * nonce_ns
-            self.now_ns += cost_ns + self.is_busy * (cost_ns // 3_000_000) * 3_000_000
+            delay_ns = self.is_busy * (cost_ns // 3_000_000) * 3_000_000
+            self.now_ns += cost_ns + (0 if runs_on in ("device", "polled device") else delay_ns)
+            if runs_on == "thread":
+                self.cpu_ns += cost_ns
+                self.waited_ns += delay_ns
+            elif runs_on == "polled device":
+                self.cpu_ns += cost_ns - delay_ns // 2
+                self.waited_ns += delay_ns // 2
 
         path = self._folder / f"miner_{call_ns}_{nonce_ns}.py"
         name = write_miner(
@@ -292,31 +373,60 @@ class ScriptedMiners:
         self._files.import_file(str(path)).module.spend = spend
         return Miner(name, self._files)
 
+    def open_timer(self, search):
+        return nullcontext(lambda nonces: slices._time_call(search, nonces, lambda: self.waited_ns))
+
 
 @pytest.fixture
 def scripted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     with MinerFiles() as files:
-        miners = ScriptedMiners(tmp_path, files)
-        monkeypatch.setattr(time, "perf_counter_ns", lambda: miners.now_ns)
-        yield miners
+        machine = ScriptedMiners(tmp_path, files)
+        monkeypatch.setattr(time, "perf_counter_ns", lambda: machine.now_ns)
+        for clock in ("thread_time_ns", "process_time_ns"):
+            monkeypatch.setattr(time, clock, lambda: machine.cpu_ns)
+        monkeypatch.setattr(miners, "open_timer", machine.open_timer)
+        monkeypatch.setattr(miners, "measure_free_share", lambda _: 0.5 if machine.is_busy else 1)
+        yield machine
 
 
-@pytest.mark.parametrize(("call_ns", "least"), [(20_000, 0.99), (5_000_000, 0.95)], ids=["numba", "numpy"])
-def test_cost_of_a_call_does_not_lower_the_rate(scripted: ScriptedMiners, call_ns: int, least: float) -> None:
+@pytest.mark.parametrize("call_ns", [20_000, 5_000_000], ids=["numba", "numpy"])
+def test_cost_of_a_call_does_not_lower_the_rate(scripted: ScriptedMiners, call_ns: int) -> None:
     (rate,) = measure_in_turns([scripted.make(call_ns, 1_000).as_case()], 0.01, lambda _: None)
-    assert least * 1e6 <= rate.median <= 1e6
+    assert rate.median == 1e6
 
 
+@pytest.mark.parametrize("call_ns", [2_001, 150_000, 5_000_000])
 @pytest.mark.parametrize(("nonce_ns", "verdict"), [(1_000, "same"), (1_025, "slower"), (975, "faster")])
-def test_verdict_is_on_the_further_miner(scripted: ScriptedMiners, nonce_ns: int, verdict: str) -> None:
-    [(comparison, _)] = compare_miners([scripted.make(2_000, 1_000), scripted.make(2_001, nonce_ns)], 0.1)
+def test_verdict_is_on_the_further_miner(scripted: ScriptedMiners, call_ns: int, nonce_ns: int, verdict: str) -> None:
+    [(comparison, *_)] = compare_miners([scripted.make(2_000, 1_000), scripted.make(call_ns, nonce_ns)], 0.1)
     assert (comparison.verdict, comparison.ratio) == (verdict, pytest.approx(1_000 / nonce_ns, abs=0.001))
 
 
-def test_load_does_not_favour_the_miner_with_the_cheaper_call(scripted: ScriptedMiners) -> None:
-    miners = [scripted.make(2_000, 1_000), scripted.make(150_000, 1_000)]
+def test_load_does_not_hide_a_small_change_of_a_plain_function(scripted: ScriptedMiners) -> None:
     scripted.is_busy = True
 
-    [(comparison, _)] = compare_miners(miners, 1)
+    [(comparison, *_)] = compare_miners([scripted.make(20_000, 1_000), scripted.make(20_000, 1_025)], 0.1)
 
-    assert comparison.verdict == "same"
+    assert (comparison.verdict, comparison.ratio) == ("slower", pytest.approx(1 / 1.025, abs=0.001))
+
+
+@pytest.mark.parametrize("begins_late", [False, True])
+@pytest.mark.parametrize("runs_on", ["thread", "workers", "device", "polled device"])
+@pytest.mark.parametrize("nonce_ns", [700, 1_000, 1_400])
+def test_interval_has_the_true_ratio_under_load(scripted: ScriptedMiners, runs_on, nonce_ns, begins_late) -> None:
+    scripted.is_busy = not begins_late
+    compared = [scripted.make(2_000, 1_000), scripted.make(2_000_000, nonce_ns, runs_on)]
+    scripted.is_busy = True
+
+    [(comparison, *_)] = compare_miners(compared, 0.1)
+
+    assert comparison.low <= 1_000 / nonce_ns <= comparison.high
+
+
+def test_load_does_not_favour_the_miner_with_the_cheaper_call(scripted: ScriptedMiners) -> None:
+    compared = [scripted.make(2_000, 1_000), scripted.make(150_000, 1_000)]
+    scripted.is_busy = True
+
+    [(comparison, *_)] = compare_miners(compared, 1)
+
+    assert (comparison.ratio, comparison.verdict in ("faster", "slower")) == (1, False)

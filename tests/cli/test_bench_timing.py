@@ -2,7 +2,6 @@
 
 import os
 import random
-import threading
 import time
 from itertools import groupby
 
@@ -11,7 +10,7 @@ import pytest
 from pychain import native
 from pychain.cli.bench.rows import run_suites
 from pychain.cli.bench.suites import HASHLIB, SUITES, Case, Suite
-from pychain.cli.bench.timing import REPEATS, measure_sustained
+from pychain.cli.bench.timing import REPEATS
 
 MS = 1_000_000
 
@@ -113,60 +112,3 @@ def test_spread_shows_a_case_that_was_rarely_undisturbed(machine):
     machine.is_slow = lambda now_ns: not 100 * MS < now_ns < 104 * MS
     (row,) = machine.measure(machine.case("python", 2_000, slowdown=2))
     assert (row.median, row.spread) == (250_000, 1)
-
-
-def test_slow_first_call_does_not_lower_a_sustained_rate(monkeypatch):
-    """On this clock, the first call takes a second, each call a microsecond, and each unit a nanosecond."""
-    spent_ns = []
-    monkeypatch.setattr(time, "perf_counter_ns", lambda: sum(spent_ns))
-
-    def work(count):
-        spent_ns.append(1_000 + count if spent_ns else 10**9)
-
-    assert measure_sustained(work, 1, 1.0, threads=2).median == pytest.approx(1e9, rel=0.01)
-
-
-def test_rate_of_several_threads_is_their_sum_in_wall_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each run takes one second on this clock, and ends only if three threads are in it together."""
-    now_ns = [0]
-    together = threading.Barrier(3, action=lambda: now_ns.append(now_ns[-1] + 10**9), timeout=60)
-    monkeypatch.setattr(time, "perf_counter_ns", lambda: now_ns[-1])
-
-    assert measure_sustained(lambda _: together.wait(), 1000, 0.001, threads=3) == (3000, 3000, 3000)
-
-
-def measure_simulated_cores(monkeypatch: pytest.MonkeyPatch, unit_ns: tuple[int, ...], seconds: float) -> float:
-    """Each call of `work` runs on the simulated core that is free first. `unit_ns` has each core's time for a unit."""
-    free_at_ns, lock = [0] * len(unit_ns), threading.Lock()
-
-    def work(count: int) -> None:
-        with lock:
-            core = free_at_ns.index(min(free_at_ns))
-            free_at_ns[core] += count * unit_ns[core]
-
-    def wait_for_all_cores() -> int:
-        free_at_ns[:] = [max(free_at_ns)] * len(unit_ns)
-        return free_at_ns[0]
-
-    monkeypatch.setattr(time, "perf_counter_ns", wait_for_all_cores)
-    return measure_sustained(work, 1, seconds, threads=len(unit_ns)).median
-
-
-@pytest.mark.parametrize("seconds", [0.07, 0.3, 1.0])
-def test_rate_of_equal_cores_is_exactly_their_sum(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
-    assert measure_simulated_cores(monkeypatch, (10,) * 8, seconds) == pytest.approx(8e8)
-
-
-@pytest.mark.parametrize("unit_ns", [(10, 30), (10, 10, 40, 40, 40, 40)], ids=str)
-def test_rate_of_unequal_cores_is_their_sum(monkeypatch: pytest.MonkeyPatch, unit_ns: tuple[int, ...]) -> None:
-    rate = measure_simulated_cores(monkeypatch, unit_ns, 1.0)
-    # The last piece can leave the other cores idle, and is a twentieth of a run.
-    assert rate == pytest.approx(sum(1e9 / each for each in unit_ns), rel=0.05)
-
-
-def test_cost_of_each_call_does_not_decide_a_short_run_on_several_threads(monkeypatch: pytest.MonkeyPatch) -> None:
-    """On this clock, each call takes 0.2 ms, and each unit a nanosecond."""
-    spent_ns: list[int] = []
-    monkeypatch.setattr(time, "perf_counter_ns", lambda: sum(spent_ns))
-
-    assert measure_sustained(lambda count: spent_ns.append(200_000 + count), 1, 0.1, threads=2).median > 0.9e9

@@ -5,7 +5,14 @@ from math import comb, exp
 
 import pytest
 
-from pychain.cli.bench.verdicts import CONFIDENCE, Side, advise, judge, measure_pairs
+from pychain.cli.bench import verdicts
+from pychain.cli.bench.verdicts import CONFIDENCE, Ratio, Side, Turn, advise, measure_pairs
+
+
+def judge(ratios, seconds, slowdown=1):
+    """Returns the judgement of ratios that load may have changed by the factor `slowdown`."""
+    bounded = [Ratio(each, each / slowdown, each * slowdown) for each in ratios]
+    return verdicts.judge("mining", "name", bounded, seconds, (1, 1))
 
 
 def spread_evenly(ratio: float, width: float, count: int) -> list[float]:
@@ -29,7 +36,7 @@ def spread_evenly(ratio: float, width: float, count: int) -> list[float]:
 def test_verdict_needs_a_clear_change_or_a_narrow_interval(
     ratio: float, width: float, count: int, verdict: str
 ) -> None:
-    comparison, advised_s = judge("mining", "name", spread_evenly(ratio, width, count), 1)
+    comparison, advised_s, _ = judge(spread_evenly(ratio, width, count), 1)
 
     assert (comparison.verdict, comparison.ratio) == (verdict, pytest.approx(ratio))
     assert (advised_s is not None) is (verdict == "unclear")
@@ -37,7 +44,7 @@ def test_verdict_needs_a_clear_change_or_a_narrow_interval(
 
 def test_interval_has_its_confidence_for_any_number_of_ratios() -> None:
     for count in range(8, 300):
-        comparison, _ = judge("mining", "name", range(1, count + 1), 1)
+        comparison, *_ = judge(range(1, count + 1), 1)
         # The interval misses the true median if fewer ratios than its rank are on one side of that median.
         missed = 2 * sum(comb(count, below) for below in range(int(comparison.low))) / 2**count
         assert (1 - CONFIDENCE) / 15 < missed <= 1 - CONFIDENCE, count
@@ -47,16 +54,16 @@ def test_pairs_have_a_random_order_and_their_number_does_not_depend_on_the_clock
     order = []
 
     def make_side(name: str, nonces: int) -> Side:
-        return Side(lambda _: order.append(name) or 500_000, nonces)
+        return lambda: order.append(name) or Turn(nonces, *[500_000] * 4)
 
     ratios = list(measure_pairs(make_side("judged", 200), make_side("other", 100), 0.15))
 
-    assert ratios == [2] * 100  # each turn counts as three slices
+    assert ratios == [(2, 2, 2)] * 100  # each turn counts as three slices
     assert set(order[::2]) == {"judged", "other"}
 
 
 def test_few_unlucky_copies_do_not_hide_a_change() -> None:
-    assert judge("mining", "name", [1.025] * 17 + [0.3] * 3, 1).comparison.verdict == "faster"
+    assert judge([1.025] * 17 + [0.3] * 3, 1).comparison.verdict == "faster"
 
 
 @pytest.mark.parametrize("ratio", [1.0, 1.025])
@@ -64,7 +71,7 @@ def test_advised_time_usually_settles_an_unclear_verdict(ratio: float) -> None:
     draw = random.Random(1)
 
     def measure(seconds: int):
-        return judge("mining", "name", [ratio * exp(draw.gauss(0, 0.1)) for _ in range(50 * seconds)], seconds)
+        return judge([ratio * exp(draw.gauss(0, 0.1)) for _ in range(50 * seconds)], seconds)
 
     advised = [seconds for _ in range(100) if (seconds := measure(1).advised_s)]
 
@@ -73,7 +80,7 @@ def test_advised_time_usually_settles_an_unclear_verdict(ratio: float) -> None:
 
 
 def test_advice_names_the_longest_time_that_any_verdict_needs() -> None:
-    clear, wide, hopeless = (judge("mining", "name", spread_evenly(1, width, 20), 1) for width in (0.01, 0.2, 1.9))
+    clear, wide, hopeless = (judge(spread_evenly(1, width, 20), 1) for width in (0.01, 0.2, 1.9))
 
     assert advise([clear]) is None
     assert f"--seconds {wide.advised_s}." in advise([clear, wide])
@@ -81,4 +88,13 @@ def test_advice_names_the_longest_time_that_any_verdict_needs() -> None:
 
 
 def test_advice_ignores_the_range_of_too_few_ratios() -> None:
-    assert judge("mining", "name", [0.2, 1.0, 5.0], 0.005).advised_s == 1
+    assert judge([0.2, 1.0, 5.0], 0.005).advised_s == 1
+
+
+@pytest.mark.parametrize(("ratio", "verdict"), [(0.5, "unclear"), (1, "unclear"), (2, "unclear"), (100, "faster")])
+def test_verdict_allows_for_the_load_that_was_measured(ratio: float, verdict: str) -> None:
+    judgement = judge(spread_evenly(ratio, 0.001, 400), 1, slowdown=4)
+
+    comparison = judgement.comparison
+    assert (comparison.verdict, comparison.high / comparison.low) == (verdict, pytest.approx(16, rel=0.01))
+    assert advise([judgement]) == ("To settle what is unclear, close other programs." if verdict == "unclear" else None)

@@ -32,8 +32,8 @@ from pychain.cli.bench.verdicts import (
     FEWEST_RATIOS,
     SHORTEST_SLICE_NS,
     Judgement,
-    Side,
-    find_count,
+    Ratio,
+    Turn,
     judge,
     measure_pairs,
 )
@@ -89,11 +89,20 @@ class _Process:
         self._errors = errors
         self.description = self._read(Description, "does not start")
 
-    def time_slice(self, search: _Search, count: int) -> int:
-        """Let the process take a turn. Returns the nanoseconds of its fastest slice of `count` nonces."""
+    def take_turn(self, search: _Search, count: int) -> Turn:
+        """Let the process take a turn. Its slices of `count` nonces are so short that the fastest is undisturbed."""
         with suppress(BrokenPipeError):  # reading reports why it has ended
             self._requests.write(json.dumps([search.kernel, _VERSIONS[search.benchmark], count]).encode() + b"\n")
-        return self._read(int, f"fails with {search.kernel}")
+        elapsed_ns = self._read(int, f"fails with {search.kernel}")
+        return Turn(count, elapsed_ns, least_ns=elapsed_ns, most_ns=elapsed_ns, cost_ns=elapsed_ns)
+
+    def find_count(self, search: _Search) -> int:
+        """Returns the nonces for a slice. It is a power of two, so that it fills all lanes."""
+        count = 1
+        # A count must take long enough twice, because one slice may have been disturbed.
+        while not all(self.take_turn(search, count).elapsed_ns >= SHORTEST_SLICE_NS for _ in range(2)):
+            count *= 2
+        return count
 
     def _read[T](self, kind: type[T], failure: str) -> T:
         cause = f"it has not answered for {ANSWER_TIMEOUT_S} s"
@@ -154,7 +163,7 @@ def compare_builds(this: Build, other: Build, seconds: float) -> Outcome:
     most_turns = ceil(seconds * NS / (turns.SLICES * SHORTEST_SLICE_NS))
     rounds = min(ceil(ROUNDS * max(1, seconds)), MOST_ROUNDS, max(most_turns, FEWEST_RATIOS))
     counts: dict[_Search, int] = {}
-    ratios: defaultdict[_Search, list[float]] = defaultdict(list)
+    ratios: defaultdict[_Search, list[Ratio]] = defaultdict(list)
     # All copies stay until the end, because a new one could otherwise get the memory of an earlier one.
     with TemporaryDirectory(prefix="pychain-bench-") as copies, progress("comparing", "rounds") as show:
         for number in range(rounds):
@@ -162,9 +171,13 @@ def compare_builds(this: Build, other: Build, seconds: float) -> Outcome:
             with _start(other, copies, number) as theirs, _start(this, copies, number) as ours:
                 counts = counts or _find_counts(ours, theirs)
                 for search, count in counts.items():
-                    sides = [Side(partial(each.time_slice, search), count) for each in (ours, theirs)]
-                    ratios[search].append(median(measure_pairs(sides[0], sides[1], seconds / rounds)))
-    judgements = [judge(search.benchmark, search.kernel, each, seconds) for search, each in ratios.items()]
+                    sides = [partial(each.take_turn, search, count) for each in (ours, theirs)]
+                    ratio = median(each.measured for each in measure_pairs(sides[0], sides[1], seconds / rounds))
+                    ratios[search].append(Ratio(ratio, ratio, ratio))
+    judgements = [
+        judge(search.benchmark, search.kernel, ratios[search], seconds, (count, count))
+        for search, count in counts.items()
+    ]
     return Outcome(ours.description, theirs.description, judgements)
 
 
@@ -172,4 +185,4 @@ def _find_counts(ours: _Process, theirs: _Process) -> dict[_Search, int]:
     """Returns the nonces of a slice for each search. Both builds get the same number, because speed depends on it."""
     kernels = [name for name in ours.description.kernels if name in theirs.description.kernels]
     searches = [_Search(benchmark, kernel) for benchmark in _VERSIONS for kernel in kernels]
-    return {search: max(find_count(partial(each.time_slice, search)) for each in (ours, theirs)) for search in searches}
+    return {search: max(ours.find_count(search), theirs.find_count(search)) for search in searches}

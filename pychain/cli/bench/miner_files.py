@@ -5,21 +5,29 @@ processes, which find them by the name of their module. So a file keeps its own 
 joins `sys.path`. The folder comes last there, so that it hides no installed module.
 
 Two versions of a miner may have equally named modules in their folders. Each must import its own, because the
-comparison would otherwise time the same code twice.
+comparison would otherwise time the same code twice. So each miner's turns begin by restoring its surroundings.
 """
 
 import builtins
 import os
 import sys
+from contextlib import ExitStack
 from importlib.machinery import PathFinder
 from importlib.util import find_spec
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import ModuleType
 from typing import NamedTuple
 
+from pychain.base.errors import ConfigError
 from pychain.native.mining import forced_kernel, using_kernel
 from pychain.system.plugins.files import MAX_SOURCE_BYTES, execute_module, parse_source, read_source
 from pychain.system.plugins.neighbours import module_name
+
+_ALIAS = """
+__file__ = {path!a}
+exec(compile(__loader__.get_data(__file__), __file__, "exec"))
+"""
 
 
 class MinerFile(NamedTuple):
@@ -30,6 +38,19 @@ class MinerFile(NamedTuple):
     kernel: str | None
 
 
+class Surroundings(NamedTuple):
+    """What decides the meaning of a miner's imports and relative paths. A new worker process inherits the first two."""
+
+    directory: str
+    search_path: list[str]
+    modules: dict[str, ModuleType]
+
+    def restore(self) -> None:
+        os.chdir(self.directory)
+        sys.path[:] = self.search_path
+        sys.modules.update(self.modules)
+
+
 class MinerFiles:
     """A context in which miners are imported. Its end removes their modules, and restores the working directory."""
 
@@ -37,7 +58,8 @@ class MinerFiles:
         self._directory = Path.cwd()
         self._search_path = [*sys.path]
         self._imported_before = {*sys.modules}
-        self._files: dict[Path, MinerFile] = {}
+        self._cleanup = ExitStack()
+        self._files: dict[Path, tuple[MinerFile, Surroundings]] = {}
         # `python -m pychain` puts the working directory first, where it would hide the modules of a miner's folder.
         self._folders = [self._directory] if any(Path(each).resolve() == self._directory for each in sys.path) else []
 
@@ -50,6 +72,7 @@ class MinerFiles:
             for name in self.list_modules(file.parent):
                 del sys.modules[name]
         sys.path[:] = self._search_path
+        self._cleanup.close()
 
     def import_file(self, path: str) -> MinerFile:
         """Import a file once. Raises ConfigError, with the file and line, if it cannot be read or executed."""
@@ -58,12 +81,43 @@ class MinerFiles:
         file = Path(absolute_path).resolve()
         self._prefer_folder(file.parent)
         if file in self._files:
-            return self._files[file]
-        name = file.stem if _is_imported_by_name(file) else module_name(os.fsencode(file) + source)
+            imported, surroundings = self._files[file]
+            surroundings.restore()
+            return imported
+        name = file.stem if _is_imported_by_name(file) else self._make_alias(absolute_path)
+        search_path, modules = [*sys.path], {**sys.modules}
         with using_kernel(None):
-            module = sys.modules.get(name) or execute_module(name, path, parse_source(path, source), vars(builtins))
-            self._files[file] = MinerFile(module, file.parent, forced_kernel())
-        return self._files[file]
+            if (module := sys.modules.get(name)) is None:
+                tree = parse_source(path, source)
+                module = execute_module(name, absolute_path, tree, vars(builtins), absolute_path)
+            imported = MinerFile(module, file.parent, forced_kernel())
+        self._files[file] = imported, self.save_surroundings(imported)
+        self._refuse_hidden_modules(path, [each for each in sys.path if each not in search_path], modules)
+        return imported
+
+    def save_surroundings(self, file: MinerFile) -> Surroundings:
+        """Returns the present surroundings, which must be those of `file`."""
+        return Surroundings(os.getcwd(), [*sys.path], self.list_modules(file.folder))
+
+    def _make_alias(self, path: str) -> str:
+        """Returns a new name by which workers can import a file, whose own name is taken or has a dot."""
+        name = module_name(os.fsencode(path))
+        folder = self._cleanup.enter_context(TemporaryDirectory(prefix="pychain-miner-"))
+        Path(folder, f"{name}.py").write_text(_ALIAS.format(path=path))
+        sys.path.append(folder)
+        self._cleanup.callback(sys.modules.pop, name, None)
+        return name
+
+    def _refuse_hidden_modules(self, path: str, added: list[str], earlier: dict[str, ModuleType]) -> None:
+        """Raises ConfigError if a folder that a file has added to `sys.path` has the name of another miner's module."""
+        for name in [name for name in earlier if "." not in name and name not in self._imported_before]:
+            own = getattr(PathFinder.find_spec(name, added), "origin", None)
+            used = getattr(sys.modules.get(name), "__file__", None)
+            if own and used and not os.path.samefile(own, used):
+                raise ConfigError(
+                    f"{path} would import {used} instead of {own}, because another miner has imported that name. "
+                    "Rename one of these modules, or move each beside its miner"
+                )
 
     def list_modules(self, folder: Path) -> dict[str, ModuleType]:
         """Returns the entries of `sys.modules` that miners have imported from a folder."""

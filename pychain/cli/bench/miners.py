@@ -1,31 +1,31 @@
 """Checks, times and compares the user's own search functions, for `--miner`."""
 
 import reprlib
-import sys
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from hashlib import sha256
 from numbers import Integral
+from statistics import median
 from types import ModuleType
 from typing import NamedTuple
 
 from pychain.base.errors import ConfigError
 from pychain.base.signals import raise_if_signalled
 from pychain.base.time import NS
+from pychain.cli.bench.cores import measure_free_share
 from pychain.cli.bench.miner_files import MinerFiles
+from pychain.cli.bench.slices import COUNTS, Slice, choose_slice, open_timer
 from pychain.cli.bench.suites import MINING, Case
-from pychain.cli.bench.timing import visit_cores
-from pychain.cli.bench.turns import HEADER, SLICES, take_turn
-from pychain.cli.bench.verdicts import SHORTEST_SLICE_NS, Judgement, Side, find_count, judge, measure_pairs
+from pychain.cli.bench.timing import subtract_setup, visit_cores
+from pychain.cli.bench.turns import HEADER, SLICES
+from pychain.cli.bench.verdicts import STEADY_RATIOS, Judgement, Ratio, Turn, judge, measure_pairs
 from pychain.cli.output import progress
 from pychain.native import reference
 from pychain.native.mining import forced_kernel, using_kernel
+from pychain.system.cpus import usable_cpus
 from pychain.system.plugins.files import to_config_error
 
-CALLS_PER_SLICE = 100
-"""A slice lasts at least as long as this many calls, so that the cost of a call is at most 1% of it."""
-COSTLY_CALL_NS, COSTLY_CALLS_PER_SLICE = 200_000, 20
-"""With arrays or processes, a call costs milliseconds. A slice of 100 such calls would leave too few turns."""
 LONG_SLICE_NS = 4_000_000
 """A busy machine interrupts each slice that is so long, so repeating it in a turn would only leave fewer pairs."""
 MOST_LANES = 64
@@ -59,7 +59,7 @@ class Miner:
     """A user's search function that has passed its checks. Each use raises ConfigError if it fails or is wrong.
 
     name: `FILE.py:NAME`, as the user has typed it.
-    shortest_ns: the duration of a slice that hides the cost of a call.
+    slice: the calls with which it is timed.
     """
 
     def __init__(self, name: str, files: MinerFiles) -> None:
@@ -67,48 +67,64 @@ class Miner:
         path, _, self._function_name = name.rpartition(":")
         if not (path.endswith(".py") and self._function_name):
             raise ConfigError(f"--miner {name}: name a file and its function, as in miner.py:search")
-        self._module, folder, kernel = files.import_file(path)
+        file = files.import_file(path)
+        self._module = file.module
         self._search = _find_function(self._module, path, self._function_name)
         # The file or the function may force a kernel. That must apply only to the miner's own turns.
-        with using_kernel(kernel):
+        with using_kernel(file.kernel):
             for call in _list_checks():
                 self._check(call, reference.search(*call))
-            self._kernel = forced_kernel()
-            self._neighbours = files.list_modules(folder)
-            self.shortest_ns = self._find_shortest_slice()
-            self._count = self.find_count(self.shortest_ns)
-            for call, expected in _list_long_checks(self._count):
+            self.slice = self._choose_slice()
+            for call, expected in _list_long_checks(min(self.slice.nonces, _GENESIS_NONCE)):
                 self._check(call, expected)
+            self._kernel = forced_kernel()
+        self._surroundings = files.save_surroundings(file)
 
-    def as_case(self) -> Case:
-        """Returns the miner's case for the mining suite."""
+    def as_case(self, around_turn: Callable[[], AbstractContextManager[None]] = nullcontext) -> Case:
+        """Returns the miner's case for the mining suite. Its set-up is the quarter of its slice."""
+        nonces, quarter = self.slice.nonces, self.slice.quarter
 
         def work(slices: int) -> None:
-            if slices:  # the function need not accept an empty range
-                self._run_slice(slices * self._count)
+            if slices or quarter:  # the function need not accept an empty range
+                self._search_in_vain(nonces if slices else quarter)
 
-        return Case(MINING, self.name, "hashes/s", work, self._count, forces=self._kernel)
+        @contextmanager
+        def begin_turn() -> Iterator[None]:
+            with around_turn(), self._activate():
+                yield
 
-    def find_count(self, shortest_ns: int) -> int:
-        """Returns the nonces for a slice of at least `shortest_ns`."""
-        return find_count(partial(self.take_turn, slices=_count_slices(shortest_ns)), shortest_ns)
+        return Case(MINING, self.name, "hashes/s", work, nonces - quarter, slice_nonces=nonces, context=begin_turn)
 
-    def take_turn(self, count: int, slices: int) -> int:
-        """Search `count` nonces in each of `slices` calls, and return the nanoseconds of the fastest."""
-        if count > _GENESIS_NONCE:
-            raise ConfigError(f"{self.name} takes no longer for {count:,} nonces than for a few, so it skips nonces")
-        with using_kernel(self._kernel):
-            return take_turn(partial(self._run_slice, count), slices)
+    def take_turn(self, timed: Slice, repeats: int) -> Turn:
+        """Time a slice and its quarter `repeats` times, and return the difference of the fastest two calls."""
+        counts = [timed.nonces, timed.quarter] if timed.quarter else [timed.nonces]
+        with self._activate(), open_timer(self._search_in_vain) as time_call:
+            rounds = [[time_call(count) for count in counts] for _ in range(repeats)]
+        whole, *quarters = (min(calls, key=lambda each: each.elapsed_ns) for calls in zip(*rounds, strict=True))
+        elapsed_ns = subtract_setup(whole.elapsed_ns, sum(each.elapsed_ns for each in quarters))
+        undisturbed_ns = subtract_setup(whole.undisturbed_ns, sum(each.undisturbed_ns for each in quarters))
+        # Waiting for a core delays a thread that computes, but not one that polls a device, so either time can be true.
+        # A thread with workers also waits for their cores, which is a part of its true time.
+        times_ns = (elapsed_ns, undisturbed_ns if timed.is_alone else elapsed_ns)
+        cost_ns = sum(each.undisturbed_ns for each in (whole, *quarters))
+        return Turn(timed.nonces - timed.quarter, elapsed_ns, min(times_ns), max(times_ns), cost_ns)
 
-    def _run_slice(self, count: int) -> None:
-        sys.modules.update(self._neighbours)  # for an `import` inside the function
+    def _activate(self) -> AbstractContextManager[None]:
+        """Restore what the miner's imports and workers depend on. Returns a context in which its kernel is forced."""
+        self._surroundings.restore()
+        return using_kernel(self._kernel)
+
+    def _choose_slice(self) -> Slice:
+        with open_timer(self._search_in_vain) as time_call:
+            chosen = choose_slice(time_call)
+        if chosen is None:
+            raise ConfigError(
+                f"{self.name} takes no longer for {COUNTS[-1]:,} nonces than for a few, so it skips nonces"
+            )
+        return chosen
+
+    def _search_in_vain(self, count: int) -> None:
         self._check(Call(HEADER, 0, 0, count), (None, count))  # no hash meets a target of 0
-
-    def _find_shortest_slice(self) -> int:
-        one_ns, two_ns = (self.take_turn(count, 3 * SLICES) for count in (1, 2))
-        call_ns = one_ns - max(0, two_ns - one_ns)
-        calls = CALLS_PER_SLICE if call_ns < COSTLY_CALL_NS else COSTLY_CALLS_PER_SLICE
-        return max(SHORTEST_SLICE_NS, calls * call_ns)
 
     def _check(self, call: Call, expected: tuple[int | None, int]) -> None:
         """Call the function. Raises ConfigError, with the arguments, unless its result agrees with `expected`."""
@@ -129,10 +145,6 @@ class Miner:
 
     def _first_line(self) -> int:
         return getattr(getattr(self._search, "__code__", None), "co_firstlineno", 1)
-
-
-def _count_slices(shortest_ns: int) -> int:
-    return SLICES if shortest_ns < LONG_SLICE_NS else 1
 
 
 def _find_function(module: ModuleType, path: str, name: str) -> Callable[[bytes, int, int, int], object]:
@@ -199,13 +211,21 @@ def compare_miners(miners: Sequence[Miner], seconds: float) -> list[Judgement]:
 
 def _compare(miner: Miner, first: Miner, seconds: float, report: Callable[[], None]) -> Judgement:
     # Both get slices of a similar duration, because load lowers the speed of long slices more than that of short ones.
-    shortest_ns = max(miner.shortest_ns, first.shortest_ns)
-    counts = [miner.find_count(shortest_ns), first.find_count(shortest_ns)]
-    if max(counts) <= 2 * min(counts):  # similar miners get equal work, because speed depends on it
-        counts = [max(counts)] * 2
-    slices = _count_slices(shortest_ns)
-    sides = [Side(partial(each.take_turn, slices=slices), n) for each, n in zip((miner, first), counts, strict=True)]
-    pairs = measure_pairs(sides[0], sides[1], seconds, slices)
-    ratios = [ratio for ratio, _ in zip(pairs, visit_cores(report), strict=False)]
-    # A slice takes up to twice the shortest time, so a single pair can take longer than `seconds`.
-    return judge(MINING, miner.name, ratios, max(seconds, 2 * shortest_ns / NS))
+    duration_ns = max(miner.slice.duration_ns, first.slice.duration_ns)
+    ours, theirs = miner.slice.lengthen(duration_ns), first.slice.lengthen(duration_ns)
+    repeats = SLICES if duration_ns < LONG_SLICE_NS else 1
+    free_shares: list[float] = []
+
+    def between_pairs() -> None:
+        report()
+        # Nobody reports how long a miner's workers wait for their cores, so other threads find that out.
+        if not (ours.is_alone and theirs.is_alone):
+            free_shares.append(measure_free_share(usable_cpus()))
+
+    sides = partial(miner.take_turn, ours, repeats), partial(first.take_turn, theirs, repeats)
+    pairs = measure_pairs(*sides, seconds, repeats, fewest=STEADY_RATIOS)
+    ratios = [ratio for _, ratio in zip(visit_cores(between_pairs), pairs, strict=False)]
+    our_share, their_share = (1 if each.is_alone else median(free_shares) for each in (ours, theirs))
+    ratios = [Ratio(each.measured, each.least * their_share, each.most / our_share) for each in ratios]
+    spent_s = max(seconds, STEADY_RATIOS * repeats * duration_ns / NS)
+    return judge(MINING, miner.name, ratios, spent_s, (ours.nonces, theirs.nonces))

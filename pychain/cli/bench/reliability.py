@@ -5,6 +5,7 @@ import sys
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from itertools import groupby, pairwise
 from typing import NamedTuple
 
@@ -47,11 +48,22 @@ class LoadMeter:
 
     def __init__(self) -> None:
         self._samples: defaultdict[str, list[_Clocks]] = defaultdict(list)
+        self._skipped = _Clocks(0, 0)
 
     def sample(self, suite: str) -> None:
-        samples = self._samples[suite]
-        if not samples or time.monotonic() - samples[-1].wall_s >= SHORTEST_SAMPLE_S:
-            samples.append(_Clocks(time.monotonic(), time.thread_time()))
+        samples, now = self._samples[suite], self._read_clocks()
+        if not samples or now.wall_s - samples[-1].wall_s >= SHORTEST_SAMPLE_S:
+            samples.append(now)
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Stop the clocks inside the block. A miner's thread may wait for its own workers, which shows no load."""
+        began = self._read_clocks()
+        yield
+        self._skipped = _Clocks(time.monotonic() - began.wall_s, time.thread_time() - began.cpu_s)
+
+    def _read_clocks(self) -> _Clocks:
+        return _Clocks(time.monotonic() - self._skipped.wall_s, time.thread_time() - self._skipped.cpu_s)
 
     def was_busy(self) -> bool:
         return any(_best_cpu_share(samples) < LEAST_RELIABLE_CPU_SHARE for samples in self._samples.values())

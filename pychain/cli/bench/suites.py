@@ -5,7 +5,7 @@ Each suite measures the native kernels and the baselines that they are compared 
 
 from array import array
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from hashlib import sha256
 from struct import pack
 from types import ModuleType
@@ -47,6 +47,8 @@ BAD_SIGNATURE = f"signatures, one of {BLOCK_TRANSFERS:,} bad"
 CHAIN = f"chain, a block of {BLOCK_TRANSFERS:,} transfers"
 
 type Work = Callable[[int], object]
+type Search = Callable[[native.StopFlag], int]
+"""Searches until the flag is set, and returns the number of hashes."""
 
 
 class Case(NamedTuple):
@@ -62,12 +64,16 @@ class Case(NamedTuple):
     searches: bool = False
     """Whether the kernel searches for nonces. Such a case also reports its CPU cycles per hash."""
     threads: int = 1
-    forces: str | None = None
-    """The kernel that a user's miner has forced for itself."""
+    search: Search | None = None
+    """What each thread runs in place of `work`, if there are several."""
+    slice_nonces: int | None = None
+    """The nonces that `work(1)` searches, if that is a slice of a user's miner."""
+    context: Callable[[], AbstractContextManager[None]] = nullcontext
+    """Prepares the turns of a user's miner."""
 
-    def select_kernel(self) -> AbstractContextManager[None]:
-        """Returns a context in which the case's kernel is forced, if it has one."""
-        return using_kernel(self.name if self.kernel else self.forces)
+    def activate(self) -> AbstractContextManager[None]:
+        """Returns the context in which the case is measured. It forces the case's kernel, if it has one."""
+        return using_kernel(self.name) if self.kernel else self.context()
 
 
 class Suite(NamedTuple):
@@ -102,6 +108,9 @@ def _mining() -> Iterator[Case]:
     def rolling_workload(backend: ModuleType) -> Work:
         return lambda count: backend.search_rolling(HEADER, range(native.MAX_VERSIONS), 0, 0, count)
 
+    def endless_search(backend: ModuleType) -> Search:
+        return lambda stop: backend.search_rolling(HEADER, range(native.MAX_VERSIONS), 0, 0, 2**32, stop)[1]
+
     yield Case(MINING, HASHLIB, "hashes/s", loop(_hashlib_double))
     yield Case(MINING, REFERENCE, "hashes/s", search_workload(reference.search))
     yield Case(MINING, PYTHON, "hashes/s", loop(_python_double))
@@ -115,8 +124,8 @@ def _mining() -> Iterator[Case]:
         yield case._replace(searches=case.kernel)
     if (cores := usable_cpus()) > 1:
         # These are the fallback and one kernel. `run_suites` replaces that kernel with the miner's, once it is known.
-        for case in rolling[:2]:
-            yield case._replace(benchmark=ALL_CORES, threads=cores)
+        for case, backend in zip(rolling, (reference, native), strict=False):
+            yield case._replace(benchmark=ALL_CORES, threads=cores, search=endless_search(backend))
 
 
 def _hashing() -> Iterator[Case]:

@@ -1,12 +1,10 @@
-"""Measures the rates of benchmark cases.
+"""Measures the rates of the benchmark cases that run on one thread.
 
 Other programs slow a core in phases, and they slow Python more than C. CPU time does not hide that, because it includes
 the cost of cold caches and of a busy hyper-thread. So the cases of one thread take short turns, and all meet the same
 phases. A turn consists of slices, which are so short that some of them are undisturbed. A disturbance only adds time,
 so the fastest slices show the undisturbed speed. One core can be disturbed for seconds, so the thread also moves
 from core to core.
-
-Several threads are timed in long runs instead, because their rate should be one that the machine can sustain.
 
 All times are wall times. Some sandboxes count CPU time in ticks that are longer than a slice, and CPU time would not
 show that threads wait for each other.
@@ -15,11 +13,9 @@ show that threads wait for each other.
 import os
 import statistics
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import count
-from math import ceil, inf
 from typing import NamedTuple
 
 from pychain.base.time import NS
@@ -33,10 +29,6 @@ TURN_NS = 5_000_000
 """A turn has several slices, because the first ones run with the caches and the clock rate of the case before."""
 STAY_NS = 200_000_000
 """How long the thread stays on one core. An idle core needs a small part of that to reach its full clock rate."""
-LARGEST_PIECE = 1 / 4
-"""The part of its remaining share that a thread draws. It suits cores down to a third of the average speed."""
-SHORTEST_PIECE_S = 0.01
-"""Each piece also costs about 0.1 ms under the GIL, so shorter pieces would lower the result."""
 
 
 class Rate(NamedTuple):
@@ -47,6 +39,21 @@ class Rate(NamedTuple):
     most: float
 
 
+class _Slice(NamedTuple):
+    """The time of a slice, and the time of the set-up that it includes.
+
+    A search prepares each header version first. That is several percent of a slice, but next to nothing in a miner's
+    long searches, so it does not count.
+    """
+
+    elapsed_ns: int
+    setup_ns: int
+
+
+def _find_fastest(slices: Sequence[_Slice]) -> _Slice:
+    return _Slice(*map(min, zip(*slices, strict=True)))
+
+
 class _TimedCase:
     """A case that is measured in turns, with the times that it has shown so far."""
 
@@ -54,46 +61,44 @@ class _TimedCase:
         self.case = case
         self._budget_ns = seconds * NS
         self._spent_ns = 0
-        self._setup_ns = inf
-        self._best_of_turns_ns: list[int] = []
-        with case.select_kernel():
-            self._amount = self._calibrate()
+        self._best_of_turns: list[_Slice] = []
+        with case.activate():
+            self._amount = 1 if case.slice_nonces else self._calibrate()
 
     def _calibrate(self) -> int:
         """Returns the amount of work for a slice. It is a power of two, so that it fills all lanes of a kernel."""
         amount = 1
         # An amount must take long enough twice, because one call may have been disturbed.
-        while not all(self._time_slice(amount) - self._setup_ns >= SHORTEST_SLICE_NS for _ in range(2)):
+        while not all(subtract_setup(*self._time_slice(amount)) >= SHORTEST_SLICE_NS for _ in range(2)):
             amount *= 2
         return amount
 
-    def _time_slice(self, amount: int) -> int:
-        """Returns the nanoseconds of a slice, and also times the set-up that they include.
-
-        A search prepares each header version first. That is several percent of a slice, but next to nothing in a
-        miner's long searches, so it does not count.
-        """
-        elapsed_ns = _time_call(self.case.work, amount)
-        self._setup_ns = min(self._setup_ns, _time_call(self.case.work, 0))
-        return elapsed_ns
+    def _time_slice(self, amount: int) -> _Slice:
+        return _Slice(_time_call(self.case.work, amount), _time_call(self.case.work, 0))
 
     def run_turn(self) -> None:
-        slices_ns: list[int] = []
-        with self.case.select_kernel():
-            while sum(slices_ns) < min(TURN_NS, self._budget_ns / REPEATS):
-                slices_ns.append(self._time_slice(self._amount))
-        self._spent_ns += sum(slices_ns)
-        self._best_of_turns_ns.append(min(slices_ns))
+        slices: list[_Slice] = []
+        end_ns = self._spent_ns + min(TURN_NS, self._budget_ns / REPEATS)
+        with self.case.activate():
+            while self._spent_ns < end_ns:
+                slices.append(self._time_slice(self._amount))
+                self._spent_ns += slices[-1].elapsed_ns
+        self._best_of_turns.append(_find_fastest(slices))
 
     def progress(self) -> float:
         """Returns the part of its turns that the case has had. It needs its time, and a turn for each measurement."""
-        return min(self._spent_ns / self._budget_ns, len(self._best_of_turns_ns) / REPEATS)
+        return min(self._spent_ns / self._budget_ns, len(self._best_of_turns) / REPEATS)
 
     def rate(self) -> Rate:
         """Returns the rate. A measurement is the best slice of every fifth turn, so each one spans all phases."""
-        times_ns = [min(self._best_of_turns_ns[first::REPEATS]) - self._setup_ns for first in range(REPEATS)]
+        times_ns = [subtract_setup(*_find_fastest(self._best_of_turns[first::REPEATS])) for first in range(REPEATS)]
         rates = [self.case.units * self._amount * NS / each for each in times_ns]
         return Rate(statistics.median(rates), min(rates), max(rates))
+
+
+def subtract_setup(slice_ns: float, setup_ns: float) -> float:
+    """Returns the time of a slice without its set-up. It stays positive even if only the set-up was disturbed."""
+    return max(slice_ns - setup_ns, slice_ns / 100)
 
 
 def measure_in_turns(cases: Sequence[Case], seconds: float, report: Callable[[float], None]) -> list[Rate]:
@@ -141,62 +146,3 @@ def _time_call(work: Work, amount: int) -> int:
     began_ns = time.perf_counter_ns()
     work(amount)
     return time.perf_counter_ns() - began_ns
-
-
-def measure_sustained(work: Work, units: int, seconds: float, threads: int) -> Rate:
-    """Time `work` in REPEATS runs that together take about `seconds`, and return its rate.
-
-    work: `work(n)` processes n * `units` units.
-    threads: the number of threads that each run `work` at the same time. The rate is their sum.
-    """
-    smallest = min(1.0, SHORTEST_PIECE_S * REPEATS / seconds)
-    with ThreadPoolExecutor(threads) as pool:
-
-        def work_together(share: int) -> None:
-            _run_pieces(pool, threads, work, _split_work(share, threads, smallest))
-
-        return _time_runs(work_together, units * threads, seconds)
-
-
-def _run_pieces(pool: ThreadPoolExecutor, threads: int, work: Work, pieces: Iterable[int]) -> None:
-    """Let the threads draw pieces of work, so that a laptop's fast cores do more than its slow cores."""
-    # Threads can share the iterator of a list, but not a generator.
-    remaining = iter(list(pieces))
-
-    def draw_pieces() -> None:
-        for piece in remaining:
-            work(piece)
-
-    for running in [pool.submit(draw_pieces) for _ in range(threads)]:
-        running.result()
-
-
-def _split_work(share: int, threads: int, smallest: float) -> Iterator[int]:
-    """Yields pieces that add up to `share * threads`. They shrink, so that all threads finish nearly together.
-
-    smallest: the size at which they stop shrinking, as a fraction of `share`.
-    """
-    remaining = share
-    while remaining:
-        wanted = max(remaining * LARGEST_PIECE, share * smallest)
-        piece = min(ceil(wanted), remaining)
-        yield from [piece] * threads  # so that equal cores get equal work
-        remaining -= piece
-
-
-def _time_runs(work: Work, units: int, seconds: float) -> Rate:
-    def run(amount: int) -> float:
-        return _time_call(work, amount) / NS
-
-    amount, elapsed = 1, run(1)
-    share = seconds / REPEATS
-    while True:
-        # Calibrate n first, because a very short run is too imprecise to extrapolate from.
-        while elapsed < share / 4:
-            amount *= max(2, min(16, int(share / max(elapsed, 1e-9)) // 2))
-            elapsed = run(amount)
-        amount = max(1, int(amount * share / elapsed))
-        times = [run(amount) for _ in range(REPEATS)]
-        # One slow run, such as the first, ends the calibration too early. The runs then measure only their overhead.
-        if (elapsed := statistics.median(times)) >= share / 4:
-            return Rate(*[units * amount / each for each in (elapsed, max(times), min(times))])

@@ -6,10 +6,14 @@ A disturbance is as likely to hit either side, so it does not move the median of
 
 The confidence interval of that median comes from the ranks of the ratios. It assumes no distribution, but the ratios
 must be independent of each other.
+
+Load does move that median if it slows most turns, or if it slows one side more, as it does a miner with workers. So
+each ratio has bounds that allow for the load that was measured, and the interval comes from those bounds.
 """
 
 import random
 from collections.abc import Callable, Iterator, Sequence
+from decimal import ROUND_CEILING, ROUND_FLOOR, ROUND_HALF_EVEN, Context
 from math import floor, inf, log, sqrt
 from statistics import NormalDist, median
 from typing import Literal, NamedTuple
@@ -29,18 +33,36 @@ SMALLEST_CHANGE = 1.01
 LARGEST_SAME = 1.02
 LONGEST_S = 600
 """The limit of `--seconds`."""
-_STEADY_RATIOS = 12
+STEADY_RATIOS = 12
 """With fewer ratios, the interval is their whole range."""
 _ADVISED_S = (1, 2, 3, 5, 10, 20, 30, 60, 120, 300, LONGEST_S)
 
 type Verdict = Literal["faster", "slower", "same", "unclear"]
 
 
-class Side(NamedTuple):
-    """One of two compared searches. `time_slice(nonces)` takes a turn, and returns its fastest slice in nanoseconds."""
+class Turn(NamedTuple):
+    """The time that a side took for some nonces, and the bounds of that time on an idle machine.
 
-    time_slice: Callable[[int], int]
+    cost_ns: the undisturbed time of one slice, including any call whose time was subtracted.
+    """
+
     nonces: int
+    elapsed_ns: float
+    least_ns: float
+    most_ns: float
+    cost_ns: float
+
+
+class Ratio(NamedTuple):
+    """One measurement of a ratio of speeds, and its bounds on an idle machine."""
+
+    measured: float
+    least: float
+    most: float
+
+
+type Side = Callable[[], Turn]
+"""Lets one of two compared searches take a turn."""
 
 
 class Comparison(Struct):
@@ -52,50 +74,72 @@ class Comparison(Struct):
     low: float
     high: float
     verdict: Verdict
+    slice_nonces: int
+    """The nonces of each timed call of the further miner, or of this build."""
+    other_slice_nonces: int
 
 
 class Judgement(NamedTuple):
-    """A comparison, and the value of `--seconds` that would probably settle it if it is unclear."""
+    """A comparison, and what would probably settle it if it is unclear.
+
+    advised_s: a higher value of `--seconds`.
+    needs_idle_machine: whether other programs must be closed.
+    """
 
     comparison: Comparison
-    advised_s: int | None
+    advised_s: int | None = None
+    needs_idle_machine: bool = False
 
 
-def find_count(time_slice: Callable[[int], int], shortest_ns: int = SHORTEST_SLICE_NS) -> int:
-    """Returns the nonces for a slice of at least `shortest_ns`. It is a power of two, so that it fills all lanes."""
-    count = 1
-    # A count must take long enough twice, because one slice may have been disturbed.
-    while not all(time_slice(count) >= shortest_ns for _ in range(2)):
-        count *= 2
-    return count
-
-
-def measure_pairs(judged: Side, other: Side, seconds: float, slices: int = SLICES) -> Iterator[float]:
+def measure_pairs(judged: Side, other: Side, seconds: float, slices: int = SLICES, fewest: int = 1) -> Iterator[Ratio]:
     """Yields the speed of `judged` over that of `other` for each pair, until each side has had about `seconds`.
 
     A turn counts with the time that its `slices` would take undisturbed. So load makes a comparison longer, but leaves
     it enough pairs.
+
+    fewest: the number of pairs that are measured even if they take longer.
     """
     pairs, fastest_ns = 0, inf
-    while not pairs or pairs * slices * fastest_ns < 2 * seconds * NS:
+    while pairs < fewest or pairs * slices * fastest_ns < 2 * seconds * NS:
         # A random order keeps the turns out of step with the scheduler.
         if random.getrandbits(1):
-            judged_ns, other_ns = judged.time_slice(judged.nonces), other.time_slice(other.nonces)
+            ours, theirs = judged(), other()
         else:
-            other_ns, judged_ns = other.time_slice(other.nonces), judged.time_slice(judged.nonces)
-        pairs, fastest_ns = pairs + 1, min(fastest_ns, judged_ns + other_ns)
-        yield (judged.nonces / judged_ns) / (other.nonces / other_ns)
+            theirs, ours = other(), judged()
+        pairs += 1
+        fastest_ns = min(fastest_ns, ours.cost_ns + theirs.cost_ns)
+        work = ours.nonces / theirs.nonces
+        yield Ratio(
+            measured=work * theirs.elapsed_ns / ours.elapsed_ns,
+            least=work * theirs.least_ns / ours.most_ns,
+            most=work * theirs.most_ns / ours.least_ns,
+        )
 
 
-def judge(benchmark: str, name: str, ratios: Sequence[float], seconds: float) -> Judgement:
-    """Returns the verdict on independent ratios, for which each side has run for `seconds`."""
-    ranked, count = sorted(ratios), len(ratios)
+def judge(benchmark: str, name: str, ratios: Sequence[Ratio], seconds: float, nonces: tuple[int, int]) -> Judgement:
+    """Returns the verdict on independent ratios.
+
+    seconds: how long each side has run.
+    nonces: the nonces in a slice of each side.
+    """
+    count = len(ratios)
+    measured, leasts, mosts = map(sorted, zip(*ratios, strict=True))
     # The number of ratios below the true median is binomial. This is its normal approximation.
     outside = max(0, floor((count - 1 - NormalDist().inv_cdf((1 + CONFIDENCE) / 2) * sqrt(count)) / 2))
-    ratio, low, high = (float(f"{each:.5g}") for each in (median(ranked), ranked[outside], ranked[-1 - outside]))
+    ratio = _round(median(measured), ROUND_HALF_EVEN)
+    low, high = _round(leasts[outside], ROUND_FLOOR), _round(mosts[-1 - outside], ROUND_CEILING)
     verdict = _find_verdict(ratio, low, high) if count >= FEWEST_RATIOS else "unclear"
-    comparison = Comparison(benchmark, name, ratio, low, high, verdict)
-    return Judgement(comparison, _advise_seconds(comparison, count, seconds) if verdict == "unclear" else None)
+    comparison = Comparison(benchmark, name, ratio, low, high, verdict, *nonces)
+    if comparison.verdict != "unclear":
+        return Judgement(comparison)
+    if _find_verdict(comparison.ratio, median(leasts), median(mosts)) == "unclear":  # even with endless pairs
+        return Judgement(comparison, needs_idle_machine=True)
+    advised_s = _advise_seconds(comparison, count, seconds)
+    return Judgement(comparison, advised_s, needs_idle_machine=advised_s == LONGEST_S)
+
+
+def _round(ratio: float, rounding: str) -> float:
+    return float(Context(prec=5, rounding=rounding).create_decimal(repr(ratio)))
 
 
 def _find_verdict(ratio: float, low: float, high: float) -> Verdict:
@@ -112,15 +156,16 @@ def _advise_seconds(unclear: Comparison, count: int, seconds: float) -> int:
     margin = max(log(unclear.high / unclear.ratio), log(unclear.ratio / unclear.low))
     wanted_margin = max(change, log(LARGEST_SAME) - change)
     # The margin shrinks with the square root of the time. With few ratios, it shows only the worst outlier.
-    factor = _STEADY_RATIOS / count if count < _STEADY_RATIOS else max(1, (margin / wanted_margin) ** 2)
+    factor = STEADY_RATIOS / count if count < STEADY_RATIOS else max(1, (margin / wanted_margin) ** 2)
     needed_s = 2 * seconds * factor
     return next((each for each in _ADVISED_S if each >= needed_s), LONGEST_S)
 
 
 def advise(judgements: Sequence[Judgement]) -> str | None:
     """Returns the sentence that says how to settle the unclear verdicts, or None if there are none."""
-    advised_s = max((each.advised_s for each in judgements if each.advised_s), default=None)
-    if advised_s is None:
-        return None
-    also = ", and close other programs" if advised_s == LONGEST_S else ""
-    return f"To settle what is unclear, repeat the command with --seconds {advised_s}{also}."
+    advised_s = max(each.advised_s or 0 for each in judgements) if judgements else 0
+    steps = [
+        *([f"repeat the command with --seconds {advised_s}"] if advised_s else []),
+        *(["close other programs"] if any(each.needs_idle_machine for each in judgements) else []),
+    ]
+    return f"To settle what is unclear, {', and '.join(steps)}." if steps else None

@@ -8,6 +8,8 @@ import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from importlib.machinery import ModuleSpec, SourceFileLoader
+from importlib.util import module_from_spec
 from pathlib import Path
 from types import ModuleType
 from typing import Any, NamedTuple
@@ -71,7 +73,7 @@ def read_file(path: str, given: Source | None = None) -> UserFile:
     # The module's name depends on the path and the contents, so an edited file is executed again as a new module.
     name = module_name(os.fsencode(absolute_path) + source)
     names = builtins_of_plugins(importer=Neighbours(absolute_path).import_module)
-    module = sys.modules.get(name) or execute_module(name, path, tree, names)
+    module = sys.modules.get(name) or execute_module(name, path, tree, names, absolute_path)
     return UserFile(path, digest, module, dict(_defined_names(tree.body)), source.count(b"\n") + 1)
 
 
@@ -84,18 +86,28 @@ def parse_source(path: str, source: bytes) -> ast.Module:
         return ast.parse(source, path)
 
 
-def execute_module(name: str, path: str, tree: ast.Module, builtins: dict[str, Any]) -> ModuleType:
+def execute_module(
+    name: str, path: str, tree: ast.Module, builtins: dict[str, Any], absolute_path: str | None = None
+) -> ModuleType:
     """Executes a file's syntax tree as a new module with these builtins, and adds the module to `sys.modules`.
+
+    path: names the file in messages and tracebacks.
+    absolute_path: becomes `__file__`, as under `import`. An application has none, because it is the same on all nodes.
 
     Raises ConfigError, with the file and line, if it cannot be compiled or executed.
     """
     with _report_syntax_errors(path):
         # `python -O` must not remove the file's assertions, because the file would then behave differently.
         code = compile(tree, path, "exec", dont_inherit=True, optimize=0)
-    module = ModuleType(name)
-    module.__file__ = path
-    # The module has no loader. Python 3.15 warns about each traceback through it if `__spec__` exists but is None.
-    del module.__spec__
+    if absolute_path is None:
+        module = ModuleType(name)
+        module.__file__ = path
+        # The module has no loader. Python 3.15 warns about each traceback through it if `__spec__` exists but is None.
+        del module.__spec__
+    else:
+        spec = ModuleSpec(name, SourceFileLoader(name, absolute_path), origin=absolute_path)
+        spec.has_location = True
+        module = module_from_spec(spec)
     module.__dict__["__builtins__"] = builtins
     sys.modules[name] = module  # dataclasses and Structs resolve their annotations there
     try:
@@ -126,7 +138,7 @@ def to_config_error(module: ModuleType, path: str, error: BaseException, otherwi
     The line is the file's innermost one in the traceback, or `otherwise` if the file does not appear there.
     """
     frames = traceback.extract_tb(error.__traceback__)
-    lines = [frame.lineno for frame in frames if frame.filename == module.__file__]
+    lines = [frame.lineno for frame in frames if frame.filename in (path, module.__file__)]
     start = f"{path}:{lines[-1] if lines else otherwise}: "
     kind = "" if isinstance(error, ConfigError) else f"{type(error).__name__}: "
     text = str(error).removeprefix(start) if isinstance(error, ImpureError) else str(error)  # it names its line itself

@@ -222,3 +222,11 @@ def test_directory_and_oversized_file_are_refused(tmp_path: Path) -> None:
         load_one(str(folder), RETARGET_RULES)
     with pytest.raises(ConfigError, match="is larger than"):
         load_one(str(large), RETARGET_RULES)
+
+
+def test_plugin_has_an_absolute_file_and_errors_name_the_typed_path(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("located.py").write_text(f"assert __file__ == {str(Path.cwd() / 'located.py')!r}\n\n1 / 0")
+
+    with pytest.raises(ConfigError, match=r"^located\.py:3: ZeroDivisionError"):
+        load_one("located.py", RETARGET_RULES)
