@@ -28,6 +28,8 @@ from pychain.system.plugins.files import to_config_error
 
 LONG_SLICE_NS = 4_000_000
 """A busy machine interrupts each slice that is so long, so repeating it in a turn would only leave fewer pairs."""
+PLACEMENT_FACTOR = 1.005
+"""Equal code can differ by this factor for a whole run, because of its addresses in memory. No pair shows that."""
 MOST_LANES = 64
 """The check puts a valid nonce at each position up to this one, so that it finds a fault in a single lane."""
 
@@ -225,7 +227,7 @@ def _compare(miner: Miner, first: Miner, seconds: float, report: Callable[[], No
     sides = partial(miner.take_turn, ours, repeats), partial(first.take_turn, theirs, repeats)
     pairs = measure_pairs(*sides, seconds, repeats, fewest=STEADY_RATIOS)
     ratios = [ratio for _, ratio in zip(visit_cores(between_pairs), pairs, strict=False)]
-    our_share, their_share = (1 if each.is_alone else median(free_shares) for each in (ours, theirs))
-    ratios = [Ratio(each.measured, each.least * their_share, each.most / our_share) for each in ratios]
+    upwards, downwards = (PLACEMENT_FACTOR / (1 if each.is_alone else median(free_shares)) for each in (ours, theirs))
+    ratios = [Ratio(each.measured, each.least / downwards, each.most * upwards) for each in ratios]
     spent_s = max(seconds, STEADY_RATIOS * repeats * duration_ns / NS)
     return judge(MINING, miner.name, ratios, spent_s, (ours.nonces, theirs.nonces))
