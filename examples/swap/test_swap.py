@@ -141,10 +141,11 @@ def test_parties_swap_through_the_api(chains: Chains) -> None:
     """With `--pychain-faults=all`, this test also gets undone blocks, failed calls and lost answers."""
     nodes = [RemoteNode(node.url, node.login, node.spec) for node in (chains.node_1, chains.node_2)]
     parties = [Swap(chains.terms, key, *nodes) for key in (ALICE, BOB)]
+    states: dict[Swap, str] = {}
     for node in [chains.node_1, chains.node_2] * TOTAL_BLOCKS:
         node.mine()
-        states = [try_to_act(party) for party in parties]
-        if states == ["done", "done"]:
+        states.update({party: try_to_act(party) for party in parties})  # after a fault, only a bare call is repeated
+        if {*states.values()} == {"done"}:
             break
     assert chains.changes() == SWAPPED
 

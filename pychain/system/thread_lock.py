@@ -1,4 +1,4 @@
-"""A lock that Ctrl-C cannot leave locked, for code that an embedded node runs on its program's main thread.
+"""A lock that Ctrl-C cannot leave locked, for code that runs on the main thread of a user's program or test.
 
 Python 3.14 can run a signal handler after a C function `__enter__` has returned, but before `with` guarantees the call
 of `__exit__` (https://github.com/python/cpython/issues/148874). A `threading.Lock` then stays locked, and the node's

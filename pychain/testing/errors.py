@@ -3,7 +3,7 @@
 from pychain.base.errors import PychainError
 from pychain.client.errors import RefusedError as RpcError
 
-__all__ = ["RpcError", "UnansweredError", "WaitError"]
+__all__ = ["ProgramError", "RpcError", "UnansweredError", "WaitError"]
 
 NETWORK_HAS_ENDED = (
     "the network has ended, because its `with` block or its test is over, "
@@ -11,12 +11,7 @@ NETWORK_HAS_ENDED = (
 )
 
 
-class WaitError(AssertionError):
-    """Raised when a condition that a test waits for does not become true before the timeout.
-
-    It is an AssertionError, so pytest reports it as an ordinary failure.
-    """
-
+class _DescribedError(AssertionError):
     def __init__(self, text: str, network: object = None) -> None:
         """Create the error.
 
@@ -24,6 +19,17 @@ class WaitError(AssertionError):
         """
         super().__init__(text)
         self.network = network
+
+
+class WaitError(_DescribedError):
+    """Raised when a condition that a test waits for does not become true before the timeout.
+
+    It is an AssertionError, so pytest reports it as an ordinary failure.
+    """
+
+
+class ProgramError(_DescribedError):
+    """Raised when a `Program` cannot start, or has exited with an error. It is an AssertionError too."""
 
 
 class UnansweredError(PychainError):

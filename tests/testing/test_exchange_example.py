@@ -33,6 +33,7 @@ def test_exchange_example_passes_its_tests(world: str, selection: str, passed: i
     ("selection", "count", "kinds"),
     [
         pytest.param("after_three_confirmations", 1, "undone-block other-txid failed-call", marks=pytest.mark.wide),
+        pytest.param("test_service", 1, "crash-after-call program-down crash-before-call", marks=pytest.mark.wide),
         pytest.param("", 21, "undone-block failed-call lost-answer restart", marks=pytest.mark.long),
     ],
 )
@@ -41,7 +42,7 @@ def test_exchange_example_survives_all_faults(selection: str, count: int, kinds:
     result = run_pytest(project, "--pychain-faults=all", "-k", selection, timeout_s=3600)
     assert f"pychain explore: {count} passed with faults\n" in result.stdout, result.stdout
     for kind in kinds.split():
-        assert re.search(rf": survived [^;]*\d+ {kind}[,;\n]", result.stdout), kind
+        assert re.search(rf": survived [^;]*\d+ {kind}( of the node)?[,;\n]", result.stdout), kind
 
 
 @pytest.mark.foreign

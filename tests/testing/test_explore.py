@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from pychain import testing
-from pychain.testing.explore.search import Run, Verdict, search
+from pychain.testing.explore.search import search
 from pychain.testing.explore.timing import GRACE_S, Delays, Spot, Timing
+from pychain.testing.explore.verdicts import Run, Verdict
 from pychain.testing.virtual import VirtualNetwork
 from tests.testing.runtimes import run_pytest
 
@@ -377,7 +378,7 @@ def test_shrinking_keeps_the_place_of_the_failure() -> None:
 def test_failure_that_does_not_repeat_is_reported_as_that() -> None:
     failures = ["once"]
     verdict = search_with(lambda delays: failures.pop() if delays and failures else None)
-    assert (verdict.outcome, verdict.run.failure) == ("failed, but not repeatably", "once")
+    assert (verdict.heading, verdict.run.failure) == ("failed, but not repeatably", "once")
 
 
 EXTRA_HOST = """
@@ -402,7 +403,7 @@ def test_pass_has_run_as_many_timings_as_it_claims() -> None:
     with pytest.raises(StopIteration) as end:  # noqa: PT012
         while True:
             runs.append(timings.send(Run(runs[-1])))
-    assert end.value.value.outcome == "passed with 40 timings"
+    assert end.value.value.heading == "passed with 40 timings"
     assert [bool(run.delays) for run in runs[1:]] == [True] * 40
 
 

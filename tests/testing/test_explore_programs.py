@@ -10,8 +10,9 @@ import pytest
 from pychain.client import BlockingClient, Call
 from pychain.testing.explore import program
 from pychain.testing.explore.program import SIDES, Hold
-from pychain.testing.explore.search import ALL_PAIRS, MARGIN, REPEATABLE, Run, Verdict, search
+from pychain.testing.explore.search import ALL_PAIRS, MARGIN, search
 from pychain.testing.explore.timing import TOTAL_MS, Spot, Timing
+from pychain.testing.explore.verdicts import Outcome, Run, Verdict
 from tests.support.waiting import wait_until
 from tests.testing.test_explore import exploring
 
@@ -206,7 +207,7 @@ def test_race_of_nodes_at_the_end_of_a_long_test_is_found_within_the_margin() ->
             timing.spent_ns, timing.program.changes = 10**9, 10_000
         return timing.delays and timing.limited_from in (None, 10_000)
 
-    assert search_with(60, fails).outcome == REPEATABLE
+    assert search_with(60, fails).outcome == Outcome.FAILED_WITH_TIMING
 
 
 def test_pass_says_if_nothing_ran_concurrently() -> None:
@@ -221,7 +222,7 @@ def test_call_is_blamed_before_a_disk_and_after_an_accident() -> None:
         return timing.delays or timing.program.hold == racy or (timing.program.hold and accidents and accidents.pop())
 
     verdict = search_with(100, fails, polls=3)
-    assert (verdict.outcome, verdict.run.timing.program.hold) == (REPEATABLE, racy)
+    assert (verdict.outcome, verdict.run.timing.program.hold) == (Outcome.FAILED_WITH_TIMING, racy)
     assert verdict.lines[-2:] == (MARGIN, "repeat it: 100")
 
 
@@ -233,7 +234,7 @@ def test_slow_node_fails_a_program_only_within_the_margin(is_race: bool) -> None
 
     verdict = search_with(60, fails)
     assert (verdict.run.failure is not None) == is_race
-    assert is_race or f"more than {TOTAL_MS} ms" in verdict.notes[-1]
+    assert is_race or f"more than {TOTAL_MS} ms" in verdict.excuses[-1]
 
 
 @pytest.mark.parametrize("is_race", [False, True])
@@ -261,5 +262,5 @@ def test_slow_poll_between_two_changes_is_told_from_a_timeout(cause: str) -> Non
         return is_polled or before_ms[2] > 500
 
     verdict = search_with(20, fails)
-    assert (verdict.outcome == REPEATABLE) == (cause == "poll between the changes")
-    assert verdict.lines or re.search(r"failed: the program's call of (history|height)", verdict.notes[-1])
+    assert (verdict.outcome == Outcome.FAILED_WITH_TIMING) == (cause == "poll between the changes")
+    assert verdict.lines or re.search(r"failed: the program's call of (history|height)", verdict.excuses[-1])

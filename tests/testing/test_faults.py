@@ -39,6 +39,16 @@ def run_tests(folder: Path, tests: str, *arguments: str) -> str:
     [
         ("send_screen.py", "lost-answer", r"call of sendrawtransaction on node 0 with \[.* but its answer is lost"),
         ("shapes.py::test_called_directly", "undone-block", r"block at height 1, from shapes.py:\d+ \(mine\)"),
+        ("services.py::test_indexer", "program-down", r"the program `.*` is killed before services.py:\d+ \(mine\)"),
+        pytest.param(
+            "services.py::test_payout_beside_a_watcher",
+            "crash-after-call",
+            "call of sendrawtransaction .* is carried out, but `.*pay_out.*` is killed",
+            marks=wide,
+        ),
+        pytest.param("services.py::test_server", "crash-before-call", "getblockcount .* is not carried", marks=wide),
+        pytest.param("pollers.py::test_order_waits_for_its_payment", "missed-block", "none of the pending", marks=wide),
+        pytest.param("pollers.py::test_balance_belongs_to_its_height", "lagging-call", "getaccount", marks=wide),
         pytest.param("address_index.py", "other-txid", "other txids for the same payments", marks=wide),
         pytest.param("confirming_job.py", "failed-call", "getrawtransaction .* gets an error", marks=wide),
         pytest.param("block_watcher.py", "cut-stream", "event stream from node 0 is cut", marks=wide),
@@ -82,7 +92,11 @@ def test_fault_fails_the_buggy_program_and_not_its_twin(project: Path, test: str
 def test_all_faults_find_the_bug_and_spare_the_twin(project: Path, test: str) -> None:
     output = pytest_output(project, *ASYNCIO, "shapes.py", "-k", test, "--pychain-faults=all")
     assert "pychain explore: 1 failed with a fault, 1 passed with faults\n" in output, output
-    assert re.search(r"twin\S*: survived \d+ undone-block, .*\d+ failed-call", output), output
+    # A bare call that hides an error needs a further turn, which the test as written does not give it.
+    calls = r"\d+ after which the test did not call" if test == "test_called_directly" else r"\d+ failed-call"
+    assert re.search(rf"twin\S*: survived \d+ undone-block, .*{calls}", output), output
+    assert "no crash of the program was tried" in output
+    assert not re.search(r"restart(?! of the node)\b", output.partition("pychain explore: 1")[2]), output
 
 
 PAYMENT = """
@@ -263,7 +277,7 @@ def test_unknown_kind_gets_one_message_with_the_kinds(project: Path, option: lis
 
 def test_selection_combines_kinds_single_faults_and_exceptions() -> None:
     single = Fault("failed-call", 3, 2, "GET_/api/v1/block/*")
-    selection = parse_selection(f"all, -restart,{single}", "fee-bump-later,-cut-stream")
+    selection = parse_selection(f"all, -restart,{single}", "fee-bump-later,lagging-call,-cut-stream")
     assert selection.wanted_kinds == [kind for kind in KINDS if kind not in ("restart", "cut-stream")]
     assert selection.wanted_faults == [single]
     assert parse_selection("all").wanted_kinds == [*ALL]
@@ -359,3 +373,82 @@ def test_block_that_only_an_earlier_statement_has_seen_is_not_survived(project: 
         "--pychain-faults=undone-block",
     )
     assert "test_payment: not judged: 1 that the program did not meet" in output, output
+
+
+HIDDEN_ERROR = """
+def height(rpc):
+    try:
+        return rpc("getblockcount")
+    except FAILURES:
+        return -1
+
+def check_height(rpc):
+    assert height(rpc) == 1
+    return True
+
+def test_it(node, rpc):
+    node.mine()
+    STATEMENTS
+"""
+
+
+@pytest.mark.parametrize(
+    ("statements", "summary"),
+    [
+        ("found = height(rpc); assert found == 1", "1 failed with a fault"),
+        pytest.param("assert height(rpc) == 1", "1 failed with a fault", marks=wide),
+        pytest.param("(found := height(rpc)); assert found == 1", "1 failed with a fault", marks=wide),
+        pytest.param("check_height(rpc)", "1 failed with a fault", marks=wide),
+        pytest.param("node.wait(lambda: check_height(rpc))", "1 failed with a fault", marks=wide),
+        pytest.param("last = {}; last.update(at=height(rpc)); assert last['at'] == 1", "not judged", marks=wide),
+        pytest.param("node.wait(lambda: height(rpc) == 1)", "survived 1 failed-call", marks=wide),
+    ],
+)
+def test_wrong_result_after_a_hidden_error_is_never_survived(project: Path, statements: str, summary: str) -> None:
+    test = HIDDEN_ERROR.replace("STATEMENTS", statements.replace("; ", "\n    "))
+    output = run_tests(project, test, "--pychain-faults=failed-call")
+    assert summary in output, output
+    assert ("survived" in output) is ("survived" in summary)
+
+
+@wide
+def test_assignment_is_not_repeated_after_an_undone_block(project: Path) -> None:
+    test = """
+def test_it(node, rpc):
+    (mined,) = node.mine()
+    tip = rpc("getbestblockhash")
+    assert tip == mined
+"""
+    assert "not judged: 1 that the program did not meet" in run_tests(project, test, "--pychain-faults=undone-block")
+
+
+@wide
+def test_program_that_exits_after_a_fault_fails_the_test(project: Path) -> None:
+    test = """
+import sys
+
+def test_it(node):
+    source = f"import json_rpc; json_rpc.JsonRpc({node.url!r}, {node.login!r})('uptime')"
+    node.start_program([sys.executable, "-c", source]).wait()
+"""
+    output = run_tests(project, test, "--pychain-faults=failed-call")
+    assert "pychain explore: 1 failed with a fault\n" in output, output
+    assert "json_rpc.NodeError" in output
+
+
+@wide
+def test_lagging_node_has_the_settings_and_plugins_or_no_place(project: Path) -> None:
+    test = """
+@pytest.mark.parametrize("closed", [False, True])
+def test_it(pychain_network, closed):
+    settings = {"min_relay_fee": 7, "plugins": ["chat.py"]}
+    node = pychain_network(1, closed=closed, settings=settings)[0]
+    rpc = JsonRpc(node.url, node.login)
+    node.mine()
+    assert rpc("getmempoolinfo")["minrelaytxfee"] == node.call("getmempoolinfo")["minrelaytxfee"]
+    assert rpc("getblockchaininfo")["chain"] == node.call("getblockchaininfo")["chain"]
+"""
+    shutil.copy(Path(__file__).parents[2] / "examples" / "chat.py", project / "chat.py")
+    output = run_tests(project, test, "--pychain-faults=lagging-call")
+    assert "test_it[False]: survived 2 lagging-call" in output, output
+    assert "test_it[True]: no place for lagging-call" in output

@@ -43,7 +43,7 @@ def test_swap_example_survives_all_faults(tmp_path: Path) -> None:
     project = shutil.copytree(PROJECT, tmp_path / "swap", ignore=shutil.ignore_patterns("__pycache__"))
     result = run_pytest(project, "--pychain-faults=all", "-k", "through_the_api", timeout_s=3600)
     assert "pychain explore: 1 passed with faults\n" in result.stdout, result.stdout
-    assert re.search(r": survived \d+ undone-block, \d+ failed-call, \d+ lost-answer", result.stdout)
+    assert re.search(r": survived \d+ undone-block, .*\d+ failed-call", result.stdout)
 
 
 @pytest.mark.parametrize("arguments", [["--help"], ["terms.json", "key.txt"]])

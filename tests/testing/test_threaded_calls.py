@@ -92,7 +92,7 @@ def _is_interrupted(action, place: int) -> bool:
 def test_interrupt_at_any_place_frees_the_simulation_and_keeps_its_clock_running():
     with network(1, world="virtual") as net:
         assert net[0].url
-        lock = net._runtime._lock._lock
+        lock = net._runtime._lock._inner
         for place in count():
             if not _is_interrupted(lambda: net.sleep(0.001), place):
                 break

@@ -42,3 +42,35 @@ def test_deposits_in_a_queue(node, rpc, in_background, buggy):
     node.mine()
     first = deposits.get(timeout=10)
     assert first == [500]
+
+
+def test_order_waits_for_its_payment(node, rpc, in_background, buggy):
+    """The bug: an order expires if a block has passed over its pending payment."""
+    txid, states = node.wallet(0).send(node.wallet("shop"), 500), ["open"]
+
+    def poll():
+        has_block = rpc("getblockcount") > 0
+        confirmations = rpc("getrawtransaction", txid, True).get("confirmations", 0)
+        if states[-1] == "open" and (confirmations >= 2 or (buggy and has_block and not confirmations)):
+            states.append("paid" if confirmations else "expired")
+
+    in_background(poll)
+    node.mine(2)
+    node.wait(lambda: states[-1] != "open")
+    assert states[-1] == "paid"
+
+
+def test_balance_belongs_to_its_height(node, rpc, in_background, buggy):
+    """The bug: two reads are taken to come from one node."""
+    shop, balances = node.wallet("shop"), {}
+
+    def poll():
+        if rpc("getblockcount") and not balances:
+            paid = rpc("getaccount", shop.address)["balance"] if buggy else 500 * len(rpc.block_at(1)["tx"][1:])
+            balances[1] = paid
+
+    in_background(poll)
+    node.wallet(0).send(shop, 500)
+    node.mine()
+    node.wait(lambda: balances)
+    assert balances == {1: 500}

@@ -8,11 +8,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from pychain.testing.explore.faults.kinds import Fault
+from pychain.testing.explore.faults.crashes import Crashes
+from pychain.testing.explore.faults.kinds import CRASHES, Fault
 from pychain.testing.explore.faults.pacing import Pace, Pacer
 from pychain.testing.explore.faults.scripts import Exposure, Script, ScriptRunner
 from pychain.testing.explore.faults.statements import Statement, Statements
-from pychain.testing.explore.timing import GRACE_S, line_in_test
+from pychain.testing.explore.timing import line_in_test
 from pychain.testing.loop import steady_s
 
 PROMPT_S = 1.0
@@ -59,6 +60,11 @@ class Injection:
         self.traffic = self.pacer.traffic
         self.exposure = Exposure()
         self.scripts = ScriptRunner(self.pacer, self.exposure)
+        self.crashes = Crashes(self.pacer, self.exposure)
+        self.needs_callers = pace is not None and (fault is None or fault.kind in CRASHES)
+        """Whether the run must know which program makes each call, which takes some milliseconds to find out."""
+        self.has_programs = False
+        """Whether the test has used `Node.start_program`."""
         self.statements = Statements(self._on_statement_end)
         self.after_statement: list[Callable[[], object]] = []
         """What the networks do between two statements, if the program is not in the background."""
@@ -156,46 +162,41 @@ class Injection:
             self.error_statement = self.statements.current
 
     @property
-    def has_had_further_turn(self) -> bool:
-        """Whether the program has been able to handle its call's error."""
-        return self.pacer.is_in_background or self.traffic.repeated_s > self._error_s
+    def lacks_turn(self) -> bool:
+        """Whether a bare call of the test has hidden the error, and the program has had no turn to handle it."""
+        is_bare = self.error_statement is not None and self.error_statement.is_repeatable
+        has_had_turn = self.pacer.is_in_background or self.traffic.repeated_s > self._error_s
+        return is_bare and self.was_error_prompt and not has_had_turn
 
     def pause_after_error(self) -> bool:
-        """Let a program in the background handle its call's error, if it has just had one. Returns True if so."""
+        """Let a program in the background handle its call's error or its crash, if it has just had one.
+
+        Returns True if so.
+        """
         call, self._failed_call = self._failed_call, ""
+        self.crashes.await_restart()
         if not (call and self.pacer.is_in_background):
             return False
         self.pacer.pause(until=lambda: self.traffic.called_s[call] > self._error_s)
         return True
 
-    def pause_for_error(self) -> None:
-        """Let a program in the background get its call's error now, so that no statement is repeated for it.
-
-        The next statement may wait for that program's output, which a repetition would wait for in vain.
-        """
-        is_due = self.repeats_call and self.fault and self.fault.step == self.pacer.step and not self.description
-        if is_due and self.pacer.is_in_background:
-            self.pacer.pause(until=lambda: self.description, is_thorough=False)
-            if call := self._failed_call:
-                self.pacer.idle(GRACE_S, until=lambda: self.traffic.called_s[call] > self._error_s)
-                self.pause_after_error()
-
-    def excuses_exception(self) -> bool:
-        """Returns True if a wait's condition has just got the injected error. The wait then checks it again."""
-        is_excused, self._has_error_in_check = self._has_error_in_check, False
-        return is_excused
+    def excuses_exception(self, error: Exception) -> bool:
+        """Returns True if a wait's condition has just passed the injected error on. The wait then checks it again."""
+        has_error, self._has_error_in_check = self._has_error_in_check, False
+        return has_error and not isinstance(error, AssertionError)  # an assertion has judged a result
 
     # --- the turns of a program that the test calls
 
     def check(self, condition: Callable[[], bool]) -> bool:
         """Check a wait's condition. It does not count as met while the program has not seen all of a script."""
+        self.crashes.await_port()
         began = self._mark()
         self._has_error_in_check = False
         self.pacer.checks += 1
         try:
             is_met = condition()
-        except Exception:
-            if not self.excuses_exception():
+        except Exception as error:
+            if not self.excuses_exception(error):
                 raise
             is_met = False
         finally:
@@ -216,13 +217,11 @@ class Injection:
         is_repeatable = statement.is_repeatable and now.step == began.step
         if self.error_statement is not None and began.time_s < self._error_s:
             self.was_error_prompt = now.time_s < self._error_s + PROMPT_S
-            self.can_repeat_call = is_repeatable
-            if self.repeats_call and is_repeatable:
+            # A program in the background has its own turns.
+            self.can_repeat_call = is_repeatable and not self.pacer.is_in_background
+            if self.repeats_call and self.can_repeat_call:
                 return True
-        if self.repeats_call and self.pacer.served_s:
-            with self.turn() as is_first:
-                if is_first:
-                    self.pause_for_error()
+        self.crashes.await_port()
         if not self.scripts.is_pending and not self.pacer.is_in_background:
             for action in self.after_statement:
                 action()

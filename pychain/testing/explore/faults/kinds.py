@@ -15,21 +15,32 @@ FEE_BUMP = "fee-bump"
 DROPPED_TRANSFER = "dropped-transfer"
 UNDONE_BLOCK_LATER = "undone-block-later"
 FEE_BUMP_LATER = "fee-bump-later"
+MISSED_BLOCK = "missed-block"
+LAGGING_CALL = "lagging-call"
+PROGRAM_DOWN = "program-down"
+CRASH_AFTER_CALL = "crash-after-call"
+CRASH_BEFORE_CALL = "crash-before-call"
 
 ALL = (
     UNDONE_BLOCK,
-    OTHER_TXID,
-    FAILED_CALL,
+    CRASH_AFTER_CALL,
+    PROGRAM_DOWN,
     LOST_ANSWER,
+    OTHER_TXID,
+    MISSED_BLOCK,
     CUT_STREAM,
-    RESTART,
-    FEE_BUMP,
     DROPPED_TRANSFER,
+    FEE_BUMP,
     UNDONE_BLOCK_LATER,
+    FAILED_CALL,
+    RESTART,
+    CRASH_BEFORE_CALL,
 )
-"""The kinds that `all` stands for, in the order in which they are tried."""
-KINDS = (*ALL, FEE_BUMP_LATER)
-"""`fee-bump-later` must be named, because many correct tests use the txid that `send` has returned."""
+"""The kinds that `all` stands for, in the order in which they are tried. The first find the most bugs for each run."""
+KINDS = (*ALL, FEE_BUMP_LATER, LAGGING_CALL)
+"""The last two must be named. Many correct tests use the txid that `send` has returned, or rely on having one node."""
+CRASHES = (CRASH_AFTER_CALL, PROGRAM_DOWN, CRASH_BEFORE_CALL)
+"""The kinds that end the program's own process."""
 _PLACE = re.compile(r"(\d{1,9})\.(\d{1,9})(?:\.(.+))?")
 
 
@@ -37,8 +48,10 @@ class Fault(NamedTuple):
     """One fault at one place of a test.
 
     step: counts the test's payments and its calls that mine, from 1. The time before the first one is step 0.
-    nth: counts the step's blocks, waits or calls from 1. For an outage, it is the node's index.
-    call: the program's method or route, for a fault of a call.
+    nth: counts the step's blocks, waits or calls from 1. For an outage, it is the node's index, or the number of
+        the program that is down.
+    call: the program's method or route, for a fault of a call. For a crash of any program but the first, it ends with
+        that program's number.
     """
 
     kind: str

@@ -35,6 +35,12 @@ AUTOMATIC = "automatic"
 """Marks a fault of a block that a node has mined by itself."""
 STRANGER = 999
 """The number of the node whose key mines a block that will be undone."""
+_UNDONE_TRANSFERS = {
+    kinds.UNDONE_BLOCK: "the same transfers",
+    kinds.OTHER_TXID: "other txids for the same payments",
+    kinds.MISSED_BLOCK: "none of the pending transfers",
+}
+"""What the block that will be undone has, by the kind of the fault."""
 _PAYMENTS = ("send", "dev_callapp")
 _STEPS = (*_PAYMENTS, "generate", "dev_fund", "dev_reorg")
 """The prefixes of the methods that pay or mine."""
@@ -62,7 +68,7 @@ class FaultyNetwork(ExploredNetwork):
         self._injection: Injection = self._timing.faults
         self._pacer = self._injection.pacer
         self._exposure = self._injection.exposure
-        self._calls_of_program = CallFaults(self._injection)
+        self._calls_of_program = CallFaults(self._injection, self)
         self._changes = Changes(self._rpc, lambda: self.count)
         self._cheaper: dict[str, Callable[[], Transfer]] = {}
         """For each txid that the test has sent, a function that signs the same payment with half the fee."""
@@ -123,11 +129,10 @@ class FaultyNetwork(ExploredNetwork):
         has_ended_fault = not is_payment and self._end_lasting_fault()
         is_fit = self._is_in_agreement()
         injection.unfit_steps += not is_fit
-        with self._outage():
+        with self._program_down(), self._outage():
             yield is_fit
         if has_ended_fault:
             injection.show_lasting_fault()
-        injection.pause_for_error()
         if not is_payment:
             self._remember_tip()
 
@@ -223,12 +228,14 @@ class FaultyNetwork(ExploredNetwork):
     def _mine_with_fault(self, node: int, blocks: int, address: str) -> list[str]:
         """Mine with the fault that is due, and return the hashes. Returns an empty list if no fault is due."""
         injection = self._injection
-        has_payment = not self._cheaper.keys().isdisjoint(self._rpc(node, "getrawmempool"))
+        pending = self._rpc(node, "getrawmempool")
         # Only the last block can wait for a program that the test calls, because the step must return all hashes.
         numbers = {*range(1, min(blocks, FIRST_FEW) + 1), blocks} if self._pacer.is_in_background else {blocks}
         places = [(kinds.UNDONE_BLOCK, nth) for nth in sorted(numbers)]
-        if has_payment and 1 in numbers:
+        if 1 in numbers and not self._cheaper.keys().isdisjoint(pending):
             places.append((kinds.OTHER_TXID, 1))
+        if 1 in numbers and pending:
+            places.append((kinds.MISSED_BLOCK, 1))
         hashes: list[str] = []
         height = VirtualNetwork.tip(self, node).height
 
@@ -237,7 +244,7 @@ class FaultyNetwork(ExploredNetwork):
 
         def script(kind: str, nth: int) -> Script:
             mine(nth - 1)
-            yield from self._mine_twice(node, address, hashes, has_other_txids=kind == kinds.OTHER_TXID)
+            yield from self._mine_twice(node, address, hashes, kind)
             mine(blocks - nth)
             yield
 
@@ -252,11 +259,10 @@ class FaultyNetwork(ExploredNetwork):
         return hashes
 
     def _describe_undone(self, kind: str, height: int) -> str:
-        txids = "other txids for the same payments" if kind == kinds.OTHER_TXID else "the same transfers"
         text = f"the block at height {height}, from {self._injection.step_text}, replaces another miner's block"
-        return f"{text} with {txids}, which the program has seen"
+        return f"{text} with {_UNDONE_TRANSFERS[kind]}, which the program has seen"
 
-    def _mine_twice(self, node: int, address: str, hashes: list[str], has_other_txids: bool) -> Script:
+    def _mine_twice(self, node: int, address: str, hashes: list[str], kind: str) -> Script:
         """Mine a stranger's block, and replace it with a block that pays `address`. Adds that block to `hashes`."""
         if self._injection.is_control:
             hashes += self.mine(node, 1, address)
@@ -265,7 +271,9 @@ class FaultyNetwork(ExploredNetwork):
         pending = self._changes.pending(node)
         final = self._rpc(node, "generateblock", address, [*pending.values()], False)
         hashes.append(final["hash"])
-        if has_other_txids:
+        if kind == kinds.MISSED_BLOCK:
+            pending = {}
+        elif kind == kinds.OTHER_TXID:
             pending |= {txid: sign().raw.hex() for txid, sign in self._cheaper.items() if txid in pending}
         self._rpc(node, "generateblock", node_address(self.spec, STRANGER), [*pending.values()])
         self._pacer.idle(GRACE_S, until=lambda: len(self._tips()) == 1)
@@ -345,7 +353,7 @@ class FaultyNetwork(ExploredNetwork):
 
         def mine_with_other_txid() -> Script:
             submit_first(fee)
-            yield from self._mine_twice(node, ways[0].address, [], has_other_txids=True)
+            yield from self._mine_twice(node, ways[0].address, [], kinds.OTHER_TXID)
             yield
 
         payment = f"the payment of {injection.step_text}"
@@ -430,6 +438,25 @@ class FaultyNetwork(ExploredNetwork):
         return True
 
     # --- outages
+
+    @contextmanager
+    def _program_down(self) -> Iterator[None]:
+        """Keep a program's process down during a step, if that is the fault."""
+        injection = self._injection
+        running = [(number, each) for number, each in enumerate(self.programs, 1) if each._is_running]
+        program = next((each for number, each in running if injection.is_due(kinds.PROGRAM_DOWN, number)), None)
+        if program is None:
+            yield
+            return
+        step = injection.step_text
+        injection.description = f"the program {program._name} is killed before {step}, and started again after it"
+        self._exposure.is_seen = True
+        with self._no_outage() if injection.is_control else injection.crashes.keep_down(program):
+            yield
+            self._await_step(next(iter(self._sites)))
+        injection.crashes.await_restart()
+        if self._pacer.is_in_background:
+            self._pacer.pause()
 
     @contextmanager
     def _outage(self) -> Iterator[None]:

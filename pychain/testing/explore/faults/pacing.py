@@ -26,6 +26,7 @@ class Pace(NamedTuple):
     polls: the calls that the program repeats.
     first_step: the first step before which the program has run in the background, or None if it never has.
     wait_s: the time of the longest wait that has succeeded.
+    restart_s: how long to wait for the first call of a program that has crashed.
     """
 
     interval_s: float = SHORTEST_INTERVAL_S
@@ -33,6 +34,7 @@ class Pace(NamedTuple):
     polls: frozenset[str] = frozenset()
     first_step: int | None = None
     wait_s: float = 0
+    restart_s: float = 0
 
 
 def interval_for(sleep_s: float) -> float:
@@ -57,6 +59,8 @@ class Pacer:
         """The number of waits and pauses that are in progress."""
         self.paused_s = 0.0
         self.longest_wait_s = 0.0
+        self.longest_start_s = 0.0
+        """The longest time from the start of a program's process to its first call."""
         self.longest_silence_s = 0.0
         """The longest time after which the program has made a call without having a stream or a long poll."""
         self.served_s = 0.0
@@ -101,7 +105,8 @@ class Pacer:
         """Returns the pace for the runs with a fault, from this run that has listed the faults."""
         start_s = self.pace.start_s + GRACE_S
         polls = frozenset(self.traffic.unchanged_s)
-        return Pace(self.pace.interval_s, start_s, polls, self._first_background_step, self.longest_wait_s)
+        restart_s = 2 * self.longest_start_s + self.pace.interval_s
+        return Pace(self.pace.interval_s, start_s, polls, self._first_background_step, self.longest_wait_s, restart_s)
 
     # --- pauses
 

@@ -15,6 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from pychain.base.errors import PychainError
+from pychain.system.thread_lock import Lock
 from pychain.testing.explore.faults.pacing import Pacer
 from pychain.testing.explore.timing import GRACE_S
 
@@ -61,7 +62,7 @@ class ScriptRunner:
         self._pacer = pacer
         self._exposure = exposure
         self._script: Script | None = None
-        self._lock = threading.RLock()
+        self._lock = Lock(threading.RLock())
         self._watchdog: threading.Timer | None = None
         self._turns = 0
         self._news_at_end: int | None = None
@@ -127,4 +128,5 @@ class ScriptRunner:
         self._script = script
         if not self._pacer.is_in_background:  # the program may block until it sees the script's result
             self._watchdog = threading.Timer(2 * GRACE_S, self.abandon)
+            self._watchdog.daemon = True  # an interrupt in its `start` or `cancel` can block it for ever
             self._watchdog.start()

@@ -2,25 +2,26 @@
 
 Each run has one fault, so nothing needs shrinking. A failure is the fault's doing if the test passes with only the
 fault's pauses, and fails in the same way again with the fault.
+
+A verdict is about the test as it was written. A failed assertion is never an error that the program has passed on, and
+a pass that has needed a repeated statement after an error is not judged.
 """
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterator
-from enum import StrEnum
+from enum import Enum
 from http.client import HTTPException
 from traceback import walk_tb
 
 from pychain.base.text import counted
 from pychain.client import UnreachableError
-from pychain.testing.errors import WaitError
 from pychain.testing.explore.faults.injection import Injection, Place
-from pychain.testing.explore.faults.kinds import CUT_STREAM, KINDS, RESTART, Fault, Selection
+from pychain.testing.explore.faults.kinds import CRASHES, CUT_STREAM, KINDS, RESTART, Fault, Selection
 from pychain.testing.explore.faults.pacing import interval_for
-from pychain.testing.explore.search import NO_NETWORK, SHARED, UNREPEATABLE, Run, Verdict
 from pychain.testing.explore.timing import Timing
+from pychain.testing.explore.verdicts import Obstacle, Outcome, Run, Verdict
 from pychain.testing.failure_report import linked_errors
 
-FAILED, PASSED = "failed with a fault", "passed with faults"
 FIRST_ROUNDS = 3
 """A line that the test runs many times gets faults in this many rounds, and in its last one."""
 REPETITIONS = 2
@@ -30,7 +31,7 @@ _CONNECTION_ERRORS = (ConnectionError, HTTPException, UnreachableError, StopIter
 type Search[T] = Generator[Timing, Run, T]
 
 
-class _Result(StrEnum):
+class _Result(Enum):
     """What the runs with one fault have shown. The values of those that show nothing are for the summary."""
 
     SURVIVED = "survived"
@@ -45,16 +46,16 @@ def search_faults(selection: Selection, command: Callable[[Fault], str]) -> Sear
     first = Injection()
     usual = yield Timing({}, faults=first)
     if usual.obstacle or usual.failure is not None:
-        return Verdict(usual, f"not explored ({usual.obstacle or 'failed without faults'})")
+        return Verdict(usual, usual.obstacle or Obstacle.FAILED_WITHOUT_FAULTS)
     if not first.traffic.requests:
-        return Verdict(usual, "not explored (no program called node.url)")
+        return Verdict(usual, Obstacle.NO_PROGRAM)
 
     paused, listing = yield from _list_faults(usual.timing, first)
-    if paused.obstacle == NO_NETWORK:  # the test has kept the network of its first run
-        return Verdict(usual, f"not explored ({SHARED})")
+    if paused.obstacle is Obstacle.NO_NETWORK:  # the test has kept the network of its first run
+        return Verdict(usual, Obstacle.SHARED_NETWORK)
     if paused.failure is not None:
         note = f"the second run had only pauses, and failed with `{paused.error}`"
-        return Verdict(usual, "not explored (pauses or a second run fail it)", notes=(note,))
+        return Verdict(usual, Obstacle.FAILED_WITH_PAUSES, notes=(note,))
 
     plan, left_out = _plan(selection, listing.fitting)
     results: dict[Fault, _Result] = {}
@@ -64,13 +65,14 @@ def search_faults(selection: Selection, command: Callable[[Fault], str]) -> Sear
         result = yield from trial.judge()
         if isinstance(result, _Result):
             results[fault] = result
-        elif result.outcome == FAILED:
+        elif result.outcome is Outcome.FAILED_WITH_FAULT:
             return result
         else:
             accident = accident or result  # a later fault may show the same bug every time
-    outcome = PASSED if _Result.SURVIVED in results.values() else "not explored (no fault could be judged)"
-    note = "; ".join(_describe_coverage(selection, results, left_out, listing.unfit_steps))
-    return accident or Verdict(usual, outcome if plan else "not explored (no fault fits)", notes=(note,))
+    notes = ("; ".join(_describe_coverage(selection, results, left_out, listing)),)
+    if _Result.SURVIVED in results.values():
+        return accident or Verdict(usual, Outcome.PASSED, notes=notes, has_survived_faults=True)
+    return accident or Verdict(usual, Obstacle.NO_FAULT_JUDGED if plan else Obstacle.NO_FAULT_FITS, notes=notes)
 
 
 def _list_faults(usual: Timing, first: Injection) -> Search[tuple[Run, Injection]]:
@@ -118,7 +120,7 @@ class _Trial:
         run, injection = yield from self._run(is_hasty=is_hasty)
         if run.failure is None and injection.has_cut_wait_short:  # the test expects a timeout, and needs all of it
             return (yield from self.judge(is_hasty=False))
-        if not injection.exposure.can_show_bug or run.obstacle == "skipped":
+        if not injection.exposure.can_show_bug or run.obstacle is Obstacle.SKIPPED:
             return _Result.MISSED
         if run.failure is None:
             return _Result.SURVIVED if injection.exposure.can_show_survival else _Result.MISSED
@@ -128,15 +130,17 @@ class _Trial:
         if injection.can_repeat_call:
             # The program may have left its work for its next turn, which the test does not give it.
             repeated, retry = yield from self._run(repeats_call=True)
-            if repeated.failure is None:
-                return _Result.SURVIVED
+            if repeated.failure is None:  # after an error, the repetition may also have replaced a wrong result
+                return _Result.NO_TURN if self._fault.call else _Result.SURVIVED
             if repeated.failure != run.failure:
                 return _Result.PASSED_ON if self._fault.call else _Result.NO_CONTROL
             if statement := retry.error_statement:
                 line = statement.lines.start
                 details.append(f"It also fails if the test runs its line {line} again after the error.")
-        elif injection.was_error_prompt and not injection.has_had_further_turn:
+        elif injection.lacks_turn:
             return _Result.NO_TURN
+        elif injection.error_statement and not injection.pacer.is_in_background:
+            details.append("If the program may report this error in its result, call it inside node.wait.")
         control, _ = yield from self._run(is_control=True)
         if control.failure is not None:
             return _Result.NO_CONTROL
@@ -144,12 +148,12 @@ class _Trial:
             again, repetition = yield from self._run()
             if again.failure == run.failure and repetition.exposure.can_show_bug:
                 cause = f"The test fails if {repetition.description}. Without that fault, it passes."
-                return Verdict(again, FAILED, (cause, *details, *self._advice()))
+                return Verdict(again, Outcome.FAILED_WITH_FAULT, (cause, *details, *self._advice()))
             if injection.has_cut_wait_short:  # the program may only have needed the test's whole timeout
                 return (yield from self.judge(is_hasty=False))
         cause = f"The test failed once in a run in which {injection.description}."
         doubt = "It did not fail like that again, perhaps because a program on node.url runs in real time."
-        return Verdict(run, UNREPEATABLE, (cause, doubt, *self._advice()))
+        return Verdict(run, Outcome.UNREPEATABLE, (cause, doubt, *self._advice()))
 
     def _advice(self) -> Iterator[str]:
         kind = self._fault.kind
@@ -166,36 +170,39 @@ def _has_passed_error_on(run: Run, injection: Injection) -> bool:
     """Returns True if the test has failed because the program has left the fault's error to its caller."""
     assert injection.fault is not None
     errors = [] if run.exception is None else [*linked_errors(run.exception)]
-    if any(isinstance(error, WaitError) for error in errors):
+    # An assertion or a timeout has judged the program, even if a connection's error has led to it.
+    if any(isinstance(error, AssertionError) for error in errors):
         return False
-    if injection.fault.kind in (CUT_STREAM, RESTART):
+    if injection.fault.kind in (CUT_STREAM, RESTART, *CRASHES):
         has_task_ended = any(isinstance(error, BaseExceptionGroup) for error in errors)  # from a task group
         return not has_task_ended and any(isinstance(error, _CONNECTION_ERRORS) for error in errors)
     statement = injection.error_statement
     if statement is None or not injection.was_error_prompt:
         return False
-    for error in errors:
-        frames = [*walk_tb(error.__traceback__)]
-        is_in_statement = any(frame.f_code is statement.code and line in statement.lines for frame, line in frames)
-        # A helper's assertion judges the program's state, but the statement's own judges what the program has returned.
-        if is_in_statement and (not isinstance(error, AssertionError) or frames[-1][0].f_code is statement.code):
-            return True
-    return False
+    frames = [each for error in errors for each in walk_tb(error.__traceback__)]
+    return any(frame.f_code is statement.code and line in statement.lines for frame, line in frames)
 
 
 def _describe_coverage(
-    selection: Selection, results: dict[Fault, _Result], left_out: int, unfit_steps: int
+    selection: Selection, results: dict[Fault, _Result], left_out: int, listing: Injection
 ) -> Iterator[str]:
     """Yields which faults a test has survived, and which it has not had."""
     survived = Counter(fault.kind for fault, result in results.items() if result is _Result.SURVIVED)
     if survived:
-        yield f"survived {', '.join(f'{count} {kind}' for kind, count in survived.items())}"
+        yield f"survived {', '.join(f'{count} {_label(kind)}' for kind, count in survived.items())}"
     if unjudged := Counter(result for result in results.values() if result is not _Result.SURVIVED):
-        yield f"not judged: {', '.join(f'{count} {result}' for result, count in unjudged.items())}"
+        yield f"not judged: {', '.join(f'{count} {result.value}' for result, count in unjudged.items())}"
     tried = {fault.kind for fault in results}
-    if unfit := [kind for kind in selection.wanted_kinds if kind not in tried]:
-        yield f"no place for {', '.join(unfit)}"
+    untried = [kind for kind in selection.wanted_kinds if kind not in tried]
+    if unfit := [kind for kind in untried if listing.has_programs or kind not in CRASHES]:
+        yield f"no place for {', '.join(map(_label, unfit))}"
+    if len(unfit) < len(untried):
+        yield "no crash of the program was tried, because node.start_program has not started it"
     if left_out:
         yield f"not tried: {left_out} in the middle rounds of loops"
-    if unfit_steps:
-        yield f"no fault of the chain at {counted(unfit_steps, 'step')}, because a node was down, cut off or behind"
+    if steps := listing.unfit_steps:
+        yield f"no fault of the chain at {counted(steps, 'step')}, because a node was down, cut off or behind"
+
+
+def _label(kind: str) -> str:
+    return f"{kind} of the node" if kind == RESTART else kind

@@ -1,8 +1,8 @@
 """Follows the statements of a test and of its fixtures, and repeats one on request.
 
 A service calls its `poll` again and again, but a test that calls `poll` itself does so only as often as the happy path
-needs. A correct program would then fail after any fault, just because it has had no further turn. So the statement that
-has called the program runs again, by the jump that debuggers use.
+needs. A correct program would then fail after any fault, just because it has had no further turn. So a bare call of the
+program runs again, by the jump that debuggers use.
 """
 
 import ast
@@ -16,14 +16,13 @@ from functools import cache
 from types import CodeType
 from typing import NamedTuple
 
-_REPEATABLE = (ast.Expr, ast.Assign, ast.AnnAssign)
 _ENDS_OF_ITERATION = (StopIteration, StopAsyncIteration)
 _TOOL_IDS = (4, 3, 5, 2, 1, 0)
 """The ids of `sys.monitoring`, beginning with those that are not meant for debuggers, coverage and profilers."""
 
 
 class Statement(NamedTuple):
-    """A statement of a test. Only a plain call or assignment can be repeated."""
+    """A statement of a test. Only a bare call can be repeated, because a repetition would replace any other's value."""
 
     code: CodeType
     lines: range
@@ -98,6 +97,12 @@ def _statements_of(filename: str) -> dict[int, tuple[range, bool]]:
     for node in ast.walk(tree):  # the outer statements come first
         if isinstance(node, ast.stmt):
             lines = range(node.lineno, (node.end_lineno or node.lineno) + 1)
-            yields = any(isinstance(each, (ast.Yield, ast.YieldFrom)) for each in ast.walk(node))
-            statements |= dict.fromkeys(lines, (lines, isinstance(node, _REPEATABLE) and not yields))
+            statements |= dict.fromkeys(lines, (lines, _is_bare_call(node)))
     return statements
+
+
+def _is_bare_call(statement: ast.stmt) -> bool:
+    match statement:
+        case ast.Expr(ast.Call() | ast.Await(ast.Call())):
+            return not any(isinstance(each, (ast.NamedExpr, ast.Yield, ast.YieldFrom)) for each in ast.walk(statement))
+    return False

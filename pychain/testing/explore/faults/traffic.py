@@ -72,6 +72,9 @@ class Traffic:
             self.news += 1
             self.news_s = now_s
 
+    def forget_answers(self) -> None:
+        self._answers = {}
+
     def record_change(self) -> None:
         self.news_s = steady_s()
 
