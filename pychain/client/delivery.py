@@ -123,15 +123,14 @@ class Delivery:
                     return error
         return None
 
-    def explain(self, error: ClientError) -> ClientError:
-        """Returns the error for the caller, which says what was sent and what may have been sent."""
+    def explain(self, error: ClientError, advice: str) -> ClientError:
+        """Returns the error for the caller, which says what was sent, and what may have been sent with `advice`."""
         uncertain = {txid: each for _, signed in sorted(self._in_doubt.items()) for txid, each in signed.items()}
         is_decided = isinstance(error, (RefusedError, DroppedError)) and not is_transient(error)
         if uncertain and not is_decided:
             txid = next(iter(uncertain))
             more = f" and {len(uncertain) - 1} more" if len(uncertain) > 1 else ""
-            advice = f"the node may have the transfer {txid}{more}, so do not send a new payment in its place"
-            error = UnreachableError(f"{error}; {advice}", txid)
+            error = UnreachableError(f"{error}; the node may have the transfer {txid}{more}, so {advice}", txid)
         if self._deadline.is_spent_in_queue and _needs_more_time(error):
             cause = f"This call waited {self._deadline.queued_s:.1f} s of its time behind the client's other payments"
             error.args = (f"{error}. {cause}. One call of `pay_many` or `send_many` is faster than many calls",)

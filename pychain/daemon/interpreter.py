@@ -1,11 +1,10 @@
-"""Tuning of the Python interpreter for a node: GIL switch interval, garbage collection and thread stacks.
+"""Tuning of the Python interpreter for a node: GIL switch interval, garbage collection, thread stacks and heaps.
 
 All Python threads have the same priority. On a busy machine, a thread of lower priority could lose the CPU while it
 holds the GIL, and the event loop would wait with it.
 """
 
 import gc
-import resource
 import sys
 import threading
 from contextlib import suppress
@@ -38,18 +37,21 @@ class ThreadTuning(Struct, frozen=True):
     switch_interval_s: float
 
     def apply(self) -> None:
-        """Set the process's GIL switch interval, garbage collection thresholds and thread stack size."""
+        """Set the process's GIL switch interval, garbage collection thresholds, thread stack size and heaps."""
         sys.setswitchinterval(self.switch_interval_s)
         gc.freeze()  # loaded modules are never garbage, so collections can skip them
         gc.set_threshold(*GC_THRESHOLDS)
         threading.stack_size(THREAD_STACK_BYTES)
-        if resource.getrlimit(resource.RLIMIT_AS)[0] != resource.RLIM_INFINITY:
-            _share_one_heap()
+        _share_one_heap()
 
 
 def _share_one_heap() -> None:
-    """Keep glibc from reserving 64 MiB of address space for each thread, which can leave no room for their stacks."""
-    import ctypes  # few nodes have such a limit
+    """Keep glibc from giving each thread a heap, whose freed memory no other thread can use.
+
+    Each such heap also reserves 64 MiB of address space. Threads hardly wait for the one heap, because Python allocates
+    under the GIL, and a verifying thread of the C core allocates only once for a whole batch of signatures.
+    """
+    import ctypes  # most commands never need it
 
     with suppress(AttributeError):  # other C libraries have neither the function nor these heaps
         ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)

@@ -6,7 +6,8 @@ from typing import Any
 import msgspec
 
 from pychain.base.toml_text import toml_pairs
-from pychain.system.files import atomic_replace, make_directory
+from pychain.system.files import atomic_replace
+from pychain.system.gitignore import make_ignored_directory
 from pychain.system.layout import CONFIG_FILE, DEVNET_SETTINGS_FILE
 from pychain.system.networks import MAX_CONFIG_BYTES, read_config
 from pychain.system.reading import read_text
@@ -53,7 +54,7 @@ class SharedConfig(msgspec.Struct, frozen=True):
         left_out = {*own, *(HOOKS if index else ())}
         shared = {name: value for name, value in self.settings.items() if name not in left_out}
         text = f"# Each start rewrites this file, from --config and {CONFIG_FILE}.\n{toml_pairs(shared)}{own_text}"
-        make_directory(datadir)
+        make_ignored_directory(datadir)
         with atomic_replace(datadir / MERGED_FILE) as file:
             file.write(text.encode())
         return datadir / MERGED_FILE

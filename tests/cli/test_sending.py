@@ -103,12 +103,9 @@ def test_error_after_a_lost_response_names_the_pending_payment(
         intercept_call(patch, lambda: None, lose_response)
         lost = alice("send", PAYEE, 1)
     [txid] = node.rpc("getrawmempool")
-    assert (lost.code != 0, f"may have the payment {txid}" in lost.err) == (True, True)
-    if isinstance(error, UnreachableError):
-        [key] = re.findall(r"--idempotency-key (\S+)", lost.err)
-        assert alice.json("send", PAYEE, 1, "--idempotency-key", key)["txid"] == txid
-    else:
-        assert f"`pychain chain tx {txid} " in lost.err
+    assert (lost.code != 0, f"may have the transfer {txid}" in lost.err) == (True, True)
+    [key] = re.findall(r"--idempotency-key (\S+)", lost.err)
+    assert alice.json("send", PAYEE, 1, "--idempotency-key", key)["txid"] == txid
 
 
 def test_send_all_repeated_with_its_idempotency_key_returns_the_first_payment(alice: Member, node: Daemon) -> None:

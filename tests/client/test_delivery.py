@@ -157,7 +157,7 @@ def test_transfer_with_a_chosen_sequence_counts_as_paid_if_another_node_had_it_m
 @pytest.mark.parametrize("error", [RefusedError(INTERNAL_ERROR, "planted"), UnauthorizedError("planted")], ids=repr)
 def test_error_that_decides_nothing_warns_of_the_transfer_in_doubt(node: Node, error: ClientError) -> None:
     """A caller that got a RefusedError would pay again."""
-    with pytest.raises(UnreachableError, match="do not send a new payment") as caught:
+    with pytest.raises(UnreachableError, match="repeat the call only with idempotency_key=") as caught:
         PayingClient(node, lose_response, *[fail_with(error)] * 99).pay(timeout_s=1)
     assert [caught.value.txid] == node.call("getrawmempool")
 

@@ -1,4 +1,4 @@
-"""`git add -A` stages no secret that pychain has written, and all of the user's own files."""
+"""`git add -A` stages no secret and no chain, and all of the user's own files. Backups stay out of work trees."""
 
 import os
 import shutil
@@ -72,7 +72,7 @@ def test_start_covers_a_directory_of_an_older_release_and_hides_no_file_of_the_u
     with closing(DataDirectory(Path())) as directory:
         directory.write_cookie("secret")
         directory.write_reader("secret")
-        assert stage_all() == {*own, ".gitignore", ".lock"}
+        assert stage_all() == {*own, ".gitignore"}
 
 
 def test_invitations_are_ignored(shell: Shell) -> None:
@@ -123,7 +123,7 @@ def test_restored_secrets_are_ignored(shell: Shell, has_own_rules: bool) -> None
     assert shell("restore", "../office.tar", "--datadir", "office").code == 0
 
     assert Path("office/network.key").exists()
-    assert Path("office/.gitignore").read_text().startswith(Path("../office/.gitignore").read_text())
+    assert Path("office/.gitignore").read_text().startswith(OWN_RULES) is has_own_rules
     assert staged_secrets() == []
 
 
@@ -131,6 +131,8 @@ def test_restored_secrets_are_ignored(shell: Shell, has_own_rules: bool) -> None
 @pytest.mark.parametrize("folder", [".", "out"])
 def test_restored_invitations_are_ignored(shell: Shell, folder: str, has_own_rules: bool) -> None:
     output = Path("data", folder)
+    for name in ("data", "new"):
+        Path(name).mkdir()  # so that they are the user's own
     create_network(shell, "data")
     output.mkdir(exist_ok=True)
     (output / "notes.txt").write_text("pychain: invite amy")
@@ -282,30 +284,87 @@ def test_untracked_gitignore_is_extended_without_running_the_repositorys_command
     assert not Path("executed").exists()
 
 
-@pytest.mark.parametrize("name", ["office.tar", "#[a]*?\\ ", "!a\nb\r", "sub folder/ü"])
-def test_backup_and_its_kept_archives_are_ignored(shell: Shell, name: str) -> None:
-    Path("sub folder").mkdir()
-    Path("#ab").touch()
+def start_node(datadir: str) -> None:
+    with threaded_node(Path(datadir).resolve()):
+        pass
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+def test_git_neither_stages_nor_cleans_a_chain(shell: Shell, is_new: bool) -> None:
+    own = set() if is_new else {"office/state/notes.json", "office/apps/shop/shop@0.py", "office/shared/prices.json"}
+    for name in own:
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).touch()
+    create_network(shell, "office")
+    assert shell("wallet", "create", "--datadir", "office").code == 0
+    start_node("office")
+    files = {path for path in Path("office").rglob("*") if path.is_file() and path.name != ".gitignore"}
+
+    assert unignored() == {*own, "office/.gitignore"}
+    for _ in range(2):  # the first one removes the `.gitignore`
+        git("clean", "-qfd")
+    assert {str(path) for path in files if not path.exists()} == own
+
+
+def test_directory_that_pychain_has_created_is_ignored_as_a_whole_but_not_its_successor(shell: Shell) -> None:
+    assert shell("wallet", "create", "--network", "dev", "--datadir", "data").code == 0
+    Path("data/notes.txt").touch()
+    assert unignored() == {"data/.gitignore"}
+
+    shutil.rmtree("data")
+    Path("data").mkdir()
+    Path("data/notes.txt").touch()
+    assert unignored() == {"data/notes.txt"}
+
+
+BACKUPS = ["backup {}", "wallet backup {}", "wallet export --output {}"]
+
+
+@pytest.fixture
+def office(shell: Shell) -> None:
     create_network(shell, "../office")
+    assert shell("wallet", "create", *OFFICE).code == 0
 
-    shell.ok("backup", name, *OFFICE)
+
+@pytest.mark.usefixtures("office")
+@pytest.mark.parametrize("command", BACKUPS)
+def test_backup_is_refused_in_a_work_tree_unless_the_users_rule_ignores_it(shell: Shell, command: str) -> None:
+    Path("../link").symlink_to("project/saved")
+    for name in ("saved", "../link", "#[a]*?\\"):
+        assert "outside the git repository" in shell.fails(EXIT_FAILURE, *command.format(name).split(), *OFFICE)
+    assert os.listdir() == [".git"]
+
+    Path(".git/info").mkdir(exist_ok=True)
+    Path(".git/info/exclude").write_text("/saved\n")
+    for _ in range(2):
+        assert shell(*command.format("saved").split(), *OFFICE).code == 0
+        Path("saved").unlink()
+
+
+@pytest.mark.usefixtures("office")
+@pytest.mark.parametrize("rule", ["of release 0.20", "of a data directory", "negated"])
+def test_backup_is_refused_if_only_pychains_rule_or_none_ignores_it(shell: Shell, rule: str) -> None:
+    Path(".git/info").mkdir(exist_ok=True)
+    if rule == "of a data directory":
+        create_network(shell, "out")
+    else:
+        Path("out").mkdir()
+        old = "# pychain has added these lines, because the files hold secrets.\n/out/a.tar\n/out/a.tar.part\n"
+        Path(".git/info/exclude").write_text("*.tar\n!a.tar\n" if rule == "negated" else old)
+
+    assert "outside the git repository" in shell.fails(EXIT_FAILURE, "backup", "out/a.tar", *OFFICE)
+
+
+@pytest.mark.usefixtures("office")
+def test_earlier_backup_is_not_kept_under_a_name_that_git_would_stage(shell: Shell) -> None:
+    Path(".gitignore").write_text("*.tar")
+    shell.ok("backup", "a.tar", *OFFICE)
+    earlier = Path("a.tar").read_bytes()
     Path("../office/faucet.key").unlink()
-    assert shell("backup", name, *OFFICE).code == 0
 
-    assert Path(f"{name}.kept-1").exists()
-    assert unignored() == {"#ab"}
+    assert "a.tar.kept-1" in shell.fails(EXIT_FAILURE, "backup", "a.tar", *OFFICE)
 
-
-def test_wallets_backup_and_phrase_are_ignored_also_behind_a_link(shell: Shell) -> None:
-    wallet = ("--network", "dev", "--datadir", "../cold")
-    assert shell("wallet", "create", *wallet).code == 0
-    Path("../link").symlink_to("project/words.txt")
-
-    shell.ok("wallet", "backup", *wallet)
-    shell.ok("wallet", "export", "--output", "../link", *wallet)
-
-    assert sorted(os.listdir()) == [".git", "pychain-dev-default.json", "words.txt"]
-    assert unignored() == set()
+    assert (Path("a.tar").read_bytes(), unignored()) == (earlier, {".gitignore"})
 
 
 def test_wallet_in_a_linked_folder_is_ignored(shell: Shell) -> None:
@@ -331,7 +390,7 @@ def test_cards_are_ignored(shell: Shell, tmp_path: Path) -> None:
 @pytest.mark.linux("/proc")
 @pytest.mark.parametrize(
     "command",
-    ["backup -", "wallet export", "wallet backup -", "wallet create second", "network invite anna --host 127.0.0.1:9"],
+    ["wallet create second", "network invite anna --host 127.0.0.1:9"],
 )
 def test_redirected_output_with_a_secret_is_ignored(shell: Shell, command: str) -> None:
     create_network(shell, "../office")
@@ -341,6 +400,16 @@ def test_redirected_output_with_a_secret_is_ignored(shell: Shell, command: str) 
         subprocess.run([sys.executable, "-m", "pychain", *command.split(), *OFFICE], stdout=output, check=True)
 
     assert unignored() == set()
+
+
+@pytest.mark.linux("/proc")
+@pytest.mark.usefixtures("office")
+@pytest.mark.parametrize("command", ["backup -", "wallet export", "wallet backup -"])
+def test_redirected_backup_is_refused(command: str) -> None:
+    with Path("secret").open("wb") as output:
+        done = subprocess.run([sys.executable, "-m", "pychain", *command.split(), *OFFICE], stdout=output, check=False)
+
+    assert (done.returncode, Path("secret").read_bytes()) == (EXIT_FAILURE, b"")
 
 
 @pytest.mark.linux("/proc")
@@ -354,12 +423,11 @@ def test_users_file_is_ignored_once_a_recovery_phrase_is_appended_to_it() -> Non
     assert unignored() == set()
 
 
-def test_gitignore_protects_a_backup_if_the_repository_cannot_be_written(shell: Shell) -> None:
+def test_gitignore_protects_the_keys_if_the_repository_cannot_be_written(shell: Shell) -> None:
     shutil.rmtree(".git/info", ignore_errors=True)
     Path(".git/info").touch()
-    create_network(shell, "../office")
 
-    shell.ok("backup", "office.tar", *OFFICE)
+    create_network(shell, ".")
 
     assert unignored() == {".gitignore"}
 
@@ -369,38 +437,19 @@ def give_project_away() -> None:
     subprocess.run(["chown", "-hR", f"{OTHER_USER}:{OTHER_USER}", "."], check=True)
 
 
-def test_root_leaves_another_users_repository_with_that_user(shell: Shell) -> None:
-    shutil.rmtree(".git/info", ignore_errors=True)
+@pytest.mark.usefixtures("office")
+def test_root_neither_runs_git_nor_writes_in_another_users_repository(shell: Shell, monkeypatch) -> None:
+    Path("../bin").mkdir()
+    Path("../bin/git").write_text(f"#!/bin/sh\ntouch '{Path.cwd()}/executed'\n")
+    Path("../bin/git").chmod(0o755)
+    Path(".gitignore").write_text("*.tar")
     give_project_away()
-    create_network(shell, "../office")
+    before = {path: path.stat().st_mtime_ns for path in Path(".git").rglob("*")}
 
-    shell.ok("backup", "office.tar", *OFFICE)
+    with monkeypatch.context() as patch:
+        patch.setenv("PATH", os.path.abspath("../bin"), prepend=os.pathsep)
+        shell.ok("network", "invite", "anna", "--output-dir", "out", "--host", "127.0.0.1:9", *OFFICE)
+        assert "outside the git repository" in shell.fails(EXIT_FAILURE, "backup", "office.tar", *OFFICE)
 
-    assert unignored() == set()
-    assert {Path(name).stat().st_uid for name in (".git/info", ".git/info/exclude")} == {OTHER_USER}
-
-
-@pytest.mark.parametrize("link", ["exclude", "hard link", "info", "gitdir"])
-def test_root_follows_no_link_out_of_another_users_repository(shell: Shell, link: str) -> None:
-    git("init", "-q", "../roots")
-    target = Path("../roots/.git/info/exclude").resolve()
-    target.parent.mkdir(exist_ok=True)
-    target.write_text(OWN_RULES)
-    shutil.rmtree(".git" if link == "gitdir" else ".git/info", ignore_errors=True)
-    if link == "gitdir":
-        Path(".git").write_text("gitdir: ../roots/.git\n")
-    elif link == "info":
-        Path(".git/info").symlink_to(target.parent)
-    else:
-        Path(".git/info").mkdir()
-    give_project_away()
-    if link == "exclude":
-        Path(".git/info/exclude").symlink_to(target)
-    elif link == "hard link":
-        Path(".git/info/exclude").hardlink_to(target)
-    create_network(shell, "../office")
-
-    shell.ok("backup", "office.tar", *OFFICE)
-
-    assert target.read_text() == OWN_RULES
-    assert "office.tar" not in unignored()
+    assert unignored() == {".gitignore", "out/.gitignore"}
+    assert {path: path.stat().st_mtime_ns for path in Path(".git").rglob("*")} == before

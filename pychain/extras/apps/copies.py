@@ -30,6 +30,7 @@ from pychain.extras.apps.storage import Head
 from pychain.extras.apps.version_lists import VersionList, read_versions, version_file_name, write_versions
 from pychain.system.absence import list_directory
 from pychain.system.files import PART_SUFFIX, atomic_replace, make_directory, sync_directory
+from pychain.system.gitignore import hide_output_from_git
 from pychain.system.guards import require_own
 from pychain.system.layout import APPS_DIRECTORY, PREVIOUS_APPS_DIRECTORY, SET_ASIDE_DIRECTORY
 from pychain.system.reading import expand_home, read_bytes
@@ -69,6 +70,7 @@ def store_running(datadir: Path, name: str, source: VersionList) -> None:
     directory = _find_copy(datadir / APPS_DIRECTORY, name)
     if _read_about(directory) != about or _read_contents(directory) != source.contents:
         _write_copy(directory, name, source.contents, about)
+    hide_output_from_git(_find_copy(datadir / APPS_DIRECTORY, name))  # by its name, because `apps` may be the user's
 
 
 def read_running(datadir: Path, name: str) -> VersionList | None:

@@ -52,7 +52,7 @@ _IMPURE = {
     ),
     "threading": {"Thread": "waiting", "Timer": "waiting"},
     "time": dict.fromkeys(("time", "time_ns", "monotonic", "monotonic_ns"), "clock") | {"sleep": "waiting"},
-    "uuid": {"uuid1": "randomness", "uuid4": "randomness"},
+    "uuid": dict.fromkeys(("uuid1", "uuid4", "uuid6", "uuid7", "uuid8"), "randomness"),
 }
 """The blocked names of each module, with their kind."""
 _TIMERS = ("perf_counter", "process_time", "thread_time", "clock_gettime")
@@ -75,7 +75,8 @@ def builtins_of_plugins(
         found = sys.modules.get(name) if fromlist else module
         return module if found is None or found.__name__ not in _PURE else _PURE[found.__name__](guards)
 
-    return {**vars(builtins), "__import__": import_pure}
+    # A lazy import of Python 3.15 would take a name from the real module, so it becomes an ordinary one.
+    return {**vars(builtins), "__import__": import_pure, "__lazy_import__": import_pure}
 
 
 def _blocked_function(what: str, why: str) -> Callable[..., NoReturn]:

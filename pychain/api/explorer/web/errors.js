@@ -13,14 +13,15 @@ const STOPPING = /^(stopping|the node (is stopping|has stopped|stopped before it
  *
  * code: the JSON-RPC error code, or null if there was no answer.
  * status: the HTTP status, or null.
- * txid: null, unless a transfer may have been sent. Pay again only if the node has no record of it, not even of a drop.
+ * txid: null, unless a transfer may have been sent. It can still arrive later, so do not make a new payment.
+ * hex: that transfer, if it may be unsent. Give it to `sendPayment`, which cannot pay twice.
  */
 export class NodeError extends Error {
   name = "NodeError";
 
-  constructor(code, message, { status = null, txid = null } = {}) {
+  constructor(code, message, { status = null, txid = null, hex = null } = {}) {
     super(message);
-    Object.assign(this, { code, status, txid });
+    Object.assign(this, { code, status, txid, hex });
   }
 
   /** The message up to its first colon. For a refused transfer this is a word such as `too-many-pending`. */

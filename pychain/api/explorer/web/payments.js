@@ -135,7 +135,9 @@ export class Payer {
       } catch (error) {
         if (key !== null && isSequenceTaken(error)) throw error;
         if (error.code === ALREADY_MINED) return txid;
-        if (error.isTransient) throw new NodeError(error.code ?? null, error.message, { status: error.status, txid });
+        if (error.isTransient) {
+          throw new NodeError(error.code ?? null, error.message, { status: error.status, txid, hex });
+        }
         const known = await deadline.repeat(() => fetchStatus(this.#session, txid));
         if (known.status === "pending" || known.status === "mined") return txid;
         // The node compares two transfers only if it has seen both.
@@ -228,8 +230,8 @@ export class Payer {
         const isWorthRepeating = error.isTransient || (isInDoubt && [...NO_ROOM, "bad-login"].includes(error.reason));
         if (isWorthRepeating && (await deadline.pause()) && !deadline.isOver) continue;
         if (!isInDoubt) throw error;
-        const advice = `the node may have the transfer ${txid}, so look it up with include_dropped, and pay again only if it is unknown`;
-        throw new NodeError(error.code ?? null, `${error.message}; ${advice}`, { status: error.status, txid });
+        const advice = `the node may have the transfer ${txid}, so repeat it only with sendPayment(error.hex)`;
+        throw new NodeError(error.code ?? null, `${error.message}; ${advice}`, { status: error.status, txid, hex });
       }
     }
   }
