@@ -31,6 +31,7 @@ def short_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cores, "RUN_S_PER_THREAD", 0)
     monkeypatch.setattr(cores, "PROBE_ROUNDS", 100)
     monkeypatch.setattr(slices, "LONG_CALL_NS", 10_000_000)
+    monkeypatch.setattr(slices, "SHARED_LONG_CALL_NS", 20_000_000)
     monkeypatch.setattr(slices, "LONGEST_CALL_NS", 20_000_000)
     monkeypatch.setattr(slices, "SHORTEST_SHARED_SLICE_NS", 0)
 
@@ -366,10 +367,15 @@ class ScriptedMiners:
                 self.cpu_ns += cost_ns - delay_ns // 2
                 self.waited_ns += delay_ns // 2
 
-        path = self._folder / f"miner_{call_ns}_{nonce_ns}.py"
-        name = write_miner(
-            path, "spend(count)\nreturn right(header, target, start, count) if target else (None, count)"
-        )
+        path = self._folder / f"miner_{call_ns}_{nonce_ns * 1000:.0f}.py"
+        # The answers of long searches are known, so that billions of nonces take no real time.
+        body = f"""spend(count)
+if target and start < {miners._GENESIS_NONCE} < start + count:
+    start, count, skipped = {miners._GENESIS_NONCE}, 1, {miners._GENESIS_NONCE} - start
+    nonce, tried = right(header, target, start, count)
+    return nonce, tried + skipped
+return right(header, target, start, count) if target else (None, count)"""
+        name = write_miner(path, body)
         self._files.import_file(str(path)).module.spend = spend
         return Miner(name, self._files)
 
@@ -430,3 +436,11 @@ def test_load_does_not_favour_the_miner_with_the_cheaper_call(scripted: Scripted
     [(comparison, *_)] = compare_miners(compared, 1)
 
     assert (comparison.ratio, comparison.verdict in ("faster", "slower")) == (1, False)
+
+
+def test_launch_is_subtracted_from_both_devices_or_from_neither(scripted: ScriptedMiners) -> None:
+    devices = [scripted.make(launch_ns, 0.125, "device") for launch_ns in (27_000_000, 29_000_000)]
+
+    [(comparison, *_)] = compare_miners(devices, 0.1)
+
+    assert comparison.verdict == "same"

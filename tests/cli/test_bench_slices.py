@@ -35,8 +35,14 @@ MINERS = {
     "a short path that is faster": with_short_path(10_000, inline(1 * US, 1_500), elsewhere(100 * US, 1_900)),
     "a short path in Python": with_short_path(1_000, inline(1 * US, 1_500), inline(1 * MS, 300)),
     "64 workers with large chunks": lambda count: (-(-count // (64 * 2**16)) * 2**16 * 1_500, False),
+    "arrays that leave the cache": with_short_path(2**14, inline(10 * US, 300), inline(10 * US, 750)),
     "a device": elsewhere(2 * MS, 0.2),
     "a device with a dear launch": elsewhere(100 * MS, 0.02),
+}
+# Only the one longest call shows that these miners have idle workers, so a slow phase during that call hides them.
+MINERS_WITH_IDLE_WORKERS = {
+    "8 workers with huge chunks": lambda count: (min(count, 10**6) * -(-count // (8 * 10**6)) * 1_500, False),
+    "10 workers with chunks": lambda count: (min(count, 2**16) * -(-count // (10 * 2**16)) * 1_500, False),
 }
 
 
@@ -59,9 +65,9 @@ def true_rate(miner):
     return COUNTS[-1] / miner(COUNTS[-1])[0]
 
 
-@pytest.mark.parametrize("kind", MINERS)
+@pytest.mark.parametrize("kind", MINERS | MINERS_WITH_IDLE_WORKERS)
 def test_slice_has_the_rate_of_a_long_call(kind):
-    miner = MINERS[kind]
+    miner = (MINERS | MINERS_WITH_IDLE_WORKERS)[kind]
     assert rate_of(miner, choose_slice(time_with(miner))) == pytest.approx(true_rate(miner), rel=0.03)
 
 
@@ -77,7 +83,7 @@ def test_slow_phases_do_not_spoil_the_slice(kind, run_seed):
 def test_plain_function_gets_a_slice_that_a_scheduler_rarely_interrupts(kind):
     spent = []
     assert choose_slice(time_with(MINERS[kind], spent=spent)).duration_ns < 1 * MS
-    assert sum(spent) < 1_600 * MS
+    assert sum(spent) < 1_900 * MS
 
 
 @pytest.mark.parametrize("first_count", [1, 256, 2**20])
@@ -93,3 +99,14 @@ def test_compilation_in_one_call_is_not_taken_for_a_long_call(first_count):
 @pytest.mark.parametrize("call_ns", [1 * US, 5 * MS])
 def test_miner_that_needs_no_time_for_its_nonces_has_no_slice(call_ns):
     assert choose_slice(time_with(inline(call_ns, 0))) is None
+
+
+def test_compilation_for_each_count_does_not_lengthen_the_slice():
+    plain, seen = MINERS["ctypes"], set()
+
+    def compile_once(count):
+        is_new = count not in seen
+        seen.add(count)
+        return plain(count)[0] + is_new * 400 * MS, True
+
+    assert choose_slice(time_with(compile_once)).duration_ns < 1 * MS

@@ -92,7 +92,7 @@ class MinerFiles:
                 module = execute_module(name, absolute_path, tree, vars(builtins), absolute_path)
             imported = MinerFile(module, file.parent, forced_kernel())
         self._files[file] = imported, self.save_surroundings(imported)
-        self._refuse_hidden_modules(path, [each for each in sys.path if each not in search_path], modules)
+        self._refuse_hidden_modules(path, module, [each for each in sys.path if each not in search_path], modules)
         return imported
 
     def save_surroundings(self, file: MinerFile) -> Surroundings:
@@ -108,9 +108,13 @@ class MinerFiles:
         self._cleanup.callback(sys.modules.pop, name, None)
         return name
 
-    def _refuse_hidden_modules(self, path: str, added: list[str], earlier: dict[str, ModuleType]) -> None:
-        """Raises ConfigError if a folder that a file has added to `sys.path` has the name of another miner's module."""
-        for name in [name for name in earlier if "." not in name and name not in self._imported_before]:
+    def _refuse_hidden_modules(
+        self, path: str, module: ModuleType, added: list[str], earlier: dict[str, ModuleType]
+    ) -> None:
+        """Raises ConfigError if a file has got another miner's module, instead of one in a folder that it has added."""
+        values = vars(module).values()
+        names = {each.__name__ if isinstance(each, ModuleType) else getattr(each, "__module__", "") for each in values}
+        for name in {str(each).partition(".")[0] for each in names} & earlier.keys() - self._imported_before:
             own = getattr(PathFinder.find_spec(name, added), "origin", None)
             used = getattr(sys.modules.get(name), "__file__", None)
             if own and used and not os.path.samefile(own, used):

@@ -215,6 +215,8 @@ def _compare(miner: Miner, first: Miner, seconds: float, report: Callable[[], No
     # Both get slices of a similar duration, because load lowers the speed of long slices more than that of short ones.
     duration_ns = max(miner.slice.duration_ns, first.slice.duration_ns)
     ours, theirs = miner.slice.lengthen(duration_ns), first.slice.lengthen(duration_ns)
+    if not (ours.quarter and theirs.quarter):  # a subtraction on one side would favour that side
+        ours, theirs = ours._replace(quarter=0), theirs._replace(quarter=0)
     repeats = SLICES if duration_ns < LONG_SLICE_NS else 1
     free_shares: list[float] = []
 

@@ -55,7 +55,9 @@ class Source(NamedTuple):
 
 def read_source(path: str, limit: int) -> Source:
     """Read a plug-in file. Raises ConfigError if it is unreadable or has more than `limit` bytes."""
-    return Source(os.path.abspath(expand_home(Path(path))), read_bytes(path, limit))
+    file = expand_home(Path(path))
+    # `abspath` would remove a `..` after a link as text, and so name another file.
+    return Source(os.path.join(os.path.realpath(file.parent), file.name), read_bytes(path, limit))
 
 
 def read_file(path: str, given: Source | None = None) -> UserFile:
