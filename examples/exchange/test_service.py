@@ -30,4 +30,4 @@ def test_service_pays_a_request_from_its_file_once(pychain_node, tmp_path: Path)
     node.wait(lambda: read_state().statuses() == {"w-1": "paid"})
 
     node.mine()  # a second payment would be mined now
-    assert (payee.balance(), read_state().credit("alice")) == (AMOUNT, DEPOSIT - AMOUNT)
+    assert (payee.balance(), read_state().balance("alice")) == (AMOUNT, DEPOSIT - AMOUNT)

@@ -11,7 +11,12 @@ NETWORK_HAS_ENDED = (
 )
 
 
-class _DescribedError(AssertionError):
+class WaitError(AssertionError):
+    """Raised when a condition that a test waits for does not become true before the timeout.
+
+    It is an AssertionError, so pytest reports it as an ordinary failure.
+    """
+
     def __init__(self, text: str, network: object = None) -> None:
         """Create the error.
 
@@ -21,15 +26,10 @@ class _DescribedError(AssertionError):
         self.network = network
 
 
-class WaitError(_DescribedError):
-    """Raised when a condition that a test waits for does not become true before the timeout.
+class ProgramError(AssertionError):
+    """Raised when a `Program` cannot start, or has exited with an error. `network` is as in WaitError."""
 
-    It is an AssertionError, so pytest reports it as an ordinary failure.
-    """
-
-
-class ProgramError(_DescribedError):
-    """Raised when a `Program` cannot start, or has exited with an error. It is an AssertionError too."""
+    network: object = None
 
 
 class UnansweredError(PychainError):

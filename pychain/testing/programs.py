@@ -61,6 +61,8 @@ class Program:
         self._is_exit_excused = False
         """Whether an error exit has been reported, or no longer matters."""
         self._last_output = ""
+        self._last_code: int | None = None
+        """The output and `_exit_code` at the end of its test."""
 
     def kill(self) -> None:
         """Kill the program and its children with SIGKILL. Does nothing if it is not running. Its files stay."""
@@ -70,8 +72,9 @@ class Program:
     def stop(self, timeout: float = WAIT_S) -> int:
         """Send SIGTERM to the program and its children, and wait until all have ended.
 
-        Returns the exit code, which is -15 if the program does not handle the signal. If the program has not ended
-        after `timeout` seconds, it is killed, and the test fails. The test also fails if it was not started.
+        Returns the exit code, which is -15 if the program does not handle the signal. No code fails the test, so assert
+        it. If the program has not ended after `timeout` seconds, it is killed, and the test fails. The test also fails
+        if the program was stopped or killed before.
         """
         check_type("timeout", timeout, (int, float), "a number of seconds")
         self._report_exit()
@@ -81,7 +84,7 @@ class Program:
             self._state = _State.STOPPING
             self._tree.terminate()
         try:
-            if not _poll_until(lambda: self._tree.poll() is not None and not self._tree.list_processes(), timeout):
+            if not self._poll_until(lambda: self._tree.poll() is not None and not self._tree.list_processes(), timeout):
                 raise self._error(f"has not ended within {timeout:g} s after SIGTERM")
             return self._tree.poll() or 0
         finally:
@@ -108,12 +111,7 @@ class Program:
 
         Raises WaitError if it has not exited after `timeout` seconds.
         """
-        if self._state is not _State.STARTED:
-            raise self._error("cannot be awaited, because it is not running")
-        self._network.wait(lambda: self._exit_code is not None, timeout, f"the program {self._name} to exit")
-        if code := self._exit_code:
-            self._is_exit_excused = True
-            raise self._error(_describe_exit(code))
+        self._network.wait(self._has_succeeded, timeout, f"the program {self._name} to exit")
 
     def __repr__(self) -> str:
         return f"<Program {self._name}>"
@@ -130,6 +128,22 @@ class Program:
     def _is_running(self) -> bool:
         with self._lock:
             return self._state is _State.STARTED and self._exit_code is None
+
+    @property
+    def _has_failed(self) -> bool:
+        """Whether the program's last process has exited by itself with an error."""
+        return bool(self._exit_code or self._last_code)
+
+    def _has_succeeded(self) -> bool:
+        """Returns True if the program has exited with 0. Raises ProgramError if it never will."""
+        with self._lock:
+            state, code = self._state, self._exit_code
+        if state is not _State.STARTED:
+            raise self._error("cannot be awaited, because it is not running")
+        if code:
+            self._is_exit_excused = True
+            raise self._error(_describe_exit(code))
+        return code == 0
 
     def _start(self) -> None:
         with self._lock:
@@ -167,11 +181,20 @@ class Program:
 
     def _await_port(self, timeout_s: float) -> bool:
         """Block until the program listens. To exploring, the calls of its start are thus one check of a wait."""
-        if not _poll_until(lambda: self._is_listening() or self._exit_code is not None, timeout_s):
+        if not self._poll_until(lambda: self._is_listening() or self._exit_code is not None, timeout_s):
             raise self._error(f"does not listen on port {self._port} of localhost after {timeout_s:g} s")
         if (code := self._exit_code) is not None and not self._is_listening():
             self._is_exit_excused = True
             raise self._error(f"{_describe_exit(code)} before it listened on port {self._port}")
+        return True
+
+    def _poll_until(self, condition: Callable[[], object], timeout_s: float) -> bool:
+        """Wait in real time, as the nodes run once a program has their URL. Returns False on timeout."""
+        end_s = steady_s() + timeout_s
+        while not condition():
+            if steady_s() > end_s or self._network._is_abandoned:
+                return False
+            sleep_blocking(POLL_S)
         return True
 
     def _report_exit(self) -> None:
@@ -181,7 +204,9 @@ class Program:
             raise self._error(_describe_exit(code))
 
     def _error(self, what: str) -> ProgramError:
-        return ProgramError(f"the program {self._name} {what}\n{self._network.describe()}", self._network)
+        error = ProgramError(f"the program {self._name} {what}\n{self._network.describe()}")
+        error.network = self._network
+        return error
 
     def _describe(self) -> str:
         """Returns the program's state and the end of its output, for the report of a failure."""
@@ -198,18 +223,9 @@ class Program:
         with self._lock:
             if self._state is not _State.ENDED and os.getpid() == self._owner_pid:
                 self._last_output = self._tree.read_output()
+                self._last_code = self._exit_code
                 self._state = _State.ENDED
                 self._tree.close()
-
-
-def _poll_until(condition: Callable[[], object], timeout_s: float) -> bool:
-    """Wait in real time, as the nodes run once a program has their URL. Returns False on timeout."""
-    end_s = steady_s() + timeout_s
-    while not condition():
-        if steady_s() > end_s:
-            return False
-        sleep_blocking(POLL_S)
-    return True
 
 
 def _describe_exit(code: int) -> str:

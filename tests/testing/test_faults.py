@@ -452,3 +452,30 @@ def test_it(pychain_network, closed):
     output = run_tests(project, test, "--pychain-faults=lagging-call")
     assert "test_it[False]: survived 2 lagging-call" in output, output
     assert "test_it[True]: no place for lagging-call" in output
+
+
+ONLY_ONCE = """
+import socket, sys
+from urllib.request import urlopen
+from services import command, serve_height
+
+def test_it(node, tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    script = 'mkdir "$0" || exit CODE; exec "$@"'
+    server = command(serve_height, tmp_path / "busy", False, port)
+    node.start_program(["sh", "-c", script, tmp_path / "lock", *server], port=port)
+    urlopen(f"http://127.0.0.1:{port}").close()
+    node.mine()
+    LAST
+"""
+
+
+@wide
+@pytest.mark.parametrize(
+    ("code", "last", "summary"),
+    [("1", 'urlopen(f"http://127.0.0.1:{port}")', "1 failed with a fault"), ("0", "pass", "not judged: 1 that the")],
+)
+def test_program_that_does_not_come_back_has_not_survived(project: Path, code: str, last: str, summary: str) -> None:
+    output = run_tests(project, ONLY_ONCE.replace("CODE", code).replace("LAST", last), "--pychain-faults=program-down")
+    assert summary in output, output

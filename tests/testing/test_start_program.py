@@ -173,6 +173,20 @@ def test_asynchronous_kit_awaits_the_program(tmp_path):
     assert (tmp_path / "runs").read_text() == "run\nrun\n"
 
 
+def test_asynchronous_wait_lets_other_tasks_run_and_can_be_cancelled():
+    async def main():
+        async with network(1, world="virtual") as net:
+            program = await net[0].start_program(["sleep", "600"])
+            waiting = asyncio.ensure_future(program.wait(600))
+            await asyncio.sleep(0)
+            await net[0].mine()
+            waiting.cancel()
+            await asyncio.wait_for(net[0].start_program(["sleep", "600"], port=reserve_port(), timeout=600), 0.1)
+
+    with pytest.raises(TimeoutError):
+        asyncio.run(main())
+
+
 REPORTS = """
 import sys, time, psutil, pytest
 

@@ -89,7 +89,7 @@ class CallFaults:
         traffic.open_calls += not is_long_poll
         try:
             caller = await self._find_caller(request)
-            due = self._choose_fault(name, request, key, caller)
+            due = self._choose_fault(node, name, request, key, caller)
             error = "" if due is None or injection.is_control else due.kind
             if due is not None:
                 await sleep(HOLD_S)
@@ -132,7 +132,7 @@ class CallFaults:
     async def _find_caller(self, request: Request) -> Program | None:
         """Returns the program of `Node.start_program` that has sent a request, if the run needs to know that."""
         injection, programs = self._injection, self._network.programs
-        injection.has_programs |= bool(programs)
+        injection.programs.update(programs)
         if not (programs and injection.needs_callers):
             return None
         connection = cast(Connection, request.caller)
@@ -142,7 +142,9 @@ class CallFaults:
             injection.crashes.record_call(caller)
         return caller
 
-    def _choose_fault(self, name: str, request: Request, key: Key, caller: Program | None) -> _DueFault | None:
+    def _choose_fault(
+        self, node: int, name: str, request: Request, key: Key, caller: Program | None
+    ) -> _DueFault | None:
         """Offer a request's faults, and return the one that is due."""
         if name == f"GET {EVENTS}":  # streams have faults of their own
             return None
@@ -162,7 +164,7 @@ class CallFaults:
 
         word = re.sub(r"[^\w.*/]+", "_", name).strip("_")  # commas separate faults, and shells split at blanks
         errors = [FAILED_CALL, LOST_ANSWER] if is_write else [FAILED_CALL]
-        if not is_write and name not in LONG_POLLS and self._can_lag():
+        if not is_write and name not in LONG_POLLS and self._can_lag(node):
             errors.append(LAGGING_CALL)
         if (due := offer(errors, word)) or caller is None:
             return due
@@ -170,9 +172,12 @@ class CallFaults:
         crashes = [CRASH_AFTER_CALL, CRASH_BEFORE_CALL] if is_write else [CRASH_BEFORE_CALL]
         return offer(crashes, word if number == 1 else f"{word}.program{number}", caller)
 
-    def _can_lag(self) -> bool:
+    def _can_lag(self, node: int) -> bool:
         """Returns True if there may be something to lack. A new node would lack a closed network's manifests too."""
-        return bool(self.writes or self._injection.pacer.step) and self._network._admin is None
+        network = self._network
+        if network._admin is not None or not network.is_awake(node):
+            return False
+        return bool(self.writes or self._injection.pacer.step or network._hosts[node].node.queries.tip.height)
 
     def _describe(self, due: _DueFault, call: str, request: Request, caller: Program | None) -> str:
         try:
@@ -183,4 +188,5 @@ class CallFaults:
         shown = shown if len(shown) <= SHOWN_PARAMS else f"{shown[:SHOWN_PARAMS]}..."
         details = "" if shown in ("", "[]", "{}") else f" with {shown}"
         effect = _EFFECTS[due.kind].format(program=caller and caller._name)
-        return f"the program's call of {call}{details} {effect} (its call {due.nth} after {self._injection.step_text})"
+        place = f"call {due.nth} of that method after {self._injection.step_text}"
+        return f"the program's call of {call}{details} {effect} ({place})"

@@ -21,6 +21,7 @@ class Restart:
     program: Program
     has_new_process: bool = False
     has_called: bool = False
+    is_awaited: bool = False
 
 
 class Crashes:
@@ -29,18 +30,20 @@ class Crashes:
     def __init__(self, pacer: Pacer, exposure: Exposure) -> None:
         self._pacer = pacer
         self._exposure = exposure
-        self._callers: set[Program] = set()
+        self.callers: set[Program] = set()
+        """The programs that have called a node, if the run finds that out."""
         self._restart: Restart | None = None
 
     def record_call(self, program: Program) -> None:
-        if program not in self._callers:
-            self._callers.add(program)
+        if program not in self.callers:
+            self.callers.add(program)
             self._pacer.longest_start_s = max(self._pacer.longest_start_s, steady_s() - program._started_s)
         if (restart := self._restart) and restart.program is program and restart.has_new_process:
             restart.has_called = True
+            self._exposure.is_partly_missed = not restart.is_awaited
 
     def announce(self, program: Program) -> Restart:
-        """Record that a program is about to crash. The test has survived that only if it then waits for the program."""
+        """Record that a program is about to crash. Only a test that then waits for the program's call survives."""
         self._restart = Restart(program)
         self._exposure.is_partly_missed = True
         return self._restart
@@ -69,23 +72,22 @@ class Crashes:
 
     def await_port(self) -> None:
         """Pause until a crashed program that serves a port listens again, because the test may call it next."""
-        if (restart := self._restart) and (program := restart.program)._port is not None:
+        if (restart := self._restart) and not restart.is_awaited and (program := restart.program)._port is not None:
             self._pacer.idle(
                 WAIT_S, until=lambda: restart.has_new_process and (program._is_listening() or not program._is_running)
             )
 
     def await_restart(self) -> None:
         """Pause until a crashed program has made its first call, for at most twice the time of its first start."""
-        if (restart := self._restart) is None:
+        if (restart := self._restart) is None or restart.is_awaited:
             return
         program = restart.program
         self._pacer.idle(WAIT_S, until=lambda: restart.has_new_process)
         self.await_port()
         if self._pacer.is_in_background:
             self._pacer.idle(self._pacer.pace.restart_s, until=lambda: restart.has_called or not program._is_running)
-        is_back = restart.has_called or program._exit_code is not None or program._is_listening()
-        self._exposure.is_partly_missed = not is_back
-        self._restart = None
+        restart.is_awaited = True
+        self._exposure.is_partly_missed = not restart.has_called
 
 
 def find_caller(programs: Sequence[Program], ports: tuple[int, int]) -> Program | None:

@@ -6,7 +6,7 @@ The test pauses before each step until the fault has begun, so that the program 
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from pychain.testing.explore.faults.crashes import Crashes
 from pychain.testing.explore.faults.kinds import CRASHES, Fault
@@ -15,6 +15,9 @@ from pychain.testing.explore.faults.scripts import Exposure, Script, ScriptRunne
 from pychain.testing.explore.faults.statements import Statement, Statements
 from pychain.testing.explore.timing import line_in_test
 from pychain.testing.loop import steady_s
+
+if TYPE_CHECKING:
+    from pychain.testing.programs import Program
 
 PROMPT_S = 1.0
 """A statement that fails within this time of a call's error has passed that error on. A later failure is a timeout."""
@@ -63,8 +66,8 @@ class Injection:
         self.crashes = Crashes(self.pacer, self.exposure)
         self.needs_callers = pace is not None and (fault is None or fault.kind in CRASHES)
         """Whether the run must know which program makes each call, which takes some milliseconds to find out."""
-        self.has_programs = False
-        """Whether the test has used `Node.start_program`."""
+        self.programs: set[Program] = set()
+        """The programs of `Node.start_program`, on all networks that were called."""
         self.statements = Statements(self._on_statement_end)
         self.after_statement: list[Callable[[], object]] = []
         """What the networks do between two statements, if the program is not in the background."""
@@ -77,6 +80,7 @@ class Injection:
         self.error_statement: Statement | None = None
         """The statement of the test during which a call has got an error."""
         self.was_error_prompt = False
+        self._has_error_statement_raised = False
         self.can_repeat_call = False
         self._failed_call = ""
         """The call that has got an error, until the test has paused for the program to repeat it."""
@@ -166,7 +170,8 @@ class Injection:
         """Whether a bare call of the test has hidden the error, and the program has had no turn to handle it."""
         is_bare = self.error_statement is not None and self.error_statement.is_repeatable
         has_had_turn = self.pacer.is_in_background or self.traffic.repeated_s > self._error_s
-        return is_bare and self.was_error_prompt and not has_had_turn
+        # A call that raises, such as `assertEqual`, has judged a result.
+        return is_bare and self.was_error_prompt and not (has_had_turn or self._has_error_statement_raised)
 
     def pause_after_error(self) -> bool:
         """Let a program in the background handle its call's error or its crash, if it has just had one.
@@ -217,6 +222,7 @@ class Injection:
         is_repeatable = statement.is_repeatable and now.step == began.step
         if self.error_statement is not None and began.time_s < self._error_s:
             self.was_error_prompt = now.time_s < self._error_s + PROMPT_S
+            self._has_error_statement_raised = self.statements.has_raised
             # A program in the background has its own turns.
             self.can_repeat_call = is_repeatable and not self.pacer.is_in_background
             if self.repeats_call and self.can_repeat_call:

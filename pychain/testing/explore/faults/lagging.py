@@ -5,11 +5,12 @@ what it has lost, and sends events for it.
 """
 
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
 from pychain.api.http.message import Request, Response
+from pychain.base.errors import PychainError
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import HEADER_BYTES, decode_header
 from pychain.testing.runtime import CALL_TIMEOUT_S
@@ -23,9 +24,14 @@ def answer_from_behind(network: VirtualNetwork, node: int, request: Request) -> 
     """Returns the answer of a node that lacks the last pending transfer of `node`, or else its last block.
 
     That node has the same chain spec, applications, plugins and settings. Returns None if there is nothing to lack, or
-    if the new node does not accept the same blocks.
+    if no new node can get the same state, as after the test has set a clock far back.
     """
+    with suppress(PychainError):
+        return _ask_new_node(network, node, request)
+    return None
 
+
+def _ask_new_node(network: VirtualNetwork, node: int, request: Request) -> Response | None:
     def call_real(method: str, *params: Any) -> Any:
         return VirtualNetwork.call(network, node, method, params, CALL_TIMEOUT_S)
 

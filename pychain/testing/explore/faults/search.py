@@ -16,7 +16,7 @@ from traceback import walk_tb
 from pychain.base.text import counted
 from pychain.client import UnreachableError
 from pychain.testing.explore.faults.injection import Injection, Place
-from pychain.testing.explore.faults.kinds import CRASHES, CUT_STREAM, KINDS, RESTART, Fault, Selection
+from pychain.testing.explore.faults.kinds import CRASHES, CUT_STREAM, KINDS, PROGRAM_DOWN, RESTART, Fault, Selection
 from pychain.testing.explore.faults.pacing import interval_for
 from pychain.testing.explore.timing import Timing
 from pychain.testing.explore.verdicts import Obstacle, Outcome, Run, Verdict
@@ -173,9 +173,13 @@ def _has_passed_error_on(run: Run, injection: Injection) -> bool:
     # An assertion or a timeout has judged the program, even if a connection's error has led to it.
     if any(isinstance(error, AssertionError) for error in errors):
         return False
+    # pychain has waited for the port after `program-down`, and nobody can pass an error on after dying of it.
+    if injection.fault.kind == PROGRAM_DOWN or any(program._has_failed for program in injection.programs):
+        return False
     if injection.fault.kind in (CUT_STREAM, RESTART, *CRASHES):
         has_task_ended = any(isinstance(error, BaseExceptionGroup) for error in errors)  # from a task group
-        return not has_task_ended and any(isinstance(error, _CONNECTION_ERRORS) for error in errors)
+        if not has_task_ended and any(isinstance(error, _CONNECTION_ERRORS) for error in errors):
+            return True
     statement = injection.error_statement
     if statement is None or not injection.was_error_prompt:
         return False
@@ -190,11 +194,15 @@ def _describe_coverage(
     survived = Counter(fault.kind for fault, result in results.items() if result is _Result.SURVIVED)
     if survived:
         yield f"survived {', '.join(f'{count} {_label(kind)}' for kind, count in survived.items())}"
-    if unjudged := Counter(result for result in results.values() if result is not _Result.SURVIVED):
-        yield f"not judged: {', '.join(f'{count} {result.value}' for result, count in unjudged.items())}"
+    unjudged: dict[_Result, list[str]] = defaultdict(list)
+    for fault, result in results.items():
+        if result is not _Result.SURVIVED:
+            unjudged[result].append(_label(fault.kind))
+    if parts := [f"{len(kinds)} {why.value} ({', '.join(dict.fromkeys(kinds))})" for why, kinds in unjudged.items()]:
+        yield f"not judged: {', '.join(parts)}"
     tried = {fault.kind for fault in results}
     untried = [kind for kind in selection.wanted_kinds if kind not in tried]
-    if unfit := [kind for kind in untried if listing.has_programs or kind not in CRASHES]:
+    if unfit := [kind for kind in untried if listing.crashes.callers or kind not in CRASHES]:
         yield f"no place for {', '.join(map(_label, unfit))}"
     if len(unfit) < len(untried):
         yield "no crash of the program was tried, because node.start_program has not started it"
