@@ -110,7 +110,10 @@ def _parse_endpoint(url: NodeUrl) -> Endpoint:
     try:
         endpoint = Endpoint.parse(url.text.strip(), url.login)
     except DecodeError:
-        raise ConfigError(f"{url.source} is not a URL of the form https://HOST:PORT") from None
+        problem = (
+            "must not have a query after a `?`" if "?" in url.text else "is not a URL of the form https://HOST:PORT"
+        )
+        raise ConfigError(f"{url.source} {problem}") from None
     if not endpoint.tls and not _is_loopback(endpoint.host):
         raise ConfigError(
             f"{url.source} has a plain http URL, so the password would cross the network to {endpoint.host} in clear "

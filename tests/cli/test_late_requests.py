@@ -172,3 +172,27 @@ def test_following_the_advice_pays_once(name, error, node, capsys, monkeypatch, 
     drawn = random.Random(f"{run_seed} {name}").sample(range(1, moments + 1), min(3, moments))
     for arrival in {*drawn, *range(max(1, moments - 7), moments)}:
         interrupt_and_repeat(arrival)
+
+
+CLIENT_CALLS = {
+    "pay": (None, lambda client, **key: client.pay(dev_key(5), PAYEE, 5_000, **key)),
+    "a list of one": ("wages", lambda client, **key: client.pay_many(dev_key(5), [(PAYEE, 6_000)], **key)),
+    "a call": (None, lambda client, **key: client.app("land").send(dev_key(5), "visit", name="late", **key)),
+}
+
+
+@pytest.mark.parametrize("name", CLIENT_CALLS)
+def test_key_in_the_clients_message_pays_once(name, node, monkeypatch):
+    first_key, send = CLIENT_CALLS[name]
+    before = node.rpc("getrawmempool")
+    link = Link(monkeypatch, node, UnreachableError("timed out"))
+    with BlockingClient.connect(datadir=node.datadir) as client:
+        with pytest.raises(UnreachableError) as raised:
+            send(client, idempotency_key=first_key)
+        link.is_down = False
+        link.deliver()
+        (key,) = re.findall(r"idempotency_key='(.*)'", str(raised.value))
+        send(client, idempotency_key=key)
+
+    assert (key, len(node.rpc("getrawmempool"))) == (raised.value.idempotency_key, len(before) + 1)
+    mine(node)

@@ -64,8 +64,8 @@ def test_wallet_is_ignored_where_no_node_has_run(shell: Shell) -> None:
 
 
 def test_start_covers_a_directory_of_an_older_release_and_hides_no_file_of_the_user() -> None:
-    own = {"pychain.toml", "site.key", "site/node.key", "wallets/notes.md"}
-    for name in (*own, "node.key", "api.key", "node.key.part", "wallets/default.json"):
+    own = {"pychain.toml", "site.key", "site/node.key", "wallets/notes.md", "spec.toml.md", "contacts.json.example"}
+    for name in (*own, "node.key", "api.key", "node.key.part", "wallets/default.json", "contacts.lock"):
         Path(name).parent.mkdir(exist_ok=True)
         Path(name).touch()
 
@@ -162,14 +162,19 @@ def test_restore_accepts_a_directory_with_only_the_generated_gitignore(shell: Sh
 
 
 @pytest.mark.wide
-def test_keys_of_a_running_devnet_are_ignored(shell: Shell) -> None:
+@pytest.mark.parametrize("is_new", [True, False])
+def test_running_devnet_is_neither_staged_nor_cleaned(shell: Shell, is_new: bool) -> None:
+    if not is_new:
+        Path("net").mkdir()
     Path("../nodes.toml").write_text('blocknotify = "true --token=SECRET"')
     options = ("--network", "dev", "--config", "../nodes.toml", "--no-mine", "--detach", "--dir", "net")
     assert shell("devnet", "up", "-n", "1", *options).code == 0
     try:
+        assert unignored() <= {"net/.gitignore"}
+        for _ in range(2):
+            git("clean", "-qfd")
         assert Path("net/node0/.cookie").exists()
-        assert staged_secrets() == []
-        assert [name for name in stage_all() if b"SECRET" in Path(name).read_bytes()] == []
+        assert shell("devnet", "status", "--dir", "net").code == 0
     finally:
         shell("devnet", "down", "--dir", "net")
 
@@ -300,8 +305,8 @@ def test_git_neither_stages_nor_cleans_a_chain(shell: Shell, is_new: bool) -> No
     start_node("office")
     files = {path for path in Path("office").rglob("*") if path.is_file() and path.name != ".gitignore"}
 
-    assert unignored() == {*own, "office/.gitignore"}
-    for _ in range(2):  # the first one removes the `.gitignore`
+    assert unignored() == (set() if is_new else {*own, "office/.gitignore"})
+    for _ in range(2):  # the first one can remove the `.gitignore`
         git("clean", "-qfd")
     assert {str(path) for path in files if not path.exists()} == own
 
@@ -309,12 +314,30 @@ def test_git_neither_stages_nor_cleans_a_chain(shell: Shell, is_new: bool) -> No
 def test_directory_that_pychain_has_created_is_ignored_as_a_whole_but_not_its_successor(shell: Shell) -> None:
     assert shell("wallet", "create", "--network", "dev", "--datadir", "data").code == 0
     Path("data/notes.txt").touch()
-    assert unignored() == {"data/.gitignore"}
+    git("clean", "-qfd")
+    assert (unignored(), Path("data/notes.txt").exists()) == (set(), True)
 
     shutil.rmtree("data")
     Path("data").mkdir()
     Path("data/notes.txt").touch()
     assert unignored() == {"data/notes.txt"}
+
+
+def test_removal_of_a_linked_work_tree_with_a_wallet_is_refused(shell: Shell) -> None:
+    enter_checkout("worktree")
+    assert shell("wallet", "create", "--network", "dev", "--datadir", "data").code == 0
+    with pytest.raises(subprocess.CalledProcessError):
+        git("-C", "../project", "worktree", "remove", "../linked")
+
+
+def test_wallet_is_protected_where_git_is_not_installed(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setenv("PATH", "")
+        assert shell("wallet", "create", "--network", "dev", "--datadir", ".").code == 0
+        assert "without git" in shell.fails(EXIT_FAILURE, "wallet", "backup", "w", "--network", "dev", "--datadir", ".")
+    for _ in range(2):
+        git("clean", "-qfd")
+    assert Path("wallets/default.json").exists()
 
 
 BACKUPS = ["backup {}", "wallet backup {}", "wallet export --output {}"]

@@ -25,6 +25,7 @@ def test_guarded_module_has_no_unknown_function(name):
     "source",
     [
         *(f"import uuid\nuuid.uuid{version}()" for version in (1, 4, 6, 7, 8)),
+        "import random\nrandom.Random(1).seed()",
         '__lazy_modules__ = ["datetime"]\nfrom datetime import datetime\ndatetime.now()',
         *(
             ["lazy from time import time\ntime()", "lazy import os\nos.urandom(1)"]

@@ -115,6 +115,11 @@ def _pure_random(guards: Guards) -> ModuleType:
                 _blocked_function("random.Random without a seed", why)()
             return super().__new__(cls, *seed)
 
+        def seed(self, a: Any = None, version: int = 2) -> None:
+            if a is None:
+                _blocked_function("random.Random.seed without a seed", why)()
+            super().seed(a, version)
+
     # Functions such as `random.choice` are methods of one hidden generator, which the system has seeded.
     shared = [name for name, value in vars(random).items() if getattr(value, "__self__", None) is random._inst]
     refused = {name: _blocked_function(f"random.{name}", why) for name in (*shared, "SystemRandom")}
