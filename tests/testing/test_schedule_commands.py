@@ -49,3 +49,13 @@ def test_sim_record_writes_a_page_for_a_schedule(shell: Shell, schedule_file: st
     assert "no such directory" in shell.fails(
         EXIT_USAGE, "sim", "record", schedule_file, str(tmp_path / "none" / "page.html")
     )
+
+
+def test_sim_record_replaces_the_page_also_after_a_failed_run(shell: Shell, tmp_path: Path) -> None:
+    page, schedule = tmp_path / "split.html", tmp_path / "split.toml"
+    page.write_text("an earlier run")
+    schedule.write_text(
+        SHORT_SCHEDULE.replace("heal = true", "partition = [[1]]") + '[expect]\nconverged_within = "1s"\n'
+    )
+    assert shell("sim", "record", str(schedule), str(page)).code == 1
+    assert '"title":"split (failed)"' in page.read_text("utf-8")

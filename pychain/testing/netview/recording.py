@@ -13,9 +13,10 @@ from typing import Any, Literal
 import msgspec
 
 from pychain.base.errors import ConfigError
+from pychain.testing.netview.gaps import Gaps
 
 MAX_HAPPENINGS = 1_000_000
-"""The number of events at which the older half is compacted.
+"""The number of events at which the older half loses its hops.
 
 It is about 40 MB of JSON, or an hour of fifty busy nodes.
 """
@@ -47,7 +48,8 @@ class NodeAdded(RecordedEvent, tag="node", frozen=True, gc=False):
 class BlockKnown(RecordedEvent, tag="block", frozen=True, gc=False):
     """A block was seen for the first time.
 
-    `parent` is the parent's hash, and `finder` is the node that mined it, if known.
+    `parent` is the parent's hash. `finder` is the node that mined it, or in a devnet the first that reported it. It is
+    None for a block from before the recording.
     """
 
     hash: str
@@ -101,6 +103,7 @@ class Traffic(RecordedEvent, tag="bytes", frozen=True, gc=False):
 class _Update(msgspec.Struct):
     """A response to the page's poll.
 
+    inferred: the hops were not observed, and `finder` need not be the miner.
     run: how often the recording has been cleared.
     count: the number of events recorded so far.
     whole: `happenings` holds all retained events, not only the new ones.
@@ -108,6 +111,7 @@ class _Update(msgspec.Struct):
 
     title: str
     live: bool
+    inferred: bool
     run: int
     now: float
     count: int
@@ -122,6 +126,8 @@ class Recording:
         """Create an empty recording. `live` means that more events may arrive after the page has loaded."""
         self.title = title
         self.live = live
+        self.is_inferred = False
+        """Whether the hops are inferred from the order in which the nodes have reported a block or transfer."""
         self.now_s = 0.0
         self._run = 0
         self.count = 0
@@ -134,6 +140,7 @@ class Recording:
         """
         self._blocks: dict[str, int] = {}
         """The number of each block in the recording, by hex hash."""
+        self.gaps = Gaps(self._blocks)
         self.links: dict[tuple[int, int], LinkState] = {}
         """The last state of each link, by its pair of node numbers."""
         self._states: dict[int, NodeState] = {}
@@ -156,6 +163,7 @@ class Recording:
         self._whole_from = self.count
         for kept in (self._events, self._blocks, self.links, self._states, self._usable_since):
             kept.clear()
+        self.gaps = Gaps(self._blocks)
 
     def update_link(self, at_s: float, pair: tuple[int, int], state: LinkState) -> None:
         """Record the state of the link between a pair of nodes, if it has changed."""
@@ -197,6 +205,7 @@ class Recording:
         number = self._blocks.get(block_hash)
         if number is None:
             number = self._blocks[block_hash] = len(self._blocks)
+            self.gaps.on_block(block_hash, height, parent)
             self.add(BlockKnown(at_s, block_hash, height, parent, finder))
         return number
 
@@ -207,7 +216,9 @@ class Recording:
         """
         whole = not self._whole_from <= count <= self.count
         fresh = self._events if whole else self._events[len(self._events) - (self.count - count) :]
-        update = _Update(self.title, self.live, self._run, self.now_s, self.count, whole or count == 0, fresh)
+        update = _Update(
+            self.title, self.live, self.is_inferred, self._run, self.now_s, self.count, whole or count == 0, fresh
+        )
         return msgspec.json.encode(update)
 
     def rows(self, kind: str) -> list[dict[str, Any]]:
@@ -243,19 +254,9 @@ class Recording:
         return f"<Recording of {self.title}, {self.now_s:g} s, {len(self._blocks)} blocks>"
 
     def _compact(self) -> None:
-        """Compact the older half of the events.
-
-        Drop its hops and traffic samples, and all tip changes but each node's last.
-        """
+        """Drop the hops of the older half of the events. The view needs all others to show the state at any time."""
         half = len(self._events) // 2
-        tips = {each.node: each for each in self._events[:half] if isinstance(each, TipChanged)}
-        last = {id(tip) for tip in tips.values()}
-        # Node and block events must stay, because later events refer to them by position.
-        kept = [
-            each
-            for each in self._events[:half]
-            if id(each) in last or not isinstance(each, (Carried, TipChanged, Traffic))
-        ]
+        kept = [each for each in self._events[:half] if not isinstance(each, Carried)]
         self._whole_from = self.count - (len(self._events) - half)
         self._events[:half] = kept
         # Raise the limit if little could be dropped, so that compaction does not run again on every event.

@@ -11,7 +11,7 @@ from typing import Any
 from pychain.base.errors import DecodeError
 from pychain.base.time import NS
 from pychain.chain.block import Block
-from pychain.chain.hashes import hash_hex
+from pychain.chain.hashes import hash_hex, parse_hash_hex
 from pychain.chain.header import HEADER_BYTES, Header, decode_header
 from pychain.node.events import Event, NewTip
 from pychain.p2p import messages
@@ -88,6 +88,9 @@ class SimulationRecorder:
         for host in world.hosts.values():
             if host.is_running:
                 tip = host.node.queries.tip
+                for side in host.node.queries.other_tips():
+                    if side.status == "valid-fork":
+                        self._recording.gaps.add_stale_tip(hash_hex(side.entry.hash), side.entry.height)
                 self._record_tip(host, tip.header, tip.height, left=0)
         for host, other in world.connected():
             self._add_ends(host, other, ends=1)
@@ -185,6 +188,16 @@ class SimulationRecorder:
         """Record that `host` has a new tip, for which it disconnected `left` blocks."""
         number = self._recording.block(self._now_s, hash_hex(header.hash), height, hash_hex(header.prev_hash))
         self._recording.add(TipChanged(self._now_s, self._node_number(host), number, left))
+        self._fill_gaps()
+
+    def _fill_gaps(self) -> None:
+        """Record the earlier blocks that join all branches, as far as a running host has them."""
+        while (wanted := self._recording.gaps.find_wanted()) is not None:
+            running = (host for host in self._world.hosts.values() if host.is_running)
+            entry = next(filter(None, (host.node.queries.entry(parse_hash_hex(wanted)) for host in running)), None)
+            if entry is None:
+                return
+            self._recording.block(self._now_s, wanted, entry.height, hash_hex(entry.header.prev_hash))
 
     def _record_block(self, header: Header, host: Host, finder: int | None = None) -> int:
         """Returns a block's number in the recording, adding the block if it is new.

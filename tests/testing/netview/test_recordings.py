@@ -117,7 +117,7 @@ def test_simulated_crash_is_recorded_at_once() -> None:
     assert [(row["node"], row["state"]) for row in recording.rows("state")] == [("a", "down")]
 
 
-def test_long_recording_drops_old_events_but_keeps_every_block(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_recording_drops_old_hops_but_keeps_every_block_and_tip(monkeypatch: pytest.MonkeyPatch) -> None:
     """A reader that is up to date gets only the new events. A reader whose position was dropped gets the whole
     recording.
     """
@@ -137,7 +137,7 @@ def test_long_recording_drops_old_events_but_keeps_every_block(monkeypatch: pyte
     kinds = [each[0] for each in everything["happenings"]]
     assert everything["whole"]
     assert kinds.count("block") == 40
-    assert 2 <= kinds.count("tip") < 150
+    assert (kinds.count("tip"), 2 <= kinds.count("hop") < 400) == (400, True)
 
 
 @pytest.mark.timeout(120)

@@ -324,6 +324,22 @@ def test_keys_work_while_a_control_has_the_focus(browser: Browser, page: str, co
     assert browser.one("#play").get_attribute("aria-label") == "Pause"
 
 
+def test_space_presses_the_focused_button(browser: Browser, page: str) -> None:
+    browser.driver.get(page)
+    pause_at(browser, 0)
+    browser.one("#step").send_keys(Keys.SPACE)
+    assert browser.one("#play").get_attribute("aria-label") == "Play"
+
+
+def test_block_of_a_devnet_is_not_said_to_be_mined_by_a_node(browser: Browser) -> None:
+    recording = forked()
+    recording.is_inferred = True
+    with showing(browser, recording):
+        wait_for_lanes(browser, 0, 0)
+        browser.js(CLICK_BLOCK, 0, 0)
+        browser.wait_for_text("first reported by node0")
+
+
 def test_side_cards_have_the_text_size_of_the_page(browser: Browser, page: str) -> None:
     browser.driver.get(page)
     sizes = [browser.one(each).value_of_css_property("font-size") for each in ("#details", "body")]

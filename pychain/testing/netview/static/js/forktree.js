@@ -11,8 +11,6 @@ const SIZE_PX = 8.5;
 const TOP_PX = 34;
 const RIGHT_PX = 26;
 const LABEL_PX = 30;
-/** Searching this many recent blocks finds all blocks at the heights that are shown. */
-const LOOK_BACK = 400;
 
 export class ForkTree {
   #canvas;
@@ -35,13 +33,14 @@ export class ForkTree {
     context.clearRect(0, 0, width, height);
     this.#shown = [];
     if (!state.best) return;
-    const blocks = this.#model.blocks.slice(Math.max(0, state.known - LOOK_BACK), state.known).filter((block) => block.lane >= 0);
-    const top = Math.max(...blocks.map((block) => block.height));
+    const top = this.#model.blocks[state.known - 1].highest;
     const { scale } = colours;
     const span = top - this.#lowestFork(state, top) + 2;
     const pitch = Math.max(LEAST_PITCH_PX, Math.min(PITCH_PX, (width - 2 * RIGHT_PX) / span / scale)) * scale;
     const left = (block) => width - RIGHT_PX - (top - block.height) * pitch;
-    const visible = blocks.filter((block) => left(block) > -pitch);
+    const columns = Math.ceil((width - RIGHT_PX) / pitch) + 1;
+    const blocks = Array.from({ length: columns }, (_, column) => this.#model.byHeight.get(top - column) ?? []).flat();
+    const visible = blocks.filter((block) => block.number < state.known && block.lane >= 0).reverse();
     const lanes = Math.max(...visible.map((block) => block.lane));
     const lane = Math.min(LANE_PX * scale, (height - TOP_PX - 34) / Math.max(1, lanes));
     const place = (block) => ({ x: left(block), y: TOP_PX * scale + block.lane * lane });

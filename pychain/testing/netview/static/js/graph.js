@@ -185,7 +185,7 @@ export class Graph {
       const colour = tip ? colours.branches[markOf(lane)] : colours.quiet;
       const runs = state.states[number] === "running";
       const behind = !tip || (tip !== state.best && this.#model.isBehind(tip, state.best));
-      const unaware = arrivals && chosen.finder !== number && !(arrivals.get(number) <= state.time);
+      const unaware = arrivals && chosen.finder !== null && chosen.finder !== number && !(arrivals.get(number) <= state.time);
       context.globalAlpha = unaware ? 0.35 : 1;
       trace(context, lane, x, y, radius);
       const full = runs && !behind;

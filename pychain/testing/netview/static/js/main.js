@@ -21,6 +21,7 @@ const LATE_S = 0.8;
 const ENDED = " (ended)";
 /** The maximum number of node names listed for a tip. */
 const NAMES = 14;
+const INFERRED = "The arrows are inferred from the order of the nodes' reports, because the links are encrypted.";
 const BADGES = { active: "badge good", competing: "badge warn", stale: "badge bad" };
 const PLAY = "M8 5l11 7-11 7z";
 const PAUSE = "M8 5v14M16 5v14";
@@ -89,7 +90,7 @@ function showFigures(state) {
   const figures = [
     ["height", state.best ? number(state.best.height) : "0"],
     ["tips", number(state.on.size)],
-    ["stale blocks", number(state.stale)],
+    [state.lowest > 1 ? `stale since ${number(state.lowest)}` : "stale blocks", state.stale === null ? "unknown" : number(state.stale)],
     ["reorgs", number(state.reorganisations)],
     ["traffic", bytes(state.bytes)],
   ];
@@ -153,18 +154,20 @@ function spread(block, state) {
   const others = model.nodes.length - 1;
   const half = hops[Math.ceil(others / 2) - 1];
   const facts = [
-    block.finder === null ? null : `mined by ${name(block.finder)}`,
+    `${model.isInferred ? "first reported" : "mined"} by ${model.nodes[block.finder]?.name}`,
     half && `half of the nodes had it after ${after(half)}`,
-    hops.length >= others && others > 0 ? `all after ${after(hops.at(-1))}` : `${hops.length} of ${others} others have it`,
+    hops.length >= others && others > 0 ? `all after ${after(hops.at(-1))}` : `${hops.length} of ${others} others were seen to get it`,
   ];
+  const summary = block.finder === null ? "It was not seen to be mined." : facts.filter(Boolean).join(", ");
   return [
     h("header", null,
       h("h2", null, `Block ${number(block.height)}`),
       h("span", { class: BADGES[status] ?? "badge" }, status),
       h("button", { class: "close", type: "button", id: "close" }, "Close")),
     h("p", { class: "summary hex" }, block.hash),
-    h("p", { class: "summary quiet" }, facts.filter(Boolean).join(", ")),
-    h("ol", { class: "spread" }, hops.map((hop) => h("li", null, `${name(hop.source)} → ${name(hop.target)}`, h("span", { class: "ms quiet" }, after(hop))))),
+    h("p", { class: "summary quiet" }, summary),
+    model.isInferred && hops.length > 0 && h("p", { class: "summary quiet" }, INFERRED),
+    h("ol", { class: "spread" }, hops.map((hop) => h("li", null, `${name(hop.source)} → ${name(hop.target)}`, block.finder !== null && h("span", { class: "ms quiet" }, after(hop))))),
   ];
 }
 
@@ -272,6 +275,7 @@ part("moving").addEventListener("click", (event) => {
 });
 document.addEventListener("keydown", (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey) return;
+  if (event.key === " " && event.target.closest("button, a")) return;
   const pressed = { " ": "play", ArrowLeft: "back", ArrowRight: "step", f: "fork", l: "live" }[event.key];
   if (!pressed || part(pressed).hidden) return;
   event.preventDefault();

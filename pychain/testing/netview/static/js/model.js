@@ -2,8 +2,6 @@
 
 import { lanesOf } from "../explorer/js/tree.js";
 
-/** Blocks below the highest one that get a lane of their own. */
-const TREE_BLOCKS = 2_000;
 /** Nodes that stop within this many seconds count as stopped together, as by `devnet down`. */
 const TOGETHER_S = 2;
 /** The kinds of event that can change which chain is the main one. */
@@ -31,6 +29,9 @@ function highest(blocks) {
   return blocks.reduce((best, block) => (best && best.height >= block.height ? best : block), null);
 }
 
+/** A block's height without its lowest bit that is set. */
+const skipHeightOf = ({ height }) => height & (height - 1);
+
 export class Model {
   constructor() {
     this.#clear();
@@ -39,13 +40,23 @@ export class Model {
   #clear() {
     this.title = "";
     this.live = false;
+    /** Whether the hops are inferred from the order in which the nodes have reported a block. */
+    this.isInferred = false;
     this.run = null;
     this.now = 0;
     this.count = 0;
     /** {number, name, url, tips: [{at, block}], states: [{at, state}], mined: [block]}. No tip has had the blocks in `mined` yet. */
     this.nodes = [];
-    /** {number, hash, height, previousblockhash, finder, at, lane, hops: [hop]}, in the order in which they were known. */
+    /**
+     * {number, hash, height, previousblockhash, finder, at, lane, hops: [hop]}, in the order in which they were known.
+     * A block's `lowest` and `highest` are the heights, and `isOneTree` the shape, of all blocks up to itself.
+     */
     this.blocks = [];
+    this.byHeight = new Map();
+    /** The hashes of the parents that are not recorded. */
+    this.missing = new Set();
+    /** The blocks outside the main chain, and those that have no lane yet. */
+    this.rivals = [];
     /** {one, other, states: [{at, state}]} by "one-other". */
     this.links = new Map();
     /** The times of all changes of links, and of nodes and their tips. */
@@ -54,8 +65,6 @@ export class Model {
     /** {at, sent, source, target, block}, by arrival; `block` is null for transfers. */
     this.hops = [];
     this.reorganisations = [];
-    /** The blocks below the first one. The blocks in between are not recorded, so they count as its ancestors. */
-    this.earlyBlocks = [];
     this.traffic = [];
     /** The first blocks of competing branches. */
     this.forks = [];
@@ -69,6 +78,7 @@ export class Model {
     if (news.whole) this.#clear();
     this.title = news.title;
     this.live = news.live;
+    this.isInferred = news.inferred;
     this.run = news.run;
     this.now = news.now;
     this.count = news.count;
@@ -87,10 +97,17 @@ export class Model {
 
   _block(at, hash, height, previousblockhash, finder) {
     const block = { number: this.blocks.length, at, hash, height, previousblockhash, finder, lane: 0, hops: [] };
+    block.lowest = Math.min(height, this.blocks.at(-1)?.lowest ?? height);
+    block.highest = Math.max(height, this.blocks.at(-1)?.highest ?? height);
     this.blocks.push(block);
     this.byHash.set(hash, block);
     this.nodes[finder]?.mined.push(block);
-    if (this.#isEarly(block)) this.earlyBlocks.push(block);
+    this.rivals.push(block);
+    if (!this.byHeight.has(height)) this.byHeight.set(height, []);
+    this.byHeight.get(height).push(block);
+    this.missing.delete(hash);
+    if (!this.#parentOf(block)) this.missing.add(previousblockhash);
+    block.isOneTree = this.missing.size === 1;
   }
 
   _tip(at, node, block, left) {
@@ -140,20 +157,18 @@ export class Model {
   #assignLanes() {
     const deciding = this.#decidingTips(Infinity);
     const onMain = this.main ? deciding.filter((tip) => this.#descends(tip, this.main)) : [];
+    const oldMain = this.main;
     this.main = this.#extend(highest(onMain) ?? highest(deciding), Infinity);
-    const active = new Set(this.earlyBlocks);
-    for (let block = this.main; block; block = this.byHash.get(block.previousblockhash)) active.add(block);
-    const recent = this.blocks.slice(-TREE_BLOCKS);
-    for (const block of recent) block.status = active.has(block) ? "active" : "valid-fork";
-    recent.sort((one, other) => one.height - other.height || one.number - other.number);
-    const { lanes } = lanesOf(recent);
-    this.forks = [];
-    for (const block of recent) {
-      block.lane = lanes.get(block.hash) ?? -1;
-      const parent = this.byHash.get(block.previousblockhash);
-      if (block.status !== "active" && parent?.status !== "valid-fork") this.forks.push(block);
-    }
-    this.forks.sort((one, other) => one.at - other.at);
+    const isOnMain = (block) => this.main !== null && this.#descends(this.main, block);
+    // All other blocks stay on the main chain, so an update does not have to visit them.
+    const changing = new Set(this.rivals);
+    for (let block = oldMain; block && !isOnMain(block); block = this.#parentOf(block)) changing.add(block);
+    for (const block of changing) block.lane = 0;
+    this.rivals = [...changing].filter((block) => !isOnMain(block));
+    this.rivals.sort((one, other) => one.height - other.height || one.number - other.number);
+    const { lanes } = lanesOf(this.rivals);
+    for (const block of this.rivals) block.lane = lanes.get(block.hash) ?? -1;
+    this.forks = this.rivals.filter((block) => !this.#parentOf(block)?.lane).sort((one, other) => one.at - other.at);
   }
 
   /** The tips of the nodes that run at a moment. If none does, the tips of those that ran last. */
@@ -173,20 +188,31 @@ export class Model {
     return block && highest(tips.filter((tip) => tip && this.#descends(tip, block)));
   }
 
-  #isEarly(block) {
-    return block.height < this.blocks[0].height;
+  #parentOf(block) {
+    return this.byHash.get(block.previousblockhash);
   }
 
+  /**
+   * Returns true if a block is `ancestor` or descends from it.
+   *
+   * As in Bitcoin's skip list, a block's `skip` is its ancestor at `skipHeightOf(block)`. The walks fill these in,
+   * because a parent may be recorded after its child.
+   */
   #descends(block, ancestor) {
-    if (this.#isEarly(ancestor)) return block.height >= ancestor.height;
+    const withoutSkip = [];
     let each = block;
-    while (each && each.height > ancestor.height) each = this.byHash.get(each.previousblockhash);
+    while (each && each.height > ancestor.height) {
+      if (!each.skip) withoutSkip.push(each);
+      each = each.skip?.height >= ancestor.height ? each.skip : this.#parentOf(each);
+      while (withoutSkip.length > 0 && skipHeightOf(withoutSkip.at(-1)) === each?.height) withoutSkip.pop().skip = each;
+    }
     return each === ancestor;
   }
 
   /**
    * The network at a moment. `on` maps each tip to its nodes that are not down, and `best` is the highest of these tips.
-   * `head` ends the longest chain through `best`, and `stale` counts the blocks outside that chain.
+   * `head` ends the longest chain through `best`, and `stale` counts the blocks outside that chain,
+   * from the height `lowest` on. It is null until the blocks that join all branches are recorded.
    */
   at(time) {
     const on = new Map();
@@ -201,7 +227,8 @@ export class Model {
     });
     const head = this.#extend(best ?? highest(this.#decidingTips(time)), time);
     const known = countUntil(this.blocks, time);
-    const chainLength = head && countUntil(this.earlyBlocks, time) + Math.max(0, head.height - this.blocks[0].height + 1);
+    const { lowest = 0, isOneTree = true } = this.blocks[known - 1] ?? {};
+    const stale = head ? known - (head.height - lowest + 1) : 0;
     return {
       time,
       tips,
@@ -210,7 +237,8 @@ export class Model {
       best: best ?? head,
       head,
       known,
-      stale: head ? Math.max(0, known - chainLength) : 0,
+      lowest,
+      stale: isOneTree ? stale : null,
       reorganisations: countUntil(this.reorganisations, time),
       bytes: lastUntil(this.traffic, time)?.total ?? 0,
       /** Changes whenever the drawing of the nodes and links changes. */
@@ -220,10 +248,11 @@ export class Model {
 
   /**
    * The fate of a block in a state from `at`: `not mined yet`, `active`, `competing` while the nodes that are not down
-   * disagree about it, or `stale`.
+   * disagree about it, `stale`, or `unknown` until all branches are joined.
    */
-  statusOf(block, { known, on, head }) {
+  statusOf(block, { known, on, head, stale }) {
     if (block.number >= known) return "not mined yet";
+    if (stale === null) return "unknown";
     const tips = [...on.keys()];
     const holders = tips.filter((tip) => this.#descends(tip, block));
     const hasRival = tips.some((tip) => !holders.includes(tip) && !this.#descends(block, tip));
