@@ -3,6 +3,8 @@
 import asyncio
 from unittest.mock import Mock
 
+import pytest
+
 from pychain.api.services import richest
 from pychain.api.services.projection import MAX_BLOCKS, project
 from pychain.api.views.codes import qr_code
@@ -170,3 +172,11 @@ def test_qr_code_is_served_for_a_valid_address() -> None:
     assert reply.body.startswith(b"<svg ")
     assert host.api.request("GET", f"/api/v1/account/{text}/qr").body == reply.body
     assert host.api.request("GET", f"/api/v1/account/{text[:-1]}x/qr").status == 404
+
+
+@pytest.mark.parametrize("interval_s", [10, 1_000])
+def test_pending_transfer_is_expected_after_the_interval_of_automatic_blocks(interval_s: int) -> None:
+    host = simulated()
+    mine(host, 5)
+    host.api.call("dev_automine", interval_s)
+    assert read(host, f"/mempool/{pay(host, 0)}")["seconds"] == interval_s

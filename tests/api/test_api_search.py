@@ -13,8 +13,9 @@ from pychain.api.services import search as search_service
 from pychain.base.input import clean_pasted
 from pychain.chain.address import encode_address
 from pychain.sim.host import Host
-from pychain.wallet.keys import dev_key
-from tests.api.node import address
+from pychain.wallet.keys import PrivateKey, dev_key
+from pychain.wallet.payment import Payment, sign_transfer
+from tests.api.node import SPEC, address
 from tests.api.simulated import mine, pay, read, simulated
 
 BLOCKS = 1_240
@@ -162,3 +163,15 @@ def test_prefix_search_finds_a_block_in_any_slice_of_the_headers(
 
 def test_pasted_text_is_cleaned() -> None:
     assert clean_pasted(" \u2068'3f 9a\u00a007c2'\ufeff\n") == "3f9a07c2"
+
+
+def test_prefix_finds_an_account_whose_coins_are_pending_or_immature() -> None:
+    host = simulated()
+    miner, payee = PrivateKey(bytes([1]) * 32), PrivateKey(bytes([2]) * 32)
+    mine(host, 1, miner)
+    payment = sign_transfer(dev_key(0), SPEC.genesis_hash, 0, Payment(payee.public_key, 5))
+    host.api.call("sendrawtransaction", payment.raw.hex())
+
+    for key in (miner, payee):
+        assert host.api.call("getaccount", address(key))["balance"] == 0
+        assert read(host, f"/search?q={address(key)[:14]}")["address"] == address(key)

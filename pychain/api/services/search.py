@@ -4,11 +4,12 @@ An abbreviation is a prefix with an optional suffix, such as `3f9a…07c2`.
 
 - Blocks: all headers are searched, in slices so that the node keeps running.
 - Transactions: only the mempool and recent blocks are searched, because the index supports only whole txids.
-- Accounts: the state is ordered by key, so an address prefix selects a range of it.
+- Accounts: the state is ordered by key, so an address prefix selects a range of it. The recipients of pending
+  transfers and of immature rewards are searched too.
 """
 
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import NamedTuple
 
 from pychain.api.backend import Backend
@@ -94,7 +95,7 @@ class AbbreviationSearch:
         return await self._backend.run_in_thread(search)
 
     async def accounts(self, part: Abbreviation) -> list[str]:
-        """Returns up to `MAX_MATCHES` matching addresses of accounts in the state."""
+        """Returns up to `MAX_MATCHES` matching addresses of accounts that have coins, or will get some."""
         hrp = self._backend.queries.spec.hrp
         if len(part.beginning) < len(hrp) + 1 + MIN_ADDRESS_CHARACTERS:
             return []
@@ -102,10 +103,15 @@ class AbbreviationSearch:
             prefix = key_prefix(hrp, part.beginning)
         except DecodeError:
             return []
+        await wait_until_consistent(self._backend)  # The caller may have awaited something since its own check.
         pieces = self._backend.store.scan_accounts(prefix)
+        pending, miners = self._backend.queries.unconfirmed_entries(), self._backend.queries.immature_recipients()
 
         def search() -> list[str]:
-            addresses = (cached_address(hrp, key) for piece in pieces for key in piece)
+            recipients = (each.transfer.recipient for each in pending)
+            expecting = {key for key in chain(miners, recipients) if key.startswith(prefix)}
+            stored = (key for piece in pieces for key in piece if key not in expecting)
+            addresses = (cached_address(hrp, key) for key in chain(stored, sorted(expecting)))
             return list(islice((address for address in addresses if part.matches(address)), MAX_MATCHES))
 
         return await self._backend.run_in_thread(search)

@@ -146,8 +146,9 @@ class Participant:
         return int(self.node.call("getaccount", self.payee)["balance"] // COIN)
 
     def mine_calls(self) -> list[int]:
-        """Mine a block, and return the scores of the account's calls in ascending order."""
+        """Mine a block, and return the scores of the account's successful calls in ascending order."""
         self.node.generate(1)
         self.node.call("getapprows", "guestbook", "scores")  # This waits until the block is executed.
         receipts = self.node.call("listappreceipts", "guestbook")["receipts"]
-        return sorted(each["arguments"]["score"] for each in receipts if each["sender"] == self.address)
+        done = [each for each in receipts if each["sender"] == self.address and each["status"] == "done"]
+        return sorted(each["arguments"]["score"] for each in done)

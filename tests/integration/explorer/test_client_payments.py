@@ -270,6 +270,23 @@ def test_payment_fails_if_it_is_dropped_while_its_response_is_lost(
     assert mine_and_get_balance(node, payee) == 0
 
 
+def test_error_of_a_payment_in_doubt_has_the_transfer_to_repeat(
+    page: Browser, proxy: LossyProxy, node: ApiNode, payee: str
+) -> None:
+    """The first request arrives only after the repetition."""
+    proxy.interceptors = [lose_response("never forwarded", node)] * 9
+    script = """const { Deadline } = await import("/web/session.js");
+        Deadline.prototype.pause = async () => false;
+        return (await connect({ key: await devKey(4) })).pay(args[0], 1).catch((error) => [error.message, error.hex])"""
+    message, transfer = run_script(page, script, payee)
+    proxy.interceptors = []
+
+    run_script(page, "return (await connect({ key: await devKey(4) })).sendPayment(args[0])", transfer)
+
+    assert ("sendPayment(error.hex)" in message, transfer) == (True, proxy.submissions[0]["hex"])
+    assert mine_and_get_balance(node, payee) == 1
+
+
 def test_stored_payment_is_made_once_and_its_rival_is_refused(page: Browser, node: ApiNode, payee: str) -> None:
     sign = """const node = await connect({ key: await devKey(4) });
         const sequence = (await node.get(`account/${node.address}`)).pending_sequence;

@@ -6,10 +6,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
-from selenium.webdriver.support.ui import Select
 
 from pychain.wallet.keys import PrivateKey, dev_key
 from tests.api.node import ApiNode, address
+from tests.integration.explorer.bad_link import Fault, bad_link
 from tests.integration.explorer.browser import Browser, same_document
 from tests.support.ports import reserve_port
 
@@ -38,7 +38,7 @@ def test_buttons_mine_fund_and_move_the_clock(node: ApiNode, browser: Browser) -
         browser.wait_for_text("The node's clock is 1 h ahead.")
         click_control(browser, "Reset clock")
         browser.wait_for_text("The node's clock is reset.")
-        Select(browser.one(".controls select")).select_by_value("transaction")
+        click_control(browser, "for each transfer")
         browser.wait_for_text("automatic blocks: for each transfer")
         assert node.call("dev_automine", "off")["mode"] == "off"
     assert browser.js("return document.title") == "Overview · node · pychain"
@@ -100,7 +100,7 @@ def test_overview_says_why_no_automatic_block_comes(node: ApiNode, browser: Brow
     node.generate(12)
     node.call("dev_shiftclock", 0)
     browser.open()
-    Select(browser.one(".controls select")).select_by_value("1")
+    click_control(browser, "every second")
     browser.until(lambda: "paused" in browser.texts(".tile .value"))
     browser.wait_for_text("No block can be mined, because the clock is behind the chain.")
 
@@ -113,7 +113,7 @@ def test_overview_says_why_no_automatic_block_comes(node: ApiNode, browser: Brow
 def test_switching_automatic_blocks_off_says_that_the_miner_goes_on(node: ApiNode, browser: Browser) -> None:
     node.call("setmining", address(dev_key(0)))
     browser.open()
-    Select(browser.one(".controls select")).select_by_value("off")
+    click_control(browser, "off")
     browser.wait_for_text("Automatic blocks: off. The node's own miner goes on.")
 
 
@@ -121,7 +121,7 @@ def test_switching_automatic_blocks_off_says_that_the_miner_goes_on(node: ApiNod
 def test_card_follows_settings_that_another_program_changes(node: ApiNode, browser: Browser) -> None:
     browser.open()
     browser.one(".controls input[name=address]").send_keys("half typed")
-    Select(browser.one(".controls select")).select_by_value("10")
+    click_control(browser, "every 10 s")
     browser.wait_for_text("Automatic blocks: every 10 s.")
     node.call("dev_automine", "off")
     browser.wait_for_text("Automatic blocks: off.")
@@ -139,7 +139,7 @@ def test_card_forgets_its_outcome_when_the_node_restarts(chromium: Browser, tmp_
     with ApiNode(tmp_path / "node", api_port=port) as first:
         chromium.base = first.base
         chromium.open()
-        Select(chromium.one(".controls select")).select_by_value("10")
+        click_control(chromium, "every 10 s")
         chromium.wait_for_text("Automatic blocks: every 10 s.")
     with ApiNode(tmp_path / "node", api_port=port):
         chromium.wait_for_text("only on request")
@@ -277,3 +277,26 @@ def test_all_displayed_heights_agree_while_blocks_arrive(node: ApiNode, browser:
     for _ in range(8):
         node.generate(1)
         browser.until(shows_the_tip)
+
+
+def test_pages_follow_a_node_that_goes_away_and_comes_back(chromium: Browser, node: ApiNode) -> None:
+    txid = node.call("sendrawtransaction", node.transfer(dev_key(4), dev_key(1), 5, 100))
+    with bad_link(node.base) as link:
+        chromium.base = link.base
+        chromium.visit(f"/tx/{txid}")
+        chromium.wait_for_text("Drop it")
+        link.fail(Fault.CUT_REQUEST)
+        link.cut_all()
+        click_control(chromium, "Drop it")
+        chromium.wait_for_text("Failed:")
+        link.heal()
+        chromium.until(lambda: "Failed:" not in chromium.text)
+
+        link.fail(Fault.CUT_REQUEST)
+        chromium.go("/accounts")
+        chromium.wait_for_text("This page loads as soon as the node is back.")
+        link.heal()
+        chromium.wait_for_text("The richest")
+        chromium.get("about:blank")
+    chromium.console_messages()
+    node.generate(1)

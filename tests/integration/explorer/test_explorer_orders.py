@@ -9,10 +9,11 @@ import pytest
 
 from pychain.base.units import COIN
 from pychain.chain.transaction import decode_transfer
-from pychain.wallet.keys import PrivateKey
+from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.payment import Payment, sign_transfer
 from tests.api.node import SPEC, ApiNode
 from tests.api.visitor import TEXT
+from tests.cli.run import Shell
 from tests.integration.explorer.bad_link import PROXY_ERRORS, Fault, bad_link
 from tests.integration.explorer.browser import Browser, Screen
 from tests.integration.explorer.client_page import script_errors
@@ -485,13 +486,17 @@ def test_unsigned_payment_is_not_sent_after_an_equal_one_of_another_phone(
 
 @in_chromium
 def test_refused_payment_is_reported_if_an_earlier_attempt_arrives_after_all(anna: Participant) -> None:
-    anna.pay(150)
+    anna.fill_payment(70)
+    anna.tap("Pay")
+    anna.until(lambda: anna.find("Confirm and send"))
+    anna.node.call("sendrawtransaction", anna.node.transfer(anna.key, dev_key(1), 50 * COIN))
+    anna.tap("Confirm and send")
     anna.wait_for_text("Not sent: you do not have enough coins")
     anna.node.call("dev_fund", anna.address, 100 * COIN)
 
     anna.node.call("sendrawtransaction", *anna.sent_transfers)  # as from a slow link, or from another tab
 
-    assert anna.mine_payments() == 150
+    assert anna.mine_payments() == 70
     anna.wait_for_states("done")
 
 
@@ -597,27 +602,40 @@ def test_error_of_a_proxy_changes_no_state(anna: Participant, fault: Fault) -> N
 
 
 @in_chromium
-def test_finished_orders_stay_so_on_a_fresh_chain(anna: Participant, tmp_path: Path) -> None:
+def test_finished_orders_are_unclear_after_a_restore(
+    anna: Participant, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    backup = str(tmp_path / "node.tar")
+    assert Shell(capsys)("backup", backup, "--datadir", str(anna.node.process.datadir)).code == 0
     anna.pay(7)
     anna.wait_for_states("pending")
+    anna.open(FORM)
+    anna.send_form(5)
+    anna.wait_for_states("pending", "pending")
     anna.node.generate(1)
+    anna.wait_for_states("done", "done")
+    anna.tap("OK")  # The tray puts the answer away, but its form still shows it.
     anna.wait_for_states("done")
+    assert Shell(capsys)("restore", backup, "--datadir", str(tmp_path / "node")).code == 0
 
-    with ApiNode(tmp_path / "node", web=True) as fresh:
-        fresh.call("dev_fund", anna.address, 50 * COIN)
-        anna.link.node_port = int(fresh.base.rpartition(":")[2])
-        anna.link.requests.clear()
+    with ApiNode(tmp_path / "node", web=True, apps=[str(GUESTBOOK)]) as restored:
+        anna.link.node_port = int(restored.base.rpartition(":")[2])
         anna.link.cut_all()
-        anna.until(lambda: any(b"/tx/" in each for each in anna.link.requests))
-        anna.until(lambda: anna.browser.js("return document.querySelector('.tile .value').textContent") == "50")
-        anna.fill_payment(8)
-        anna.tap("Pay")
-        anna.until(lambda: anna.find("Confirm and send"))
-        assert anna.states == ["done"]
 
-        # The finished order has the same sequence.
-        anna.tap("Confirm and send")
+        anna.wait_for_states("unclear")
+        anna.until(lambda: "has arrived" not in anna.text)
+        anna.tap("Try again")
         anna.wait_for_states("pending")
+        restored.generate(1)
+        assert restored.call("getaccount", anna.payee)["balance"] == 7 * COIN
+
+
+@in_chromium
+@pytest.mark.parametrize(("coins", "reason"), [(0, "the amount must be more than 0"), (101, "you do not have enough")])
+def test_impossible_payment_is_refused_before_its_confirmation(anna: Participant, coins: int, reason: str) -> None:
+    anna.fill_payment(coins)
+    anna.tap("Pay")
+    anna.wait_for_text(f"Not sent: {reason}")
 
 
 @in_chromium
@@ -698,17 +716,18 @@ def test_payments_go_on_after_the_browser_has_lost_its_storage_process(anna: Par
 
 
 @in_chromium
-def test_key_and_orders_that_release_0_19_has_stored_go_on(
-    anna: Participant, tmp_path_factory: pytest.TempPathFactory
+@pytest.mark.parametrize("release", ["0.19", "0.20"])
+def test_key_and_orders_that_a_release_has_stored_go_on(
+    anna: Participant, tmp_path_factory: pytest.TempPathFactory, release: str
 ) -> None:
     assert isinstance(anna.browser, Browser)
     anna.browser.get("about:blank")
     anna.browser.clear_site_data()
     anna.browser.driver.execute_cdp_cmd("Network.clearBrowserCache", {})
-    anna.link.scripts = extract_release("0.19", tmp_path_factory) / "pychain" / "api" / "explorer"
+    anna.link.scripts = extract_release(release, tmp_path_factory) / "pychain" / "api" / "explorer"
     anna.scan_card()
     anna.open("/wallet")
-    anna.wait_for_text("Forget this key")  # Only that release has this button here.
+    assert "requireNotRevoked" not in anna.browser.js("return import('/js/names.js').then(Object.keys)")
     anna.pay(1)
     anna.wait_for_states("pending")
     anna.link.fail(Fault.CUT_REQUEST, SUBMISSION)

@@ -39,14 +39,29 @@ class Teacher:
         self.node = node
         self.shell = shell
         self._file = directory / "guestbook.py"
+        self._actions = iter(["rate", "rate_again", "rate_once_more"])
+        self.form = FORM
+        """The route of the newest question's form."""
+
+    def publish(self, text: str) -> None:
+        self._file.write_text(text)
+        assert self.shell("app", "publish", str(self._file), "--no-check").code == 0  # It warns of having no peer.
+
+    def publish_question(self) -> str:
+        """Publish a version with a new question, as a new action. Returns the question."""
+        question, action = f"How good is the tea {secrets.token_hex(4)}?", next(self._actions)
+        text = GUESTBOOK.read_text("utf-8").replace("Give an entry a score.", question)
+        self.publish(text.replace("def rate(", f"def {action}(") + FURTHER_ACTIONS)
+        self.form = FORM.replace("rate", action)
+        return question
+
+    def add_view(self) -> None:
+        self.publish(f"{self._file.read_text()}\n    @view\n    def ping(self) -> int:\n        return 1\n")
+        self.node.generate(2)
 
     def ask(self) -> str:
-        """Publish a version whose form `FORM` has a new question, and mine until it applies. Returns the question."""
-        question = f"How good is the tea {secrets.token_hex(4)}?"
-        self._file.write_text(
-            GUESTBOOK.read_text("utf-8").replace("Give an entry a score.", question) + FURTHER_ACTIONS
-        )
-        assert self.shell("app", "publish", str(self._file), "--no-check").code == 0  # It warns of having no peer.
+        """Publish a new question, and mine until it applies. Returns the question."""
+        question = self.publish_question()
 
         def is_asked() -> bool:
             self.node.generate(1)
@@ -141,24 +156,84 @@ def test_signed_payment_is_not_sent_to_a_card_that_was_revoked_meanwhile(anna: P
     assert ("Not sent: the card of jan-meier is revoked" in anna.text, anna.mine_payments()) == (True, 0)
 
 
+@pytest.mark.parametrize("moment", ["pay", "confirm"])
+def test_revoked_card_is_not_paid_by_its_address(anna: Participant, teacher: Teacher, moment: str) -> None:
+    anna.typed_payee = anna.payee
+    anna.open("/wallet")
+    anna.fill_payment(7)
+    if moment == "confirm":
+        anna.tap("Pay")
+        anna.until(lambda: anna.find("Confirm and send"))
+    assert teacher.shell("network", "revoke", "jan-meier").code == 0
+    anna.browser.js("return import('/js/names.js').then((names) => names.loadNames())")
+
+    anna.tap("Pay" if moment == "pay" else "Confirm and send")
+
+    anna.wait_for_text("Not sent: the card of jan-meier is revoked")
+    assert anna.mine_payments() == 0
+
+
 # --- questions
 
 
-@pytest.mark.parametrize("route", [FORM, "/app/guestbook"])
-def test_new_question_gets_a_fresh_form(anna: Participant, teacher: Teacher, route: str) -> None:
-    anna.open(route)
-    if route != FORM:
-        anna.fill("[data-parameter=dataset]", "tea")
-    anna.fill_form(5)
-    anna.browser.js("document.querySelector('[data-key=rate] form').requestSubmit()")
+def answer_on_the_applications_page(anna: Participant, action: str, score: int) -> None:
+    anna.fill(f"[data-key={action}] [data-parameter=dataset]", "tea")
+    anna.fill_form(score)
+    anna.browser.js(f"document.querySelector('[data-key={action}] form').requestSubmit()")
+
+
+def test_new_question_gets_a_fresh_form(anna: Participant, teacher: Teacher) -> None:
+    answer_on_the_applications_page(anna, "rate", 5)
     anna.wait_for_states("pending")
     anna.node.generate(1)
     anna.wait_for_text("You do not need to send it again")
 
     anna.wait_for_text(teacher.ask())
 
-    assert (typed_score(anna), "You do not need" in anna.text) == ("", False)
     anna.until(lambda: "What you sent last" not in anna.text)
+    assert (typed_score(anna), "You do not need" in anna.text) == ("", False)
+
+
+def test_open_link_stops_working_with_its_question(anna: Participant, teacher: Teacher) -> None:
+    anna.open(FORM)
+    anna.fill_form(5)
+    question = teacher.ask()
+    anna.wait_for_text('has no form or result "rate" at the moment')
+    assert (anna.find("Send"), question in anna.text) == (None, False)
+
+
+def test_own_answer_outlasts_a_version_with_the_same_question(anna: Participant, teacher: Teacher) -> None:
+    anna.open(FORM)
+    anna.send_form(5)
+    anna.wait_for_states("pending")
+    anna.node.generate(1)
+    teacher.add_view()
+
+    anna.open("/app/guestbook")
+
+    anna.wait_for_text("Ping")
+    anna.wait_for_text("What you sent last")
+
+
+def test_answers_during_a_publication_count_for_their_question_or_fail(anna: Participant, teacher: Teacher) -> None:
+    """The last answer is accepted while the old version applies, and misses that version's last block."""
+    anna.open(FORM)
+    anna.send_form(1)
+    anna.wait_for_states("pending")
+    teacher.publish_question()
+    anna.send_form(2)
+    anna.wait_for_states("pending", "pending")
+    anna.link.fail(Fault.HOLD_REQUEST, SUBMISSION)
+    anna.send_form(3)
+    anna.until(lambda: anna.link.faulted)
+    anna.node.generate(1)
+
+    anna.link.heal()
+    anna.wait_for_transfers(3)
+
+    assert anna.mine_calls() == [1, 2]
+    anna.wait_for_states("refused", "done", "done")
+    anna.wait_for_text("the application no longer has this form")
 
 
 @pytest.mark.parametrize("lost", [b"/api/", SUBMISSION], ids=["unsigned", "signed"])
@@ -176,7 +251,8 @@ def test_answer_that_waits_for_the_link_does_not_count_for_the_next_question(
     anna.link.heal()
 
     anna.until(lambda: anna.states != ["sending"])
-    assert ("Not sent: the question has changed" in anna.text, anna.mine_calls()) == (True, [])
+    assert anna.mine_calls() == []
+    anna.wait_for_text("the application no longer has this form")
 
 
 def test_answer_that_has_arrived_unconfirmed_stays_done_after_the_next_question(
@@ -222,6 +298,22 @@ def test_paper_shows_the_own_answer_to_its_question_after_a_reload(anna: Partici
     anna.open(paper.format("coffee"))
     anna.wait_for_text("coffee")
     assert "What you sent last" not in anna.text
+
+
+@pytest.mark.parametrize(("scores", "shown"), [("score=4&score=5", ["9"]), ("score=5", [])])
+def test_paper_never_shows_an_answer_that_was_replaced(anna: Participant, scores: str, shown: list[str]) -> None:
+    anna.open(FORM)
+    for count, score in enumerate([5, 9], 1):
+        anna.send_form(score)
+        anna.wait_for_states(*["pending"] * count)
+    anna.node.generate(1)
+    anna.wait_for_states("done", "done")
+
+    anna.open(f"{FORM}&{scores}")
+    anna.browser.reload()
+
+    anna.wait_for_text("passes this form on")
+    assert anna.browser.texts("[data-key=own] dl > div:nth-child(2) dd") == shown
 
 
 def test_finished_answer_stays_so_when_its_application_is_unpublished(anna: Participant, teacher: Teacher) -> None:
@@ -271,7 +363,7 @@ def test_long_text_is_refused_in_plain_words(anna: Participant) -> None:
 # --- all of it at random
 
 
-def order_at_random(anna: Participant, rng: random.Random, payments: list[int], calls: list[int]) -> None:
+def order_at_random(anna: Participant, form: str, rng: random.Random, payments: list[int], calls: list[int]) -> None:
     """Order a payment or a call, and add it to its list if it was confirmed. Few values make equal orders likely."""
     value = rng.choice([1, 2])
 
@@ -296,7 +388,7 @@ def order_at_random(anna: Participant, rng: random.Random, payments: list[int], 
     is_payment = rng.random() < 0.5
     anna.open("/apps")  # This ends a form that still waits for the node.
     anna.until(lambda: anna.browser.js("return !document.querySelector('main form')"))  # or it could be filled in
-    anna.open("/wallet" if is_payment else FORM)
+    anna.open("/wallet" if is_payment else form)
     if is_payment:
         anna.fill_payment(value)
         tap("Pay")
@@ -340,10 +432,10 @@ def test_chain_has_exactly_the_confirmed_orders_after_random_taps_reloads_and_fa
         anna.until(lambda: bool(anna.states) == had_orders)
 
     def ask_new_question() -> None:
-        anna.link.heal()  # An answer that is still unsigned would be refused.
+        anna.link.heal()  # An answer that is still on its way would be refused.
         anna.until(lambda: "sending" not in anna.states)
         anna.link.choose_fault = choose_fault
-        anna.open(FORM)
+        anna.open("/app/guestbook")
         anna.fill_form(9)
         anna.wait_for_text(teacher.ask())
         assert (typed_score(anna), anna.browser.js("return document.querySelector('.verdict')")) == ("", None)
@@ -351,7 +443,7 @@ def test_chain_has_exactly_the_confirmed_orders_after_random_taps_reloads_and_fa
     anna.link.choose_fault = choose_fault
     steps_with_question = rng.sample(range(20), 2)
     for step in range(20):
-        order_at_random(anna, rng, payments, calls)
+        order_at_random(anna, teacher.form, rng, payments, calls)
         rng.choice([reload, reload, anna.link.release, lambda: anna.node.generate(1), lambda: None])()
         if step in steps_with_question:
             ask_new_question()

@@ -166,7 +166,6 @@ def test_payment_needs_a_confirmation_with_recipient_amount_and_fee(
     phone.until(lambda: phone.texts(".tile .value")[:1] == ["3.5"] and phone.texts("#orders .badge") == ["done"])
     type_into(phone, "[name=amount]", "4")
     type_into(phone, "[name=to]", "ben-okafor\n")
-    tap(phone, "Confirm and send")
     phone.wait_for_text("Not sent: you do not have enough coins.")
 
 

@@ -116,7 +116,8 @@ export function blockDates(page) {
 export function plainReason(reason) {
   const [, size, limit] = /^(?:bad-call: )?the (?:call|memo) has (\d+) bytes, but at most (\d+) /.exec(reason) ?? [];
   if (size) return `your text is too long. Remove about ${count(size - limit, "letter")}.`;
-  if (/^bad-call: the (action|argument) /.test(reason)) return "it does not fit the form that the application has now.";
+  if (reason.startsWith("bad-call: the action ")) return "the application no longer has this form.";
+  if (reason.startsWith("bad-call: the argument ")) return "it does not fit the form that the application has now.";
   return reason.replace(/^bad-call: /, "");
 }
 

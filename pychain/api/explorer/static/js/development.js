@@ -2,14 +2,14 @@
 
 import { get } from "./api.js";
 import { call } from "./buttons.js";
-import { h } from "./dom.js";
+import { h, quiet } from "./dom.js";
 import { count, date, duration, units } from "./format.js";
 import { whileBusy } from "./forms.js";
 import { addressOf } from "./names.js";
 import { button, tile } from "./parts.js";
 import { sendOrder } from "./tray.js";
 
-const MODES = { off: "off", transaction: "for each transfer", 1: "every second", 10: "every 10 s" };
+const MODES = new Map([["off", "off"], ["transaction", "for each transfer"], [1, "every second"], [10, "every 10 s"]]);
 /** Seconds by which the clock can be moved at once. */
 const STEPS = [600, 3_600, 86_400];
 const REWARDS = "Block rewards go to the node's mining address, or else to development key 0.";
@@ -75,7 +75,7 @@ function miningTile({ mining, mining_paused: paused, development: { automine, cl
 }
 
 function nameOfMode({ mode, interval }) {
-  return mode === "interval" ? (MODES[interval] ?? `every ${duration(interval)}`) : MODES[mode];
+  return mode === "interval" ? (MODES.get(interval) ?? `every ${duration(interval)}`) : MODES.get(mode);
 }
 
 function describeAutomatic({ mining, development: { automine } }) {
@@ -111,7 +111,7 @@ function shiftClock(seconds) {
 }
 
 async function setAutomatic(mode) {
-  await call("dev_automine", Number(mode) || mode);
+  await call("dev_automine", mode);
   return describeAutomatic;
 }
 
@@ -129,18 +129,15 @@ export function controls(page, changed) {
     return `Mined ${count(hashes.length, "block")}.`;
   };
   const shift = (seconds) => () => shiftClock(seconds).finally(changed);
-  const modes = h("select", { "aria-label": "Automatic blocks" }, h("option", { value: "" }, "Automatic blocks …"), Object.entries(MODES).map(([mode, text]) => h("option", { value: mode }, text)));
-  modes.addEventListener("change", () => {
-    const mode = modes.value;
-    modes.value = "";
-    if (mode) outcome.perform(() => setAutomatic(mode)).then(changed);
-  });
+  const choose = (mode) => () => setAutomatic(mode).finally(changed);
+  const modes = [...MODES].map(([mode, text]) => control(text, outcome, choose(mode)));
   const card = h(
     "section",
     { class: "card controls", "data-key": "controls", "data-live": "controls", "aria-label": "Development" },
-    h("div", null, control("Mine a block", outcome, mine(1)), control("Mine 10", outcome, mine(10)), modes),
+    h("div", null, control("Mine a block", outcome, mine(1)), control("Mine 10", outcome, mine(10))),
     funding(outcome),
     h("div", null, STEPS.map((step) => control(`+${duration(step)}`, outcome, shift(step))), control("Reset clock", outcome, shift(null))),
+    h("div", { class: "modes", role: "group", "aria-label": "Automatic blocks" }, quiet("Automatic blocks"), modes),
     outcome.element,
   );
   return (status) => {
@@ -166,10 +163,13 @@ function funding(outcome) {
   return form;
 }
 
-/** The card of a pending transaction with a button that drops it, and with it the sender's `later` transfers. */
-export function dropping(txid, later) {
+/**
+ * The card of a pending transaction with a button that drops it, and with it the sender's `later` transfers. Its
+ * outcome lasts until `changes` differs, as it does when the node is back.
+ */
+export function dropping(txid, later, changes) {
   const followers = later > 0 ? `This also drops the sender's ${count(later, "later transfer")}. ` : "";
   const outcome = new Outcome(`${followers}Only this node drops it, so its peers may still mine it.`);
   const drop = async () => (await call("dev_droptransaction", txid), "It has left the mempool.");
-  return h("section", { class: "card controls", "data-live": `drop-${txid}-${later}`, "aria-label": "Development" }, h("div", null, control("Drop it", outcome, drop)), outcome.element);
+  return h("section", { class: "card controls", "data-live": `drop-${txid}-${later}-${changes}`, "aria-label": "Development" }, h("div", null, control("Drop it", outcome, drop)), outcome.element);
 }

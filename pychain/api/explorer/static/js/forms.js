@@ -75,12 +75,6 @@ export class ParameterForm {
     return { schema, first: writeJson(first), field: field(schema, isTyped ? fitDraft(schema, old.field.draft()) : first, place) };
   }
 
-  /** Makes the next `update` draw all fields as new ones, without what was typed or chosen. */
-  clear() {
-    this.#drawn = null;
-    this.#parameters = new Map();
-  }
-
   /** True if there are fields, and all of them are still as empty as they began. */
   get isBlank() {
     const isUntouched = ({ schema, first, field: each }) => first !== undefined && writeJson(each.draft()) === first && isEmpty(schema, each.draft());

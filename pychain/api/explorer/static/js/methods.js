@@ -90,9 +90,7 @@ export class ActionItem extends Item {
   #send;
   #sender;
   #status = null;
-  /** The hash of the application's file. */
-  #version = null;
-  /** The `id` of the order that this form has placed last for this version, and the `fields` as a snapshot. Or null. */
+  /** The `id` of the order that this form has placed last, and the `fields` as a snapshot. Or null. */
   #sent = null;
 
   constructor(page, name, isAlone = false) {
@@ -107,17 +105,6 @@ export class ActionItem extends Item {
 
   get hasSent() {
     return this.#sent !== null;
-  }
-
-  /** Shows the action as the application's `details` have it. Only unsent text for the same question outlasts a version. */
-  showVersion(details, given) {
-    const schema = details.actions[this.name];
-    if (details.file_sha256 !== this.#version) {
-      if (this.form.snapshot() === this.#sent?.fields || schema.description !== this.schema?.description) this.form.clear();
-      this.#version = details.file_sha256;
-      this.#forgetOrder();
-    }
-    this.update(schema, given);
   }
 
   #forgetOrder(...outcome) {
@@ -148,14 +135,14 @@ export class ActionItem extends Item {
   async #sendCall() {
     try {
       const json = writeJson(this.#shorten(await this.readValues()));
-      const [fields, version, question] = [this.form.snapshot(), this.#version, this.schema.description ?? ""];
+      const fields = this.form.snapshot();
       const signer = this.#sender.value === OWN_KEY ? {} : { developmentKey: Number(this.#sender.value) };
       if (this.form.isBlank && !(await askBeforeSending(BLANK, "Send it empty"))) return;
       const onPlaced = (id) => {
-        if (version === this.#version) this.#sent = { id, fields };
+        this.#sent = { id, fields };
         this.#showCall();
       };
-      await sendOrder({ kind: "call", app: this.page.name, action: this.name, json, ...signer }, { question, onPlaced });
+      await sendOrder({ kind: "call", app: this.page.name, action: this.name, json, ...signer }, { onPlaced });
     } catch (error) {
       this.#forgetOrder(problem("Not sent: ", withNames(reasonOf(error))));
     }

@@ -26,6 +26,11 @@ export const nameOf = (address) => names.get(address) ?? null;
 
 export const isRevoked = (address) => nameOf(address)?.endsWith(REVOKED) ?? false;
 
+/** Throws if an address belongs to a revoked card. */
+export function requireNotRevoked(address) {
+  if (isRevoked(address)) throw new Error(`the card of ${nameOf(address).slice(0, -REVOKED.length)} is revoked.`);
+}
+
 /**
  * Returns the address of the account with this name, and any other text without its surrounding blanks. Throws if
  * the name is revoked, unless it is typed as shown, as `anna (revoked)`.
@@ -74,7 +79,7 @@ export function namesIn(text) {
 export async function requireSameNames(earlier = {}) {
   if (Object.keys(earlier).length > 0) await loadNames();
   for (const [address, name] of Object.entries(earlier)) {
-    if (isRevoked(address)) throw new Error(`the card of ${name} is revoked.`);
+    requireNotRevoked(address);
     if (nameOf(address) !== name) throw new Error(`the name ${name} no longer stands for the same account.`);
   }
 }

@@ -23,8 +23,8 @@
  *     { kind: "funding", to, amount }
  *     { kind: "call", app, action, json, developmentKey }
  *
- * It may also have what the person saw: the `question` of its form, the `names` of its addresses, and for a payment the
- * account's next sequence, as `seenSequence`.
+ * It may also have what the person saw: the `names` of its addresses, and for a payment the account's next sequence, as
+ * `seenSequence`.
  */
 
 import { bumpOf, fetchStatus, get } from "./api.js";
@@ -64,8 +64,9 @@ const REFUSAL_WORDS = new Map([
 export const isUnderWay = ({ state }) => state === "new" || state === "sending";
 export const isFinished = ({ state }) => state === "unsent" || MINED.includes(state);
 const isFollowed = ({ state }) => state === "pending" || state === "unclear";
+const isPutAway = (order) => isFinished(order) && order.isDismissed;
 const isSameForm = (one, other) => one.account === other.account && ["kind", "app", "action"].every((name) => one.subject[name] === other.subject[name]);
-const isEqual = (one, other) => one.account === other.account && writeJson(one.subject) === writeJson(other.subject) && (one.question ?? other.question) === other.question;
+const isEqual = (one, other) => one.account === other.account && writeJson(one.subject) === writeJson(other.subject);
 /** An HTTP error in plain text may be a proxy's. It has no code, or from the client the code -1. */
 const mayBeFromProxy = ({ status, code }) => Number.isInteger(status) && (code ?? -1) === -1;
 const isRefusal = (error) => !error.isTransient && !mayBeFromProxy(error) && !PASSING.includes(error.reason);
@@ -87,13 +88,15 @@ class Orders extends EventTarget {
   start(live) {
     this.#live = live;
     const reread = () => this.#edit(deleteOld).catch(() => {}); // Without a storage, there are no orders.
-    const resume = () => reread().then(() => (this.#sendAll(), this.#checkAll(() => true)));
+    const resume = () => reread().then(() => (this.#sendAll(), this.#checkAll((order) => !isPutAway(order))));
     this.#otherTabs.onmessage = reread;
     live.addEventListener("resync", resume);
     identity.addEventListener("change", resume);
-    live.addEventListener("reorg", () => this.#checkAll(() => true, true));
+    live.addEventListener("reorg", () => this.#checkAll(() => true));
+    // A form may still show an order that the tray has put away, and the node may have come back from a backup.
+    live.addEventListener("state", () => live.state === "live" && this.#checkAll(isPutAway));
     // This includes unsent orders, because an attempt on a slow link or in another tab may be accepted after a refusal.
-    live.addEventListener("change", () => this.#checkAll((order) => !MINED.includes(order.state)));
+    live.addEventListener("change", () => this.#checkAll((order) => !MINED.includes(order.state) && !isPutAway(order)));
     live.addEventListener("tip", () => this.#setWarning(null));
     // A tab that was frozen has missed the messages of the others.
     document.addEventListener("visibilitychange", reread);
@@ -242,7 +245,7 @@ class Orders extends EventTarget {
   async #sendBytes(order) {
     const { node, client } = identity;
     const isLost = order.idempotencyKey === null;
-    const check = () => Promise.all([requireSameNames(order.names), requireSameQuestion(order)]);
+    const check = () => requireSameNames(order.names);
     try {
       const txid = await node.sendOrder(order.hex, order.idempotencyKey, check).catch(async (error) => {
         if (isLost || !client.isSequenceTaken(error)) throw error;
@@ -285,15 +288,14 @@ class Orders extends EventTarget {
 
   // --- following
 
-  /** Reads the state of the chosen orders, except for those that are finished and dismissed. */
-  #checkAll(isChosen, isReorganised = false) {
-    const chosen = this.#chain === null ? [] : this.all.filter((order) => order.txid && !(isFinished(order) && order.isDismissed) && isChosen(order));
-    return Promise.all(chosen.map((order) => this.#attempt(order, () => this.#check(order, isReorganised))));
+  /** Reads the state of the chosen orders. */
+  #checkAll(isChosen) {
+    const chosen = this.#chain === null ? [] : this.all.filter((order) => order.txid && isChosen(order));
+    return Promise.all(chosen.map((order) => this.#attempt(order, () => this.#check(order))));
   }
 
-  async #check(order, isReorganised) {
-    // A node that knows nothing of a mined order has begun a new chain, unless it has just reported a reorganisation.
-    const found = (await readState(order)) ?? (isFinished(order) && !isReorganised ? {} : LOST);
+  async #check(order) {
+    const found = (await readState(order)) ?? LOST;
     // It is no news that the node lacks an order that it has never accepted.
     if (found === LOST && (order.state === "sending" || order.state === "unsent")) return;
     if (Object.entries(found).every(([name, value]) => order[name] === value)) return;
@@ -334,13 +336,6 @@ function deleteOld(stored, store) {
   for (const order of stored) {
     if ((order.state === "done" || order.isDismissed) && Date.now() - order.changedMs > KEEP_MS) store.delete(order.id);
   }
-}
-
-/** Throws if an order's form asks another question now, because the answer would count for that one. */
-async function requireSameQuestion({ subject: { app, action }, question }) {
-  if (question === undefined) return;
-  const { actions } = await get(`apps/${app}`);
-  if (Object.hasOwn(actions, action) && (actions[action].description ?? "") !== question) throw new Error("the question has changed meanwhile. Answer the new one.");
 }
 
 /** Throws if one of the account's last `count` transfers repeats a payment, and belongs to none of the `own` orders. */

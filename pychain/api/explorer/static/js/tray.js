@@ -6,7 +6,7 @@ import { h, patch } from "./dom.js";
 import { coinsText, visible } from "./format.js";
 import { identity } from "./identity.js";
 import { parseJson, writeJson } from "./json.js";
-import { nameEvents, namesIn } from "./names.js";
+import { nameEvents, namesIn, requireNotRevoked } from "./names.js";
 import { isFinished, isUnderWay, orders, reasonOf } from "./orders.js";
 import { accountLink, badge, button, question } from "./parts.js";
 import { framed, inline, shape, withNames } from "./shapes.js";
@@ -46,13 +46,13 @@ export function showOrders(live) {
  * Throws if the order cannot be stored.
  *
  * subject: as in orders.js. The browser's key signs, unless it is a funding or names a `developmentKey`.
- * question: the docstring of a call's form.
  * seenSequence: the account's next sequence when a payment was shown for confirmation.
  * onPlaced: is called with the order's id as soon as it is stored.
  */
-export async function sendOrder(subject, { question: asked, seenSequence, onPlaced = () => {} } = {}) {
+export async function sendOrder(subject, { seenSequence, onPlaced = () => {} } = {}) {
   const account = subject.kind === "funding" || subject.developmentKey !== undefined ? null : identity.node.address;
-  const wanted = { account, subject, question: asked, seenSequence, names: namesIn(writeJson(subject)) };
+  if (subject.kind !== "call") requireNotRevoked(subject.to);
+  const wanted = { account, subject, seenSequence, names: namesIn(writeJson(subject)) };
   let id = await orders.place(wanted, false);
   if (id === null) {
     if (!(await askBeforeSending(EQUAL, "Send it twice"))) return null;

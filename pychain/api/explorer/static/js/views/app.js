@@ -86,7 +86,7 @@ export function app(page) {
     const viewItems = itemsOf(views, isWhole ? details.views : {}, (name) => new ViewItem(page, name));
     for (const item of viewItems) item.update(details.views[item.name]);
     for (const item of actionItems) {
-      item.showVersion(details);
+      item.update(details.actions[item.name]);
       item.offerSenders(status, obstacle === null);
     }
     const isReadable = details.state === "ready" || (details.state !== "stalled" && tipHeight - details.height <= MAX_LAG);
@@ -136,19 +136,18 @@ function itemsOf(known, schemas, create) {
 }
 
 /**
- * Returns the receipts of the latest calls that the browser's key has sent to the present version of an application.
- * Earlier calls may have answered another question. A pruned node may have lost them.
+ * Returns the receipts of the latest calls that the browser's key has sent to the actions that an application has now.
+ * A pruned node may have lost them.
  *
  * read: gets a resource, its parameters, and the state of the chain that the answer depends on.
- * isWanted: gets each call, as `decodeCall` returns it.
+ * select: gets those calls as `decodeCall` returns them, the newest first, and returns the wanted ones.
  */
-export async function readOwnReceipts(read, details, changes, isWanted = () => true) {
+export async function readOwnReceipts(read, details, changes, select = (calls) => calls.slice(0, OWN_CALLS)) {
   if (identity.node === null) return [];
-  const firstHeight = details.versions.findLast((version) => version.height <= details.height + 1)?.height ?? 0;
   const { transactions = [] } = await read(`account/${identity.node.address}/history`, { limit: OWN_HISTORY }, changes);
-  const isChosen = (tx, call) => tx.height >= firstHeight && call?.app === details.name && isWanted(call);
-  const calls = transactions.filter((tx) => isChosen(tx, decodeCall(tx))).slice(0, OWN_CALLS);
-  const receipts = await Promise.all(calls.map((tx) => read(`apps/${details.name}/receipts/${tx.txid}`, {}, `${tx.blockhash} ${details.file_sha256}`)));
+  const decoded = transactions.map((tx) => ({ ...decodeCall(tx), txid: tx.txid, blockhash: tx.blockhash }));
+  const calls = select(decoded.filter(({ app, action }) => app === details.name && Object.hasOwn(details.actions, action)));
+  const receipts = await Promise.all(calls.map(({ txid, blockhash }) => read(`apps/${details.name}/receipts/${txid}`, {}, `${blockhash} ${details.file_sha256}`)));
   return receipts.filter((receipt) => !receipt.error);
 }
 

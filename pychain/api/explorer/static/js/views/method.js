@@ -36,11 +36,11 @@ function viewLinks(app, action, given) {
   return h("p", { class: "onward" }, links);
 }
 
-/** Returns true if a call has the action of a link, and each of its arguments is one that the link allows. */
-function fitsLink({ action, arguments: values }, name, schema, given) {
+/** Returns true if a call has each argument that a link has fixed, such as the name of a poll. */
+function fitsLink({ arguments: values }, schema, given) {
   // A call has the keys of a record in alphabetical order, and may leave out a default.
   const sent = (parameter) => writeJson(toValue(schema.properties[parameter], values[parameter] ?? schema.properties[parameter].default ?? null, (_, text) => text) ?? null);
-  return action === name && [...given].every(([parameter, allowed]) => allowed.map((value) => writeJson(value)).includes(sent(parameter)));
+  return [...given].every(([parameter, allowed]) => allowed.length > 1 || writeJson(allowed[0]) === sent(parameter));
 }
 
 /** Returns the question that a view's result answers: the docstring of the only action, or else of the view. */
@@ -99,10 +99,12 @@ export function method(page) {
     }
     const obstacle = identity.isOn ? await askForKey() : status.development ? null : await findObstacle();
     item ??= new ActionItem(page, page.part, true);
-    item.showVersion(app, given);
+    item.update(schema, given);
     item.offerSenders(status, obstacle === null);
     // Once the form has sent something, it shows the outcome itself. It also works if earlier calls cannot be read.
-    const readEarlier = () => readOwnReceipts((resource, parameters) => page.get(resource, parameters), app, null, (call) => fitsLink(call, page.part, schema, given));
+    // Only the application knows whether a call replaces the ones before it, so no earlier call is shown.
+    const selectLast = (calls) => calls.filter(({ action }) => action === page.part).slice(0, 1).filter((call) => fitsLink(call, schema, given));
+    const readEarlier = () => readOwnReceipts((resource, parameters) => page.get(resource, parameters), app, null, selectLast);
     const earlier = item.hasSent || obstacle ? [] : await readEarlier().catch(() => []);
     const sharing = h("p", { class: "note" }, "“Share” passes this form on to other people, without your answers.");
     const form = keyed("form", h("section", { class: "card alone" }, itemList("action"), viewLinks(app, schema, given), sharing));

@@ -11,7 +11,7 @@ import { textField } from "../fields.js";
 import { coinsText, units, visible } from "../format.js";
 import { whileBusy } from "../forms.js";
 import { identity } from "../identity.js";
-import { addressOf, explainUnknownName, loadNames, nameOf } from "../names.js";
+import { addressOf, explainUnknownName, loadNames, nameOf, requireNotRevoked } from "../names.js";
 import { isFinished, orders, reasonOf } from "../orders.js";
 import { button, copyButton, facts, heading, question } from "../parts.js";
 import { sendOrder } from "../tray.js";
@@ -162,7 +162,12 @@ function paymentCard(node, isClosed, onSent) {
 /** Checks the texts of the form, and returns the payment with its fee and the account's next sequence. */
 async function preparePayment(node, recipient, amountText, memo) {
   const payment = { to: await findRecipient(node, recipient), amount: units(amountText), memo };
+  if (payment.amount === 0n) throw new Error("the amount must be more than 0.");
   const [fee, account] = await Promise.all([node.fee({ memo }), node.get(`account/${node.address}`)]);
+  if (payment.amount + BigInt(fee) > BigInt(account.available)) {
+    const aboutFee = fee > 0 ? ` You also need the fee of ${coinsText(fee)}.` : "";
+    throw new Error(`you do not have enough coins.${aboutFee}`);
+  }
   return { ...payment, fee, seenSequence: account.pending_sequence };
 }
 
@@ -170,10 +175,11 @@ async function preparePayment(node, recipient, amountText, memo) {
 async function findRecipient(node, recipient) {
   const hrp = node.address.slice(0, node.address.lastIndexOf("1"));
   const isAddress = (text) => text.trim().toLowerCase().startsWith(`${hrp}1`);
-  if (!isAddress(recipient)) await loadNames();
+  await loadNames();
   const to = addressOf(recipient).toLowerCase();
   if (!isAddress(to)) throw new Error(`the recipient must be a name or an address of this network, but ${explainUnknownName(recipient)}.`);
   identity.client.decodeAddress(hrp, to);
+  requireNotRevoked(to);
   return to;
 }
 
