@@ -17,23 +17,36 @@ async function showPolls(node) {
   const ballot = node.app("ballot");
   const rows = await ballot.rows("polls");
   const results = await Promise.all(rows.map(([poll]) => ballot.view("result", { poll })));
-  const voted = (await ballot.rows("may_vote")).filter(([[, voter], mayVote]) => voter === node.address && !mayVote).map(([[poll]]) => poll);
+  const voted = (await ballot.rows("may_vote"))
+    .filter(([[, voter], mayVote]) => voter === node.address && !mayVote)
+    .map(([[poll]]) => poll);
   // Drawing the same polls again would take the focus away at every block.
   const state = JSON.stringify([rows, results, voted]);
   if (polls.dataset.state === state) return;
   polls.dataset.state = state;
-  polls.replaceChildren(...rows.map(([poll, { options }], index) => drawPoll(node, poll, options, results[index], voted.includes(poll))));
+  polls.replaceChildren(
+    ...rows.map(([poll, { options }], index) => drawPoll(node, poll, options, results[index], voted.includes(poll))),
+  );
   if (rows.length === 0) polls.append("No poll is open yet.");
 }
 
 function drawPoll(node, poll, options, counts, hasVoted) {
   const buttons = options.map((option) => {
-    const button = element("button", element("span", option), element("strong", Object.hasOwn(counts, option) ? counts[option] : 0));
+    const button = element(
+      "button",
+      element("span", option),
+      element("strong", Object.hasOwn(counts, option) ? counts[option] : 0),
+    );
     button.disabled = node.address === null;
     button.addEventListener("click", () => vote(node.app("ballot"), poll, option));
     return button;
   });
-  return element("section", element("h2", poll), hasVoted ? element("p", "You have voted in this poll.") : "", ...buttons);
+  return element(
+    "section",
+    element("h2", poll),
+    hasVoted ? element("p", "You have voted in this poll.") : "",
+    ...buttons,
+  );
 }
 
 async function vote(ballot, poll, option) {

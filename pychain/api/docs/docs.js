@@ -45,7 +45,8 @@ class Schemas {
   bounds(schema) {
     const told = [];
     if (schema.minimum !== undefined && schema.minimum !== 0) told.push(`at least ${schema.minimum}`);
-    if (schema.maximum !== undefined && schema.maximum < Number.MAX_SAFE_INTEGER) told.push(`at most ${schema.maximum}`);
+    if (schema.maximum !== undefined && schema.maximum < Number.MAX_SAFE_INTEGER)
+      told.push(`at most ${schema.maximum}`);
     if (schema.default !== undefined) told.push(`default ${JSON.stringify(schema.default)}`);
     return told;
   }
@@ -150,16 +151,18 @@ function showRpc(api) {
     if (!groups.has(title)) groups.set(title, element("div", "group", element("h3", "", title)));
     const errors = method.errors.map((error) => element("li", "", `${error.code}: ${error.message}`));
     const given = method.params.map((each) => (each.required ? each.name : `[${each.name}]`));
-    groups.get(title).append(
-      item(
-        [method.name, ...given].join(" "),
-        method.summary,
-        method.description && element("p", "", ...prose(method.description)),
-        parameters(schemas, method.params),
-        result(schemas, method.result.schema),
-        errors.length ? element("div", "", element("h4", "", "Errors"), element("ul", "fields", ...errors)) : null,
-      ),
-    );
+    groups
+      .get(title)
+      .append(
+        item(
+          [method.name, ...given].join(" "),
+          method.summary,
+          method.description && element("p", "", ...prose(method.description)),
+          parameters(schemas, method.params),
+          result(schemas, method.result.schema),
+          errors.length ? element("div", "", element("h4", "", "Errors"), element("ul", "fields", ...errors)) : null,
+        ),
+      );
   }
   document.getElementById("rpc-list").append(...groups.values());
 }

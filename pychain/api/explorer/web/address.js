@@ -25,8 +25,16 @@ export function decodeAddress(hrp, address) {
   if (typeof address !== "string" || !address.toLowerCase().startsWith(start)) {
     throw new TypeError(`this is not an address of this network, which would begin with "${start}"`);
   }
-  const symbols = Array.from(address.toLowerCase().slice(start.length, start.length + KEY_SYMBOLS), (each) => CHARSET.indexOf(each));
-  const publicKey = Uint8Array.from(regroup(symbols.filter((symbol) => symbol >= 0), 5, 8).slice(0, KEY_BYTES));
+  const symbols = Array.from(address.toLowerCase().slice(start.length, start.length + KEY_SYMBOLS), (each) =>
+    CHARSET.indexOf(each),
+  );
+  const publicKey = Uint8Array.from(
+    regroup(
+      symbols.filter((symbol) => symbol >= 0),
+      5,
+      8,
+    ).slice(0, KEY_BYTES),
+  );
   // Encoding again checks the characters, the padding and the checksum at once.
   const expected = encodeAddress(hrp, publicKey);
   if (publicKey.length !== KEY_BYTES || ![expected, expected.toUpperCase()].includes(address)) {
@@ -39,7 +47,10 @@ function polymod(values) {
   let checksum = 1;
   for (const value of values) {
     const top = checksum >> 25;
-    checksum = GENERATOR.reduce((sum, each, bit) => ((top >> bit) & 1 ? sum ^ each : sum), ((checksum & 0x1ffffff) << 5) ^ value);
+    checksum = GENERATOR.reduce(
+      (sum, each, bit) => ((top >> bit) & 1 ? sum ^ each : sum),
+      ((checksum & 0x1ffffff) << 5) ^ value,
+    );
   }
   return checksum;
 }

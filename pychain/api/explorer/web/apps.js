@@ -62,7 +62,10 @@ export class App {
       }
       if (receipt !== null && receipt.confirmations >= confirmations) return succeeded(receipt);
       if (!(await deadline.pause())) {
-        const state = receipt === null ? "is unknown to the node" : `has ${receipt.confirmations} of ${confirmations} confirmations`;
+        const state =
+          receipt === null
+            ? "is unknown to the node"
+            : `has ${receipt.confirmations} of ${confirmations} confirmations`;
         throw new NodeError(MISC_ERROR, `after ${timeoutS} s, the transfer ${txid} ${state}`, { txid });
       }
     }
@@ -90,14 +93,17 @@ export class App {
   async view(name, args = {}) {
     checkArguments(args);
     const entries = Object.entries(args);
-    const types = entries.some(([, value]) => typeof value === "string" || value === null) ? await this.#parametersOf(name) : null;
+    const types = entries.some(([, value]) => typeof value === "string" || value === null)
+      ? await this.#parametersOf(name)
+      : null;
     const fields = entries.map(([argument, value]) => {
       // The node takes a `str` or an `Address` as it is, and reads any other parameter as JSON.
       const isText = types?.[argument] ? types[argument].type === "string" : typeof value === "string";
       if (isText && typeof value !== "string") throw new TypeError(`the argument ${argument} must be a string`);
       return [argument, isText ? wellFormed(value) : canonicalJson(value)];
     });
-    return (await this.#session.get(`${this.#path}/views/${encodeURIComponent(name)}`, Object.fromEntries(fields))).result;
+    return (await this.#session.get(`${this.#path}/views/${encodeURIComponent(name)}`, Object.fromEntries(fields)))
+      .result;
   }
 
   /** Returns the schemas of a view's parameters by name, or null if this browser may read only public views. */
@@ -118,7 +124,10 @@ export class App {
       const rows = await this.#readTable(`${this.#path}/tables/${encodeURIComponent(table)}`);
       if (rows !== null) return rows;
     } while (await deadline.pause());
-    throw new NodeError(MISC_ERROR, `the table "${table}" kept changing while it was read; read a part of it with a view`);
+    throw new NodeError(
+      MISC_ERROR,
+      `the table "${table}" kept changing while it was read; read a part of it with a view`,
+    );
   }
 
   /** Reads all pages of a table. Returns null if the table has changed between two of them. */
@@ -151,6 +160,7 @@ function checkArguments(args) {
 
 /** Returns a receipt, or throws a CallError if its call was refused or has failed. */
 function succeeded(receipt) {
-  if (receipt.status === "refused" || receipt.status === "failed") throw new CallError(receipt.status, receipt.reason ?? "");
+  if (receipt.status === "refused" || receipt.status === "failed")
+    throw new CallError(receipt.status, receipt.reason ?? "");
   return receipt;
 }

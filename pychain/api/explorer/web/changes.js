@@ -44,7 +44,8 @@ export class Changes {
         if (error.status === 401 || error.status === 403) waitMs = REFUSED_RETRY_MS;
       }
       await new Promise((resolve) => setTimeout(resolve, waitMs));
-      if (document.hidden) await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
+      if (document.hidden)
+        await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
     }
   }
 

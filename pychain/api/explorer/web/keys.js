@@ -28,7 +28,10 @@ export async function keyFromPhrase(text) {
   // Each step gives 32 bytes of private key, followed by the chain code.
   let extended = await hmacSha512(utf8("ed25519 seed"), await subtle().deriveBits(stretching, phrase, 512));
   for (const index of ACCOUNT_PATH) {
-    extended = await hmacSha512(extended.slice(32), concat([0], extended.slice(0, 32), littleEndian(HARDENED + index, 4).reverse()));
+    extended = await hmacSha512(
+      extended.slice(32),
+      concat([0], extended.slice(0, 32), littleEndian(HARDENED + index, 4).reverse()),
+    );
   }
   return keyFromSeed(extended.slice(0, 32));
 }
@@ -64,14 +67,18 @@ export const newPhrase = () => phraseOf(randomBytes(LINK_BYTES));
 export async function phraseFromText(text) {
   const [, hex] = /(?:^\s*|#\/key\/)([0-9a-f]{32})(?![0-9a-z])/i.exec(text) ?? [];
   if (hex) return phraseOf(fromHex(hex));
-  if (text.includes("#/key/")) throw new TypeError("the link is incomplete: it must end with 32 digits and letters from a to f");
+  if (text.includes("#/key/"))
+    throw new TypeError("the link is incomplete: it must end with 32 digits and letters from a to f");
   return parsePhrase(text);
 }
 
 async function phraseOf(entropy) {
   const list = await wordList();
   const count = (entropy.length * 3) / 4;
-  return regroup(concat(entropy, await sha256(entropy)), 8, 11).slice(0, count).map((index) => list[index]).join(" ");
+  return regroup(concat(entropy, await sha256(entropy)), 8, 11)
+    .slice(0, count)
+    .map((index) => list[index])
+    .join(" ");
 }
 
 /** Returns a phrase in its normal form. No error quotes a word, because the words are the secret. */
@@ -83,13 +90,21 @@ async function parsePhrase(text) {
     throw new TypeError("the numbers of the words are out of order: write all words in their order, without numbers");
   }
   const list = await wordList();
-  const words = text.replace(/\p{Cf}/gu, "").toLowerCase().match(/\p{L}+/gu) ?? [];
-  if (!WORD_COUNTS.includes(words.length)) throw new TypeError(`a recovery phrase has ${WORD_COUNTS.join(", ")} words, not ${words.length}`);
-  const indices = words.map((word) => list.findIndex((each) => each === word || each.slice(0, ABBREVIATED_LETTERS) === word));
+  const words =
+    text
+      .replace(/\p{Cf}/gu, "")
+      .toLowerCase()
+      .match(/\p{L}+/gu) ?? [];
+  if (!WORD_COUNTS.includes(words.length))
+    throw new TypeError(`a recovery phrase has ${WORD_COUNTS.join(", ")} words, not ${words.length}`);
+  const indices = words.map((word) =>
+    list.findIndex((each) => each === word || each.slice(0, ABBREVIATED_LETTERS) === word),
+  );
   if (indices.includes(-1)) throw new TypeError(`word ${indices.indexOf(-1) + 1} of the recovery phrase is mistyped`);
   const phrase = indices.map((index) => list[index]).join(" ");
   const entropy = Uint8Array.from(regroup(indices, 11, 8).slice(0, (words.length * 4) / 3));
-  if ((await phraseOf(entropy)) !== phrase) throw new TypeError("the recovery phrase has a wrong word, or its words are in the wrong order");
+  if ((await phraseOf(entropy)) !== phrase)
+    throw new TypeError("the recovery phrase has a wrong word, or its words are in the wrong order");
   return phrase;
 }
 
@@ -97,7 +112,10 @@ let loadedWords = null;
 
 async function wordList() {
   if (loadedWords === null) {
-    const text = await request(new URL("words.txt", import.meta.url)).then((answer) => (answer.ok ? answer.text : null), () => null);
+    const text = await request(new URL("words.txt", import.meta.url)).then(
+      (answer) => (answer.ok ? answer.text : null),
+      () => null,
+    );
     if (text === null) throw unreachable();
     loadedWords = text.trim().split(/\s+/);
   }
@@ -118,7 +136,11 @@ export function storedPhrase() {
   if (text === null || text === undefined) return null;
   if (stored?.version === STORAGE_VERSION && typeof stored.phrase === "string") return stored.phrase;
   const isOther = Number.isInteger(stored?.version) && stored.version !== STORAGE_VERSION;
-  throw new Error(isOther ? `the stored key has version ${stored.version}, which needs another version of pychain` : "the stored key is damaged");
+  throw new Error(
+    isOther
+      ? `the stored key has version ${stored.version}, which needs another version of pychain`
+      : "the stored key is damaged",
+  );
 }
 
 /** Stores a phrase in place of any other. Throws if the browser refuses the write. */

@@ -44,7 +44,8 @@ async function findSamePayment(session, hrp, hex) {
   const { sender, sequence, recipient, amount, fee, memo } = decodeTransfer(hrp, fromHex(hex));
   const sequenceOf = async ({ txid }) => BigInt((await session.get(`tx/${txid}`)).sequence);
   // A fee bump may have taken its extra fee from the amount.
-  const hasSameAmount = (other) => BigInt(other.amount) === amount || BigInt(other.amount) + BigInt(other.fee) === amount + fee;
+  const hasSameAmount = (other) =>
+    BigInt(other.amount) === amount || BigInt(other.amount) + BigInt(other.fee) === amount + fee;
   let before = null;
   do {
     const page = await session.get(`account/${sender}/history`, { before, limit: HISTORY_PAGE, include_pending: true });
@@ -142,7 +143,9 @@ export class Payer {
         if (known.status === "pending" || known.status === "mined") return txid;
         // The node compares two transfers only if it has seen both.
         const mustSearch = known.status === "unknown" && isSequenceTaken(error);
-        const other = mustSearch ? await deadline.repeat(() => findSamePayment(this.#session, hrp, hex)) : bumpOf(known);
+        const other = mustSearch
+          ? await deadline.repeat(() => findSamePayment(this.#session, hrp, hex))
+          : bumpOf(known);
         if (other !== null) return other;
         if (!NO_ROOM.includes(error.reason) || !(await deadline.pause())) throw error;
       }
@@ -153,9 +156,15 @@ export class Payer {
   async #requireNotLost(txid) {
     const found = await new Deadline()
       .repeat(() => fetchStatus(this.#session, txid))
-      .catch((error) => Promise.reject(new NodeError(error.code ?? null, error.message, { status: error.status, txid })));
+      .catch((error) =>
+        Promise.reject(new NodeError(error.code ?? null, error.message, { status: error.status, txid })),
+      );
     if (found.status !== "dropped" || bumpOf(found) !== null) return;
-    throw new NodeError(VERIFY_REJECTED, `the node has accepted the transfer ${txid}, but has dropped it since (${found.reason})`, { txid });
+    throw new NodeError(
+      VERIFY_REJECTED,
+      `the node has accepted the transfer ${txid}, but has dropped it since (${found.reason})`,
+      { txid },
+    );
   }
 
   async #send(payment, check) {
@@ -165,9 +174,14 @@ export class Payer {
     let deadline = new Deadline();
     const roomDeadline = new Deadline(blockWaitS(status));
     const key = toHex(randomBytes(IDEMPOTENCY_KEY_BYTES));
-    for (let gaps = 0, extraFee = 0n; ; ) {
+    for (let gaps = 0, extraFee = 0n; ;) {
       const account = await deadline.repeat(() => this.#session.get(`account/${this.#session.address}`));
-      const transfer = await this.#sign(payment, account.pending_sequence, feeFor(payment.memo.length, status) + extraFee, status.genesis);
+      const transfer = await this.#sign(
+        payment,
+        account.pending_sequence,
+        feeFor(payment.memo.length, status) + extraFee,
+        status.genesis,
+      );
       try {
         const { txid, isRepeated } = await this.#deliver(transfer, key);
         if (isRepeated) await this.#requireNotLost(txid);
@@ -190,7 +204,10 @@ export class Payer {
     while (status.sync.behind || this.#shouldWaitFor(status.peer_outage)) {
       if (!(await deadline.pause())) {
         if (!status.sync.behind) break;
-        throw new NodeError(NOT_READY, `the node is still syncing, at block ${status.sync.blocks} of ${status.sync.headers}; try again later`);
+        throw new NodeError(
+          NOT_READY,
+          `the node is still syncing, at block ${status.sync.blocks} of ${status.sync.headers}; try again later`,
+        );
       }
       status = await deadline.repeat(() => this.#session.get("status"));
     }
@@ -220,7 +237,11 @@ export class Payer {
     let isInDoubt = false;
     for (;;) {
       try {
-        const accepted = await this.#session.call("sendnewtransaction", { hex, idempotency_key: key, refuse_dropped: true }, ATTEMPT_MS);
+        const accepted = await this.#session.call(
+          "sendnewtransaction",
+          { hex, idempotency_key: key, refuse_dropped: true },
+          ATTEMPT_MS,
+        );
         return { txid: accepted, isRepeated: isInDoubt };
       } catch (error) {
         // The node has these bytes but no key for them, for example because it got them back from a peer.

@@ -23,7 +23,8 @@ export async function publicKeyOf(key, seed) {
     return Uint8Array.from(atob(x.replaceAll("-", "+").replaceAll("_", "/")), (each) => each.charCodeAt(0));
   } catch {
     const found = await deriveWithX25519(key, seed).catch(() => null);
-    if (found === null) throw new DOMException("This browser cannot compute an Ed25519 public key", "NotSupportedError");
+    if (found === null)
+      throw new DOMException("This browser cannot compute an Ed25519 public key", "NotSupportedError");
     return found;
   }
 }
@@ -31,7 +32,9 @@ export async function publicKeyOf(key, seed) {
 async function deriveWithX25519(key, seed) {
   // Both curves take their secret scalar from these bytes, and clamp it alike (RFC 8032, 5.1.5; RFC 7748, 5).
   const scalar = new Uint8Array(await subtle().digest("SHA-512", seed)).slice(0, 32);
-  const secret = await subtle().importKey("pkcs8", concat(X25519_PKCS8_PREFIX, scalar), "X25519", false, ["deriveBits"]);
+  const secret = await subtle().importKey("pkcs8", concat(X25519_PKCS8_PREFIX, scalar), "X25519", false, [
+    "deriveBits",
+  ]);
   const base = await subtle().importKey("spki", X25519_BASE_POINT, "X25519", true, []);
   const point = new Uint8Array(await subtle().deriveBits({ name: "X25519", public: base }, secret, 256));
   const u = BigInt(`0x${toHex(point.reverse())}`);
@@ -39,7 +42,9 @@ async function deriveWithX25519(key, seed) {
   const y = ((u + PRIME - 1n) * inverse(u + 1n)) % PRIME;
   const signature = await subtle().sign("Ed25519", key, PROBE);
   for (const candidate of [littleEndian(y, 32), littleEndian(y + SIGN_BIT, 32)]) {
-    const verifier = await subtle().importKey("spki", concat(ED25519_SPKI_PREFIX, candidate), "Ed25519", true, ["verify"]);
+    const verifier = await subtle().importKey("spki", concat(ED25519_SPKI_PREFIX, candidate), "Ed25519", true, [
+      "verify",
+    ]);
     if (await subtle().verify("Ed25519", verifier, signature, PROBE)) return candidate;
   }
   return null;

@@ -95,7 +95,8 @@ class Node {
 
   /** Sends the `hex` of a signed payment, unless it is pending or mined already, and returns the txid. */
   async sendPayment(hex) {
-    if (typeof hex !== "string" || !/^([0-9a-f]{2})+$/i.test(hex)) throw new TypeError("sendPayment takes the `hex` of a signed payment");
+    if (typeof hex !== "string" || !/^([0-9a-f]{2})+$/i.test(hex))
+      throw new TypeError("sendPayment takes the `hex` of a signed payment");
     return this.#payer.sendPayment(hex);
   }
 
@@ -112,7 +113,8 @@ class Node {
   #payment(to, amount, memo) {
     if (!this.#session.key) throw new TypeError("paying needs a key, and this browser has none");
     const units = toInteger(amount, "the amount in base units");
-    if (units < 0n || units > MAX_AMOUNT) throw new TypeError(`the amount must be 0 to 2^64 - 1 base units, not ${units}`);
+    if (units < 0n || units > MAX_AMOUNT)
+      throw new TypeError(`the amount must be 0 to 2^64 - 1 base units, not ${units}`);
     return { recipient: decodeAddress(this.#session.hrp, to), amount: units, memo: memoBytes(memo) };
   }
 
@@ -144,6 +146,7 @@ function memoBytes(memo) {
   else if (memo instanceof Uint8Array) bytes = memo.slice();
   else if (memo instanceof ArrayBuffer) bytes = new Uint8Array(memo.slice(0));
   else throw new TypeError("a memo must be a string, a Uint8Array or an ArrayBuffer");
-  if (bytes.length > MAX_MEMO_BYTES) throw new TypeError(`the memo has ${bytes.length} bytes, but at most ${MAX_MEMO_BYTES} are allowed`);
+  if (bytes.length > MAX_MEMO_BYTES)
+    throw new TypeError(`the memo has ${bytes.length} bytes, but at most ${MAX_MEMO_BYTES} are allowed`);
   return bytes;
 }

@@ -42,7 +42,9 @@ export class Deadline {
   async pause() {
     if (this.isOver) return false;
     // The random part keeps tabs that have collided once from colliding again.
-    await new Promise((resolve) => setTimeout(resolve, Math.min(this.#leftMs, this.#pauseMs * (0.5 + Math.random() / 2))));
+    await new Promise((resolve) =>
+      setTimeout(resolve, Math.min(this.#leftMs, this.#pauseMs * (0.5 + Math.random() / 2))),
+    );
     this.#pauseMs = Math.min(LONGEST_PAUSE_MS, 1.5 * this.#pauseMs);
     return true;
   }
@@ -128,15 +130,22 @@ export class Session {
       this.name = readJson(await this.#fetch("web/login", { body })).name;
       this.revokedName = null;
     } catch (error) {
-      if (error.reason === "unknown-sender") Object.assign(this, { name: null, revokedName: REVOKED.exec(error.message)?.[1] ?? null });
+      if (error.reason === "unknown-sender")
+        Object.assign(this, { name: null, revokedName: REVOKED.exec(error.message)?.[1] ?? null });
       throw error;
     }
   }
 
   /** `options` are those of `request`. */
   async #fetch(path, { body = null, ...options } = {}) {
-    const post = body && { method: "POST", body: canonicalJson(body), headers: { ...this.#headers, "Content-Type": "application/json" } };
-    const answer = await request(new URL(path, ROOT), { headers: this.#headers, ...options, ...post }).catch(() => Promise.reject(unreachable()));
+    const post = body && {
+      method: "POST",
+      body: canonicalJson(body),
+      headers: { ...this.#headers, "Content-Type": "application/json" },
+    };
+    const answer = await request(new URL(path, ROOT), { headers: this.#headers, ...options, ...post }).catch(() =>
+      Promise.reject(unreachable()),
+    );
     if (answer.ok) return answer;
     throw errorOf(answer, answer.status);
   }
@@ -153,5 +162,7 @@ function readJson({ text }) {
 /** Returns the NodeError for an answer without a result. */
 function errorOf(answer, status) {
   const refusal = refusalOf(answer);
-  return refusal === null ? unreachable(status) : new NodeError(refusal.code ?? MISC_ERROR, refusal.message, { status });
+  return refusal === null
+    ? unreachable(status)
+    : new NodeError(refusal.code ?? MISC_ERROR, refusal.message, { status });
 }

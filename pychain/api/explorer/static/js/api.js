@@ -6,7 +6,8 @@ import { noAnswer, refusalOf, request, streamOrPoll } from "./requests.js";
 /** A browser has six connections per host for all of its tabs, and each stream holds one. The rest is for requests. */
 const MAX_STREAMS = 3;
 /** A tab without a stream polls at this interval, and this often before it takes another turn. */
-const POLL_MS = 3_000, POLLS_PER_TURN = 30;
+const POLL_MS = 3_000,
+  POLLS_PER_TURN = 30;
 /** The node's error code for a thing that it does not have. */
 const NOT_FOUND = -5;
 const FEE_BUMPS = ["same-payment", "fee-from-amount"];
@@ -60,8 +61,15 @@ export async function fetchStatus(reader, txid) {
     if (error.message.includes("pruned data")) return { ...unknown, status: "mined", confirmations: null };
     throw error;
   }
-  if (found.type !== "dropped") return { ...unknown, status: found.confirmations > 0 ? "mined" : "pending", confirmations: found.confirmations };
-  return { ...unknown, status: "dropped", reason: found.dropped, conflictTxid: found.replaced_by_txid ?? null, conflictKind: found.conflict_kind ?? null };
+  if (found.type !== "dropped")
+    return { ...unknown, status: found.confirmations > 0 ? "mined" : "pending", confirmations: found.confirmations };
+  return {
+    ...unknown,
+    status: "dropped",
+    reason: found.dropped,
+    conflictTxid: found.replaced_by_txid ?? null,
+    conflictKind: found.conflict_kind ?? null,
+  };
 }
 
 /** Returns the txid of the transfer that makes a dropped one's payment with another fee, or null. */

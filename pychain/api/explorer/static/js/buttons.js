@@ -11,7 +11,11 @@ export async function call(method, ...params) {
   const isFresh = key === null;
   key ??= await fetchKey();
   const body = writeJson({ jsonrpc: "2.0", id: 1, method, params });
-  const response = await request("dev/rpc", { method: "POST", headers: { "content-type": "application/json", "x-pychain-page": key }, body });
+  const response = await request("dev/rpc", {
+    method: "POST",
+    headers: { "content-type": "application/json", "x-pychain-page": key },
+    body,
+  });
   if (response.status === FORBIDDEN) {
     key = null;
     if (!isFresh) return call(method, ...params); // The node was restarted, and has a new key.

@@ -25,7 +25,10 @@ let runningApps = null;
 /** Returns the names of the applications that the node runs. With `reread`, it asks the node again. */
 export function appNames({ reread = false } = {}) {
   if (reread) runningApps = null;
-  runningApps ??= get("apps").then((apps) => apps.map((app) => app.name), () => ((runningApps = null), []));
+  runningApps ??= get("apps").then(
+    (apps) => apps.map((app) => app.name),
+    () => ((runningApps = null), []),
+  );
   return runningApps;
 }
 
@@ -63,7 +66,10 @@ function callText(name, values) {
 
 /** Returns a call for a list, with its status. The status of a mined call is filled in when its receipt arrives. */
 export function callLine(tx, call) {
-  const text = callText(call.action === null ? `malformed call to ${call.app}` : `${call.app}.${call.action}`, call.arguments);
+  const text = callText(
+    call.action === null ? `malformed call to ${call.app}` : `${call.app}.${call.action}`,
+    call.arguments,
+  );
   if (!(tx.confirmations > 0)) return h("span", { class: "call" }, text);
   if (!statuses.has(tx.txid)) loadStatus(call.app, tx.txid);
   const status = statuses.get(tx.txid);
@@ -79,7 +85,8 @@ function loadStatus(app, txid) {
     try {
       const { status } = await get(`apps/${app}/receipts/${txid}`);
       cache.set(txid, status);
-      for (const slot of document.querySelectorAll(`[data-receipt="${txid}"]`)) slot.replaceChildren(statusBadge(status));
+      for (const slot of document.querySelectorAll(`[data-receipt="${txid}"]`))
+        slot.replaceChildren(statusBadge(status));
     } catch {
       cache.delete(txid); // The next update of the page tries again.
     }

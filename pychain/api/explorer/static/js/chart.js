@@ -25,7 +25,12 @@ export class LineChart {
     this.note = h("span", { class: "quiet method" });
     this.reading = h("span", { class: "quiet reading", "aria-live": "off" });
     this.frame = h("div", { class: "chart", tabindex: "0", role: "img" });
-    this.element = h("section", { class: "card" }, h("header", null, h("h2", null, title), this.note, this.reading), this.frame);
+    this.element = h(
+      "section",
+      { class: "card" },
+      h("header", null, h("h2", null, title), this.note, this.reading),
+      this.frame,
+    );
     this.title = title;
     this.frame.addEventListener("pointermove", (event) => this.#point(event));
     this.frame.addEventListener("pointerleave", () => this.#choose(null));
@@ -57,14 +62,20 @@ export class LineChart {
     const values = points.flatMap(({ value, peak }) => [value, peak ?? value]);
     const [low, high, step] = extent(Math.min(...values), Math.max(...values));
     const [first, last] = [points[0].height, points.at(-1).height];
-    this.left = MARGIN_PX + GAP_PX + CHARACTER_PX * Math.max(...levelsOf(low, high, step).map((level) => this.format(level).length));
+    this.left =
+      MARGIN_PX +
+      GAP_PX +
+      CHARACTER_PX * Math.max(...levelsOf(low, high, step).map((level) => this.format(level).length));
     this.x = (height) => this.left + ((this.#width - this.left - MARGIN_PX) * (height - first)) / (last - first);
     this.y = (value) => TOP_PX + (HEIGHT_PX - TOP_PX - BOTTOM_PX) * (1 - (value - low) / (high - low));
-    const path = (field) => `M${points.map((point) => `${this.x(point.height).toFixed(1)} ${this.y(point[field]).toFixed(1)}`).join("L")}`;
+    const path = (field) =>
+      `M${points.map((point) => `${this.x(point.height).toFixed(1)} ${this.y(point[field]).toFixed(1)}`).join("L")}`;
     const floor = HEIGHT_PX - BOTTOM_PX;
     this.cursor = s("g", { class: "cursor", visibility: "hidden" }, s("path", {}), s("circle", { r: 4 }));
     this.frame.replaceChildren(
-      s("svg", { width: this.#width, height: HEIGHT_PX, viewBox: `0 0 ${this.#width} ${HEIGHT_PX}`, "aria-hidden": "true" },
+      s(
+        "svg",
+        { width: this.#width, height: HEIGHT_PX, viewBox: `0 0 ${this.#width} ${HEIGHT_PX}`, "aria-hidden": "true" },
         this.#levels(low, high, step),
         s("path", { class: "area", d: `${path("value")}L${this.x(last)} ${floor}L${this.left} ${floor}Z` }),
         points[0].peak !== undefined && s("path", { class: "peak", d: path("peak") }),
@@ -88,7 +99,11 @@ export class LineChart {
     return Array.from({ length: count + 1 }, (_, index) => {
       const height = Math.round(first + ((last - first) * index) / count);
       const anchor = index === 0 ? "start" : index === count ? "end" : "middle";
-      return s("text", { x: this.x(height), y: HEIGHT_PX - 8, "text-anchor": anchor }, `${index ? "" : "block "}${number(height)}`);
+      return s(
+        "text",
+        { x: this.x(height), y: HEIGHT_PX - 8, "text-anchor": anchor },
+        `${index ? "" : "block "}${number(height)}`,
+      );
     });
   }
 
@@ -113,7 +128,8 @@ export class LineChart {
     const { from, height, time, value, peak } = this.#points.at(index ?? -1);
     const blocks = from < height ? `blocks ${number(from)} to ${number(height)}` : `block ${number(height)}`;
     const highest = peak > value ? `, highest ${this.format(peak)}` : "";
-    this.reading.textContent = index === null ? `latest: ${this.format(value)}` : `${this.format(value)}${highest} · ${blocks} · ${date(time)}`;
+    this.reading.textContent =
+      index === null ? `latest: ${this.format(value)}` : `${this.format(value)}${highest} · ${blocks} · ${date(time)}`;
     this.frame.setAttribute("aria-label", `${this.title}: ${this.reading.textContent}`);
     this.cursor.setAttribute("visibility", index === null ? "hidden" : "visible");
     if (index === null) return;

@@ -38,7 +38,10 @@ export async function transact(edit) {
       transaction.onabort = () => reject(transaction.error);
     });
   } catch (cause) {
-    throw new Error("this browser cannot keep track of what you send. Free some storage, or allow this site to store data.", { cause });
+    throw new Error(
+      "this browser cannot keep track of what you send. Free some storage, or allow this site to store data.",
+      { cause },
+    );
   } finally {
     database?.close();
   }

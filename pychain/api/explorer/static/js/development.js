@@ -9,7 +9,12 @@ import { addressOf } from "./names.js";
 import { button, tile } from "./parts.js";
 import { sendOrder } from "./tray.js";
 
-const MODES = new Map([["off", "off"], ["transaction", "for each transfer"], [1, "every second"], [10, "every 10 s"]]);
+const MODES = new Map([
+  ["off", "off"],
+  ["transaction", "for each transfer"],
+  [1, "every second"],
+  [10, "every 10 s"],
+]);
 /** Seconds by which the clock can be moved at once. */
 const STEPS = [600, 3_600, 86_400];
 const REWARDS = "Block rewards go to the node's mining address, or else to development key 0.";
@@ -60,9 +65,19 @@ export function developmentTiles(status, latest) {
   const span = blocks.length > 1 ? (blocks[0].time - blocks.at(-1).time) / (blocks.length - 1) : null;
   const { time, clock_offset: offset, clock_frozen: isFrozen } = status.development;
   return [
-    tile("Between blocks", span === null ? "–" : duration(Math.max(0, span)), span === null ? "too few blocks" : `over ${blocks.length} blocks`),
+    tile(
+      "Between blocks",
+      span === null ? "–" : duration(Math.max(0, span)),
+      span === null ? "too few blocks" : `over ${blocks.length} blocks`,
+    ),
     miningTile(status),
-    isFrozen ? tile("Clock", "frozen", `at ${date(time)}`) : tile("Clock offset", `${offset ? (offset > 0 ? "+" : "−") : ""}${duration(Math.abs(offset))}`, "from the system's clock"),
+    isFrozen
+      ? tile("Clock", "frozen", `at ${date(time)}`)
+      : tile(
+          "Clock offset",
+          `${offset ? (offset > 0 ? "+" : "−") : ""}${duration(Math.abs(offset))}`,
+          "from the system's clock",
+        ),
   ];
 }
 
@@ -70,7 +85,9 @@ function miningTile({ mining, mining_paused: paused, development: { automine, cl
   const isAutomatic = automine.mode !== "off";
   if (isAutomatic && lag > 0) return tile("Mining", "paused", "while the clock is behind the chain");
   if (!isAutomatic && paused) return tile("Mining", "paused", paused);
-  const sources = [mining && "this node mines", isAutomatic && `automatic blocks: ${nameOfMode(automine)}`].filter(Boolean);
+  const sources = [mining && "this node mines", isAutomatic && `automatic blocks: ${nameOfMode(automine)}`].filter(
+    Boolean,
+  );
   return sources.length ? tile("Mining", "on", sources.join("; ")) : tile("Mining", "off", "only on request");
 }
 
@@ -85,13 +102,18 @@ function describeAutomatic({ mining, development: { automine } }) {
 
 function describeClock({ development: { clock_offset: offset, clock_frozen: isFrozen } }) {
   if (isFrozen) return "The node's clock is frozen.";
-  return offset ? `The node's clock is ${duration(Math.abs(offset))} ${offset > 0 ? "ahead" : "behind"}.` : "The node's clock is reset.";
+  return offset
+    ? `The node's clock is ${duration(Math.abs(offset))} ${offset > 0 ? "ahead" : "behind"}.`
+    : "The node's clock is reset.";
 }
 
 /** Returns a warning if the clock is so far behind the chain that no block can be valid. */
 export function clockWarning({ clock_lag: lag, clock_frozen: isFrozen }) {
   const remedy = isFrozen ? "Set a later time with setmocktime." : `Move it forward by more than ${duration(lag)}.`;
-  return lag > 0 && h("p", { class: "card warning" }, `No block can be mined, because the clock is behind the chain. ${remedy}`);
+  return (
+    lag > 0 &&
+    h("p", { class: "card warning" }, `No block can be mined, because the clock is behind the chain. ${remedy}`)
+  );
 }
 
 /**
@@ -136,7 +158,12 @@ export function controls(page, changed) {
     { class: "card controls", "data-key": "controls", "data-live": "controls", "aria-label": "Development" },
     h("div", null, control("Mine a block", outcome, mine(1)), control("Mine 10", outcome, mine(10))),
     funding(outcome),
-    h("div", null, STEPS.map((step) => control(`+${duration(step)}`, outcome, shift(step))), control("Reset clock", outcome, shift(null))),
+    h(
+      "div",
+      null,
+      STEPS.map((step) => control(`+${duration(step)}`, outcome, shift(step))),
+      control("Reset clock", outcome, shift(null)),
+    ),
     h("div", { class: "modes", role: "group", "aria-label": "Automatic blocks" }, quiet("Automatic blocks"), modes),
     outcome.element,
   );
@@ -148,8 +175,22 @@ export function controls(page, changed) {
 }
 
 function funding(outcome) {
-  const to = h("input", { name: "address", required: true, list: "names", placeholder: "Address", "aria-label": "Address to fund", autocomplete: "off", spellcheck: "false" });
-  const amount = h("input", { name: "coins", required: true, inputmode: "decimal", value: "100", "aria-label": "Coins" });
+  const to = h("input", {
+    name: "address",
+    required: true,
+    list: "names",
+    placeholder: "Address",
+    "aria-label": "Address to fund",
+    autocomplete: "off",
+    spellcheck: "false",
+  });
+  const amount = h("input", {
+    name: "coins",
+    required: true,
+    inputmode: "decimal",
+    value: "100",
+    "aria-label": "Coins",
+  });
   const send = h("button", { class: "button" }, "Fund");
   const form = h("form", null, to, amount, send);
   const fund = async () => {
@@ -171,5 +212,10 @@ export function dropping(txid, later, changes) {
   const followers = later > 0 ? `This also drops the sender's ${count(later, "later transfer")}. ` : "";
   const outcome = new Outcome(`${followers}Only this node drops it, so its peers may still mine it.`);
   const drop = async () => (await call("dev_droptransaction", txid), "It has left the mempool.");
-  return h("section", { class: "card controls", "data-live": `drop-${txid}-${later}-${changes}`, "aria-label": "Development" }, h("div", null, control("Drop it", outcome, drop)), outcome.element);
+  return h(
+    "section",
+    { class: "card controls", "data-live": `drop-${txid}-${later}-${changes}`, "aria-label": "Development" },
+    h("div", null, control("Drop it", outcome, drop)),
+    outcome.element,
+  );
 }

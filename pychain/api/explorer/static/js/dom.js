@@ -48,7 +48,9 @@ function fill(element, attributes, children) {
     }
     element.setAttribute(name, value === true ? "" : String(value));
   }
-  element.append(...children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false));
+  element.append(
+    ...children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false),
+  );
   return element;
 }
 
@@ -89,11 +91,16 @@ export function patch(parent, ...children) {
 
 function morph(old, fresh) {
   if (old.isEqualNode(fresh) || (old.dataset?.live && old.dataset.live === fresh.dataset?.live)) return;
-  if (old.nodeType !== Node.ELEMENT_NODE || old.nodeName !== fresh.nodeName || old.dataset.live !== fresh.dataset.live) {
+  if (
+    old.nodeType !== Node.ELEMENT_NODE ||
+    old.nodeName !== fresh.nodeName ||
+    old.dataset.live !== fresh.dataset.live
+  ) {
     old.replaceWith(fresh);
     return;
   }
-  for (const { name } of [...old.attributes]) if (!fresh.hasAttribute(name) && !SET_BY_USER.has(name)) old.removeAttribute(name);
+  for (const { name } of [...old.attributes])
+    if (!fresh.hasAttribute(name) && !SET_BY_USER.has(name)) old.removeAttribute(name);
   for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   patch(old, ...fresh.childNodes);
 }

@@ -35,7 +35,8 @@ export const coinsText = (units) => `${coins(units)} ${coinWord(units)}`;
 export function units(typed, locale = undefined) {
   const text = typed.trim();
   const [, whole, separator, decimals = ""] = /^(?=[.,]?\d)(\d*)(?:([.,])(\d{0,8}))?$/.exec(text) ?? [];
-  if (whole === undefined) throw new Error(`"${text}" is not an amount of coins. Type only digits, with at most 8 decimals, as in 1234.5`);
+  if (whole === undefined)
+    throw new Error(`"${text}" is not an amount of coins. Type only digits, with at most 8 decimals, as in 1234.5`);
   const mayGroup = separator === "," || decimals === "000" || (10_000).toLocaleString(locale).includes(".");
   if (mayGroup && /^[1-9]\d{0,2}$/.test(whole) && decimals.length === 3) {
     const small = decimals === "000" ? whole : `${whole}${separator}${decimals}0`;
@@ -170,12 +171,34 @@ export function splitInvisible(text) {
   return text.split(INVISIBLE).map((piece, index) => (index % 2 ? escape(piece) : piece));
 }
 
-const LATIN = { ß: "ss", ø: "o", æ: "ae", œ: "oe", ł: "l", đ: "d", ð: "d", þ: "th", ħ: "h", ŧ: "t", ŋ: "n", ə: "e", ı: "i" };
+const LATIN = {
+  ß: "ss",
+  ø: "o",
+  æ: "ae",
+  œ: "oe",
+  ł: "l",
+  đ: "d",
+  ð: "d",
+  þ: "th",
+  ħ: "h",
+  ŧ: "t",
+  ŋ: "n",
+  ə: "e",
+  ı: "i",
+};
 
 /** Returns the sorted words of a person's name, spelled as `to_latin` in cli/network/class_list.py spells them. */
 function wordsOfName(text) {
-  const plain = text.normalize("NFKD").toLowerCase().replace(/[\p{M}'\u2019\u02bb\u02bc]/gu, "");
-  return [...plain].map((letter) => LATIN[letter] ?? letter).join("").split(/[\s,._-]+/).filter(Boolean).sort();
+  const plain = text
+    .normalize("NFKD")
+    .toLowerCase()
+    .replace(/[\p{M}'\u2019\u02bb\u02bc]/gu, "");
+  return [...plain]
+    .map((letter) => LATIN[letter] ?? letter)
+    .join("")
+    .split(/[\s,._-]+/)
+    .filter(Boolean)
+    .sort();
 }
 
 /**
@@ -187,7 +210,8 @@ function wordsOfName(text) {
 export function matchName(text, names) {
   const typed = wordsOfName(text);
   // The length rules out an address cheaply, because an account's page looks one up for every transaction.
-  const isSimilar = (name) => typed.every((start) => start.length <= name.length && wordsOfName(name).some((word) => word.startsWith(start)));
+  const isSimilar = (name) =>
+    typed.every((start) => start.length <= name.length && wordsOfName(name).some((word) => word.startsWith(start)));
   const similar = typed.length ? names.filter(isSimilar) : [];
   const isCertain = similar.length === 1 && wordsOfName(similar[0]).join() === typed.join();
   return { similar, match: isCertain ? similar[0] : null };

@@ -54,17 +54,34 @@ export class ParameterForm {
     const focused = this.element.contains(document.activeElement) && document.activeElement.dataset.parameter;
     this.#drawn = drawn;
     this.#given = given;
-    this.#parameters = new Map(Object.entries(schema.properties).map(([name, type]) => [name, this.#build(name, type)]));
+    this.#parameters = new Map(
+      Object.entries(schema.properties).map(([name, type]) => [name, this.#build(name, type)]),
+    );
     this.#fields.replaceChildren(...[...this.#parameters.values()].map((each) => each.field.element));
-    if (focused) [...this.#fields.querySelectorAll("input")].find((input) => input.dataset.parameter === focused)?.focus();
+    if (focused)
+      [...this.#fields.querySelectorAll("input")].find((input) => input.dataset.parameter === focused)?.focus();
     return true;
   }
 
   #build(name, schema) {
-    const [old, values, place] = [this.#parameters.get(name), this.#given.get(name), { parameter: name, label: labelOf(name) }];
+    const [old, values, place] = [
+      this.#parameters.get(name),
+      this.#given.get(name),
+      { parameter: name, label: labelOf(name) },
+    ];
     const exact = (value) => shape(value, { schema, isExact: true });
     if (values?.length === 1) {
-      return { schema, field: { element: h("div", { class: "field fixed" }, h("div", { class: "caption" }, place.label), framed(exact(values[0]))) } };
+      return {
+        schema,
+        field: {
+          element: h(
+            "div",
+            { class: "field fixed" },
+            h("div", { class: "caption" }, place.label),
+            framed(exact(values[0])),
+          ),
+        },
+      };
     }
     if (values) {
       const options = values.map((value, index) => [String(index), withoutLinks(h("div", null, exact(value)))]);
@@ -72,12 +89,17 @@ export class ParameterForm {
     }
     const first = firstDraft(schema, nameOf);
     const isTyped = old !== undefined && writeJson(old.field.draft()) !== old.first;
-    return { schema, first: writeJson(first), field: field(schema, isTyped ? fitDraft(schema, old.field.draft()) : first, place) };
+    return {
+      schema,
+      first: writeJson(first),
+      field: field(schema, isTyped ? fitDraft(schema, old.field.draft()) : first, place),
+    };
   }
 
   /** True if there are fields, and all of them are still as empty as they began. */
   get isBlank() {
-    const isUntouched = ({ schema, first, field: each }) => first !== undefined && writeJson(each.draft()) === first && isEmpty(schema, each.draft());
+    const isUntouched = ({ schema, first, field: each }) =>
+      first !== undefined && writeJson(each.draft()) === first && isEmpty(schema, each.draft());
     return this.#parameters.size > 0 && [...this.#parameters.values()].every(isUntouched);
   }
 
@@ -98,7 +120,8 @@ export class ParameterForm {
 
   /** Like `values`, but returns only the arguments whose fields were changed. */
   changedValues() {
-    const isChanged = ({ schema, first, field: each }) => writeJson(each.draft()) !== first && !(isEmpty(schema, each.draft()) && isEmpty(schema, JSON.parse(first)));
+    const isChanged = ({ schema, first, field: each }) =>
+      writeJson(each.draft()) !== first && !(isEmpty(schema, each.draft()) && isEmpty(schema, JSON.parse(first)));
     return this.#read([...this.#parameters].filter(([, parameter]) => isChanged(parameter)).map(([name]) => name));
   }
 
@@ -106,7 +129,8 @@ export class ParameterForm {
     try {
       return Object.fromEntries(names.map((name) => [name, this.#readOne(name)]));
     } catch (error) {
-      const control = error instanceof FieldError ? this.#parameters.get(error.path[0]).field.find(error.path.slice(1)) : null;
+      const control =
+        error instanceof FieldError ? this.#parameters.get(error.path[0]).field.find(error.path.slice(1)) : null;
       if (control?.type === "text") control.setAttribute("aria-invalid", "true");
       control?.focus();
       throw error;
@@ -117,7 +141,8 @@ export class ParameterForm {
     const [{ schema, field: each }, values] = [this.#parameters.get(name), this.#given.get(name)];
     if (!values) return readDraft(name, schema, each.draft(), findAddress);
     if (values.length === 1) return values[0];
-    if (each.draft() === "") throw new FieldError({ path: [name], labels: [labelOf(name)] }, "needs a choice. Tap one of the answers");
+    if (each.draft() === "")
+      throw new FieldError({ path: [name], labels: [labelOf(name)] }, "needs a choice. Tap one of the answers");
     return values[Number(each.draft())];
   }
 

@@ -33,7 +33,9 @@ class Identity extends EventTarget {
   }
 
   async load() {
-    const modules = await Promise.all(["pychain", "keys", "address", "payments"].map((name) => import(`../web/${name}.js`)));
+    const modules = await Promise.all(
+      ["pychain", "keys", "address", "payments"].map((name) => import(`../web/${name}.js`)),
+    );
     this.client = Object.assign({}, ...modules);
     this.usesPassword = attempt(() => sessionStorage.getItem(PASSWORD_CHOICE)) === "yes";
     await this.#useStored();
@@ -89,18 +91,25 @@ class Identity extends EventTarget {
   }
 
   async #use(readPhrase) {
-    let phrase = null, node = null, problem = null;
+    let phrase = null,
+      node = null,
+      problem = null;
     clearTimeout(this.#retry);
     this.#wanted = null;
     try {
       this.#wanted = phrase = readPhrase();
-      if (phrase !== null) node = await this.client.connect({ key: await this.#keyOf(phrase), usePassword: this.usesPassword });
+      if (phrase !== null)
+        node = await this.client.connect({ key: await this.#keyOf(phrase), usePassword: this.usesPassword });
     } catch (error) {
       problem = error;
     }
     if (phrase !== this.#wanted) return; // A later change has overtaken this one.
     // A login that is already signed still sets its cookie. `logIn` waits for such a login.
-    if (phrase === null) this.node?.logIn().catch(() => {}).then(() => this.#wanted === null && this.client.forgetLogin());
+    if (phrase === null)
+      this.node
+        ?.logIn()
+        .catch(() => {})
+        .then(() => this.#wanted === null && this.client.forgetLogin());
     Object.assign(this, { phrase, node, problem });
     clearTimeout(this.#retry);
     if (this.isWaiting) this.#retry = setTimeout(() => this.#use(() => phrase), RETRY_MS);

@@ -25,7 +25,10 @@ export function parseJson(text) {
 
 function objectOf(entries) {
   const object = Object.fromEntries(entries);
-  keyOrders.set(object, entries.map(([name]) => name));
+  keyOrders.set(
+    object,
+    entries.map(([name]) => name),
+  );
   return object;
 }
 
@@ -42,6 +45,9 @@ export const hasFloat = (text) => [...text.matchAll(TOKEN)].some(([token, string
 /** Returns a value as compact JSON. It accepts BigInt. */
 export function writeJson(value) {
   if (Array.isArray(value)) return `[${value.map(writeJson).join(",")}]`;
-  if (isObject(value)) return `{${entriesOf(value).map(([name, each]) => `${JSON.stringify(name)}:${writeJson(each)}`).join(",")}}`;
+  if (isObject(value))
+    return `{${entriesOf(value)
+      .map(([name, each]) => `${JSON.stringify(name)}:${writeJson(each)}`)
+      .join(",")}}`;
   return typeof value === "bigint" ? String(value) : JSON.stringify(value);
 }

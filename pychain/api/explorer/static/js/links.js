@@ -6,7 +6,14 @@ import { kindOf, labelOf, toValue } from "./values.js";
 const STORAGE_NAME = "pychain.link";
 /** How long a link waits for a card. A later card probably belongs to another errand, or to another person. */
 const REMEMBER_MS = 10 * 60_000;
-const WANTED = { str: "text", int: "a whole number", bool: "true or false", Address: "an account", rows: "a list of the right kind", group: "a group of the right values" };
+const WANTED = {
+  str: "text",
+  int: "a whole number",
+  bool: "true or false",
+  Address: "an account",
+  rows: "a list of the right kind",
+  group: "a group of the right values",
+};
 
 /** Returns the link to an action or a view, as a fragment. `schema` is the method's, and `values` are by name. */
 export function linkTo(app, name, schema, values = {}) {
@@ -27,10 +34,14 @@ export function queryOf(schema, values) {
 export function readLink(schema, parameters, findAddress) {
   const given = new Map();
   for (const [name, text] of parameters) {
-    if (!Object.hasOwn(schema.properties, name)) throw new Error(`it has a value for "${name}", but this form has no such field`);
+    if (!Object.hasOwn(schema.properties, name))
+      throw new Error(`it has a value for "${name}", but this form has no such field`);
     const type = schema.properties[name];
     const value = type.type === "string" ? toValue(type, text, findAddress) : readJson(type, text, findAddress);
-    if (value === undefined) throw new Error(`${labelOf(name)} must be ${WANTED[kindOf(type)]}${type.anyOf ? " or null, written as JSON" : ""}, but the link has ${name}=${text}`);
+    if (value === undefined)
+      throw new Error(
+        `${labelOf(name)} must be ${WANTED[kindOf(type)]}${type.anyOf ? " or null, written as JSON" : ""}, but the link has ${name}=${text}`,
+      );
     given.set(name, [...(given.get(name) ?? []), value]);
   }
   return given;

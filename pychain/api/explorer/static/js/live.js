@@ -19,7 +19,8 @@ import { HIDDEN_MS } from "./requests.js";
 
 const RETRY_MS = 3_000;
 /** The kinds that every page gets. The others are so frequent that only a page that shows them asks for them. */
-const BASIC_KINDS = ["tip", "reorg"], FREQUENT_KINDS = ["tx", "peer"];
+const BASIC_KINDS = ["tip", "reorg"],
+  FREQUENT_KINDS = ["tx", "peer"];
 
 export class Live extends EventTarget {
   /** `connecting`, `live`, `away`, or `locked` if this browser has no login that allows reading. */
@@ -123,13 +124,17 @@ export class Live extends EventTarget {
         queue = queue.then(() => signal.aborted || step());
         queue.catch(reject);
       };
-      const onOpen = () => enqueue(async () => {
-        const status = await getStatus();
-        this.#isPolling = false;
-        this.#onOpen(status);
-      });
+      const onOpen = () =>
+        enqueue(async () => {
+          const status = await getStatus();
+          this.#isPolling = false;
+          this.#onOpen(status);
+        });
       const onEvents = (events) => enqueue(() => events.forEach((event) => this.#onEvent(event)));
-      followEvents((options) => read(`events?types=${this.#types}`, options), poll, { signal, onOpen, onEvents }).then(resolve, reject);
+      followEvents((options) => read(`events?types=${this.#types}`, options), poll, { signal, onOpen, onEvents }).then(
+        resolve,
+        reject,
+      );
     });
   }
 
@@ -144,7 +149,8 @@ export class Live extends EventTarget {
 
   /** Returns the parts of a status whose changes the stream would report, as text. */
   #summarise({ tip, manifest_serial: serial, mempool, peers }) {
-    const frequent = this.#types === BASIC_KINDS.join() ? [] : [mempool.size, mempool.total_fee, peers.inbound, peers.outbound];
+    const frequent =
+      this.#types === BASIC_KINDS.join() ? [] : [mempool.size, mempool.total_fee, peers.inbound, peers.outbound];
     return [tip, serial, ...frequent].join();
   }
 

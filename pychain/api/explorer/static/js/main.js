@@ -32,7 +32,24 @@ import { search as searching } from "./views/search.js";
 import { transaction } from "./views/transaction.js";
 import { wallet } from "./views/wallet.js";
 
-const VIEWS = { account, accounts, app, apps, block, blocks, charts, forks, key, mempool, mining, overview, peers, search: searching, tx: transaction, wallet };
+const VIEWS = {
+  account,
+  accounts,
+  app,
+  apps,
+  block,
+  blocks,
+  charts,
+  forks,
+  key,
+  mempool,
+  mining,
+  overview,
+  peers,
+  search: searching,
+  tx: transaction,
+  wallet,
+};
 /** The tab to highlight for pages that have no tab of their own. */
 const HOME = { account: "accounts", app: "apps", block: "blocks", tx: "blocks" };
 /** A shorter interruption, such as a restart, does not show the banner. */
@@ -40,7 +57,8 @@ const AWAY_MS = 1_500;
 /** The pages for people who know nothing about the chain. With `--web`, they have no tabs and no search. */
 const PLAIN_VIEWS = ["app", "apps", "key", "wallet"];
 /** Seconds between reads of the applications and of the names. A block reports a change, but none may come. */
-const APPS_POLL_S = 3, NAMES_POLL_S = 10;
+const APPS_POLL_S = 3,
+  NAMES_POLL_S = 10;
 /** A class reads the names unasked only if no block has come for this long. */
 const CROWDED_NAMES_POLL_MS = 60_000;
 
@@ -54,7 +72,8 @@ let namesReadMs = 0;
 function route() {
   const [path, ...query] = location.hash.replace(/^#\/?/, "").split("?");
   const [view = "", ...segments] = path.split("/").map(decoded);
-  const open = view === "app" && segments[1] ? method : Object.hasOwn(VIEWS, view || "overview") && VIEWS[view || "overview"];
+  const open =
+    view === "app" && segments[1] ? method : Object.hasOwn(VIEWS, view || "overview") && VIEWS[view || "overview"];
   page?.end();
   forgetCalls();
   hasHeight = false;
@@ -88,14 +107,22 @@ function search(event) {
   const text = field.value.trim();
   if (!text) return;
   const address = `#/search?${new URLSearchParams({ q: text })}`;
-  if (location.hash === address) route(); // Search again, because the result may have changed.
+  if (location.hash === address)
+    route(); // Search again, because the result may have changed.
   else location.hash = address;
   field.blur();
 }
 
 /** "/" begins a search, the arrows go to the page before and after. */
 function onKey(event) {
-  if (event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input, select, dialog, .framed")) return;
+  if (
+    event.defaultPrevented ||
+    event.ctrlKey ||
+    event.metaKey ||
+    event.altKey ||
+    event.target.closest("input, select, dialog, .framed")
+  )
+    return;
   if (event.key === "/") {
     event.preventDefault();
     document.querySelector("#search input").focus();
@@ -115,7 +142,13 @@ function showNode() {
   chip.hidden = false;
   document.getElementById("version").textContent = `pychain ${status.version} · node ${status.node_id.slice(0, 12)}`;
   showTip(status);
-  document.getElementById("invitation").hidden = !(identity.isOn && status.closed && identity.node === null && !identity.isWaiting && !identity.usesPassword);
+  document.getElementById("invitation").hidden = !(
+    identity.isOn &&
+    status.closed &&
+    identity.node === null &&
+    !identity.isWaiting &&
+    !identity.usesPassword
+  );
   showAppsTab();
   showNames();
 }
@@ -134,14 +167,21 @@ async function showNames() {
 }
 
 function pollNames() {
-  if (namesReadMs === null || !live.isCrowded || Date.now() - Math.max(namesReadMs, live.tipMs) >= CROWDED_NAMES_POLL_MS) showNames();
+  if (
+    namesReadMs === null ||
+    !live.isCrowded ||
+    Date.now() - Math.max(namesReadMs, live.tipMs) >= CROWDED_NAMES_POLL_MS
+  )
+    showNames();
 }
 
 /** Shows the key's name or shortened address in the header, and makes the page read its data again. */
 function reload() {
   const { address, name } = identity.node ?? {};
   const revoked = ownRevokedName() && `${ownRevokedName()} (revoked)`;
-  document.getElementById("wallet-name").textContent = address ? (revoked ?? nameOf(address) ?? name ?? `${address.slice(0, 8)}…${address.slice(-4)}`) : "Wallet";
+  document.getElementById("wallet-name").textContent = address
+    ? (revoked ?? nameOf(address) ?? name ?? `${address.slice(0, 8)}…${address.slice(-4)}`)
+    : "Wallet";
   document.getElementById("wallet").classList.toggle("has-key", Boolean(address));
   live.dispatchEvent(new CustomEvent("reload"));
 }

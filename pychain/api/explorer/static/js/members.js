@@ -21,11 +21,19 @@ const COLUMNS = [
 export async function membersCard(page) {
   try {
     const { members } = await page.get("members");
-    return members.length ? card("Members", null, table("Members", COLUMNS, members, (member) => member.name)) : null;
+    return members.length
+      ? card(
+          "Members",
+          null,
+          table("Members", COLUMNS, members, (member) => member.name),
+        )
+      : null;
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
     const isHidden = error.status === 401 || error.status === 403;
-    const text = isHidden ? "The list of members is shown only on the node's own machine, or after a login." : error.message;
+    const text = isHidden
+      ? "The list of members is shown only on the node's own machine, or after a login."
+      : error.message;
     return card("Members", null, h("p", { class: "more-rows quiet" }, text));
   }
 }

@@ -10,7 +10,8 @@ export function memoLine(tx) {
   const call = decodeCall(tx);
   if (call) return callLine(tx, call);
   const text = memoText(tx.memo);
-  if (text === null) return h("span", { class: "clipped quiet", title: tx.memo }, `binary memo, ${count(tx.memo.length / 2, "byte")}`);
+  if (text === null)
+    return h("span", { class: "clipped quiet", title: tx.memo }, `binary memo, ${count(tx.memo.length / 2, "byte")}`);
   return h("span", { class: "clipped", dir: "auto", title: text }, text);
 }
 

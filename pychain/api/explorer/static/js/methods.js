@@ -21,8 +21,14 @@ const DEVELOPMENT_KEYS = 10;
 const OWN_KEY = "own";
 /** The bytes of a memo that remain for the arguments of a call with the longest names. */
 const ARGUMENT_BYTES = 440;
-const STATUS_WORDS = { pending: "Sent, and waiting to be saved. Please wait a moment.", done: "It has arrived and is saved. You do not need to send it again." };
-const EDITED_WORDS = { pending: "What you sent before is waiting to be saved. Your changes are not sent yet.", done: "What you sent before is saved. Your changes are not sent yet." };
+const STATUS_WORDS = {
+  pending: "Sent, and waiting to be saved. Please wait a moment.",
+  done: "It has arrived and is saved. You do not need to send it again.",
+};
+const EDITED_WORDS = {
+  pending: "What you sent before is waiting to be saved. Your changes are not sent yet.",
+  done: "What you sent before is saved. Your changes are not sent yet.",
+};
 const BLANK = "You have filled in nothing. An empty form may replace what you have sent before.";
 
 const problem = (...parts) => h("p", { class: "problem" }, parts);
@@ -78,7 +84,10 @@ class Item {
 
   #share() {
     try {
-      share(labelOf(this.name), this.#isAlone ? location.hash : linkTo(this.page.name, this.name, this.schema, this.sharedValues()));
+      share(
+        labelOf(this.name),
+        this.#isAlone ? location.hash : linkTo(this.page.name, this.name, this.schema, this.sharedValues()),
+      );
     } catch (error) {
       if (!(error instanceof FieldError)) throw error;
       this.report(problem("Not shared: ", withNames(error.message), "."));
@@ -116,9 +125,13 @@ export class ActionItem extends Item {
   /** Offers the keys that can sign: the browser's own if it `isUsable`, and those of a development network. */
   offerSenders(status, isUsable) {
     this.#status = status;
-    const developmentKeys = Array.from({ length: status.development ? DEVELOPMENT_KEYS : 0 }, (_, key) => [key, `as key ${key}`]);
+    const developmentKeys = Array.from({ length: status.development ? DEVELOPMENT_KEYS : 0 }, (_, key) => [
+      key,
+      `as key ${key}`,
+    ]);
     const senders = [...(identity.node && isUsable ? [[OWN_KEY, "with your key"]] : []), ...developmentKeys];
-    if (this.#sender.options.length !== senders.length) this.#sender.replaceChildren(...senders.map(([value, label]) => h("option", { value }, label)));
+    if (this.#sender.options.length !== senders.length)
+      this.#sender.replaceChildren(...senders.map(([value, label]) => h("option", { value }, label)));
     this.#sender.hidden = senders.length < 2;
     this.#send.hidden = senders.length === 0;
   }
@@ -129,7 +142,8 @@ export class ActionItem extends Item {
   }
 
   submit() {
-    if (!this.#send.disabled && !this.#send.hidden) whileBusy(this.#send, () => this.#sendCall()).then(() => this.reveal());
+    if (!this.#send.disabled && !this.#send.hidden)
+      whileBusy(this.#send, () => this.#sendCall()).then(() => this.reveal());
   }
 
   async #sendCall() {
@@ -151,7 +165,11 @@ export class ActionItem extends Item {
   /** Leaves out the arguments that equal their defaults, if a memo could not hold them all. */
   #shorten(values) {
     if (new TextEncoder().encode(writeJson(values)).length <= ARGUMENT_BYTES) return values;
-    return Object.fromEntries(Object.entries(values).filter(([name, value]) => writeJson(value) !== writeJson(this.schema.properties[name].default)));
+    return Object.fromEntries(
+      Object.entries(values).filter(
+        ([name, value]) => writeJson(value) !== writeJson(this.schema.properties[name].default),
+      ),
+    );
   }
 
   /** Shows how the form's fields relate to its last order. The tray shows that order too, and outlasts the page. */
@@ -167,10 +185,25 @@ export class ActionItem extends Item {
     const { result = null, height = null, blockhash } = receipt ? parseJson(receipt) : {};
     const words = noteOf(order) ?? (isEdited ? EDITED_WORDS : STATUS_WORDS)[state];
     this.report(
-      h("p", { class: `verdict ${state}${isEdited ? " earlier" : ""}` }, stateBadge(order), " ", h("span", null, words)),
+      h(
+        "p",
+        { class: `verdict ${state}${isEdited ? " earlier" : ""}` },
+        stateBadge(order),
+        " ",
+        h("span", null, words),
+      ),
       state === "done" && result !== null && framed(shape(result)),
       state === "pending" && this.#status.development && this.#mineButton(),
-      details(h("p", null, transactionLink(txid), height !== null && [" in block ", heightLink(height, blockhash)], " ", h("a", { href: `api/v1/${this.path}/receipts/${txid}` }, "JSON"))),
+      details(
+        h(
+          "p",
+          null,
+          transactionLink(txid),
+          height !== null && [" in block ", heightLink(height, blockhash)],
+          " ",
+          h("a", { href: `api/v1/${this.path}/receipts/${txid}` }, "JSON"),
+        ),
+      ),
     );
   }
 
@@ -202,7 +235,11 @@ export class ViewItem extends Item {
   /** A view's link has no fields, so it needs the required arguments even if they are empty. */
   sharedValues() {
     const changed = super.sharedValues();
-    return Object.fromEntries(Object.entries(this.form.values()).filter(([name]) => Object.hasOwn(changed, name) || this.schema.required.includes(name)));
+    return Object.fromEntries(
+      Object.entries(this.form.values()).filter(
+        ([name]) => Object.hasOwn(changed, name) || this.schema.required.includes(name),
+      ),
+    );
   }
 
   async submit() {
@@ -231,11 +268,19 @@ export class ViewItem extends Item {
 
   #show() {
     const { result, error, path } = this.#answer;
-    this.report(error ? problem(withNames(error.message)) : framed(shape(result)), this.#link(this.#values, !error && path));
+    this.report(
+      error ? problem(withNames(error.message)) : framed(shape(result)),
+      this.#link(this.#values, !error && path),
+    );
   }
 
   #link(values, path = null) {
-    return h("p", { class: "sources" }, h("a", { href: linkTo(this.page.name, this.name, this.schema, values) }, "Open on a page of its own"), path && h("a", { href: `api/v1/${path}` }, "Data for programs"));
+    return h(
+      "p",
+      { class: "sources" },
+      h("a", { href: linkTo(this.page.name, this.name, this.schema, values) }, "Open on a page of its own"),
+      path && h("a", { href: `api/v1/${path}` }, "Data for programs"),
+    );
   }
 }
 
@@ -247,5 +292,8 @@ export function fillList(id, items) {
   const list = document.getElementById(id);
   if (list === null) return;
   for (const child of [...list.children]) if (!items.some((item) => item.element === child)) child.remove();
-  items.forEach((item, index) => list.children[index] !== item.element && list.insertBefore(item.element, list.children[index] ?? null));
+  items.forEach(
+    (item, index) =>
+      list.children[index] !== item.element && list.insertBefore(item.element, list.children[index] ?? null),
+  );
 }

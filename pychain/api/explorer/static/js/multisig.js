@@ -30,13 +30,24 @@ export async function findSentTransfer(page, address, known, maySearch) {
 
 /** Returns a badge such as "2-of-3 multisig", or "multisig, 2 spending paths". */
 export function multisigBadge({ ways }) {
-  return badge(ways.length === 1 ? `${ways[0].needed}-of-${ways[0].members.length} multisig` : `multisig, ${ways.length} spending paths`, "good");
+  return badge(
+    ways.length === 1
+      ? `${ways[0].needed}-of-${ways[0].members.length} multisig`
+      : `multisig, ${ways.length} spending paths`,
+    "good",
+  );
 }
 
 /** Returns a card with all spending paths. If `shared` has a `way` and `signers`, the card marks them. */
 export function policyCard(shared) {
-  const paths = shared.ways.map((way, index) => spendingPath(way, index + 1, shared.way === index + 1 ? shared.signers : null));
-  return card("Multisig policy", quiet(paths.length > 1 ? "any one of these paths can spend" : "shared account"), h("ol", { class: "paths" }, paths));
+  const paths = shared.ways.map((way, index) =>
+    spendingPath(way, index + 1, shared.way === index + 1 ? shared.signers : null),
+  );
+  return card(
+    "Multisig policy",
+    quiet(paths.length > 1 ? "any one of these paths can spend" : "shared account"),
+    h("ol", { class: "paths" }, paths),
+  );
 }
 
 /** `signers` is null unless the shown transfer has used this path. */
@@ -47,8 +58,11 @@ function spendingPath(way, position, signers) {
     null,
     h("p", null, h("strong", null, `Spending path ${position}`), rule, signers && badge("used here", "good")),
     way.from_height !== undefined && h("p", null, badge("timelock", "warn"), `from block ${number(way.from_height)}`),
-    way.from_time !== undefined && h("p", null, badge("timelock", "warn"), `from ${date(way.from_time)}, by the chain's median time`),
+    way.from_time !== undefined &&
+      h("p", null, badge("timelock", "warn"), `from ${date(way.from_time)}, by the chain's median time`),
     way.hash && h("p", null, badge("hash lock", "warn"), "needs the SHA-256 preimage of", long(way.hash)),
-    way.members.map((member) => h("p", { class: "member" }, accountLink(member), signers?.includes(member) && badge("signed", "good"))),
+    way.members.map((member) =>
+      h("p", { class: "member" }, accountLink(member), signers?.includes(member) && badge("signed", "good")),
+    ),
   );
 }

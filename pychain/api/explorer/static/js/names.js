@@ -16,7 +16,8 @@ let addresses = new Map();
 /** The accounts by their plain names. */
 let accounts = new Map();
 /** The numbers of the last read that has begun, and of the newest that has succeeded. */
-let lastRead = 0, shownRead = 0;
+let lastRead = 0,
+  shownRead = 0;
 
 /** Dispatches `change` when the names have changed. */
 export const nameEvents = new EventTarget();
@@ -52,20 +53,28 @@ function spelledName(text) {
   const wordsOf = (written) => written.split(/[\s,._-]+/).filter(Boolean);
   const typed = wordsOf(text);
   const spells = (written, word) => matchName(written, [word]).match !== null;
-  const isSpelled = (name) => wordsOf(name).length === typed.length && wordsOf(name).every((word, index) => spells(typed[index], word));
-  const hasAllWords = (name) => typed.every((written) => wordsOf(name).some((word) => spells(written, word) || spells(written, word.replace(/\d+$/, ""))));
+  const isSpelled = (name) =>
+    wordsOf(name).length === typed.length && wordsOf(name).every((word, index) => spells(typed[index], word));
+  const hasAllWords = (name) =>
+    typed.every((written) =>
+      wordsOf(name).some((word) => spells(written, word) || spells(written, word.replace(/\d+$/, ""))),
+    );
   const namesakes = matchName(text, [...accounts.keys()]).similar.filter(hasAllWords);
   const name = namesakes.find(isSpelled) ?? null;
   return namesakes.length === 1 || accounts.get(name)?.revoked ? name : null;
 }
 
 /** Returns the names that a person may have meant by this text, without the revoked ones. */
-export const similarNames = (text) => matchName(text, [...accounts.keys()]).similar.filter((name) => !accounts.get(name).revoked);
+export const similarNames = (text) =>
+  matchName(text, [...accounts.keys()]).similar.filter((name) => !accounts.get(name).revoked);
 
 /** Returns why `addressOf` has found no account for a text. */
 export function explainUnknownName(text) {
   const similar = similarNames(text);
-  const advice = similar.length > MAX_SUGGESTIONS ? "Type the whole name" : similar.length > 0 && `Similar names are: ${similar.join(", ")}`;
+  const advice =
+    similar.length > MAX_SUGGESTIONS
+      ? "Type the whole name"
+      : similar.length > 0 && `Similar names are: ${similar.join(", ")}`;
   return [`no account is called exactly "${text.trim()}"`, advice].filter(Boolean).join(". ");
 }
 
@@ -101,6 +110,8 @@ export function setNames(list) {
   names = new Map(pairs);
   addresses = new Map(pairs.map(([address, name]) => [name, address]));
   accounts = new Map(list.map((account) => [account.name, account]));
-  document.getElementById("names").replaceChildren(...list.filter((account) => !account.revoked).map(({ name }) => new Option("", name)));
+  document
+    .getElementById("names")
+    .replaceChildren(...list.filter((account) => !account.revoked).map(({ name }) => new Option("", name)));
   nameEvents.dispatchEvent(new Event("change"));
 }

@@ -42,7 +42,8 @@ const SEND_MS = 1_800_000;
 const KEEP_MS = 3_600_000;
 const RETRY_MS = 1_000;
 /** The time between two polls, because no event reports a drop. The second applies if a whole class polls. */
-const POLL_MS = 3_000, CROWDED_POLL_MS = 30_000;
+const POLL_MS = 3_000,
+  CROWDED_POLL_MS = 30_000;
 /** The node warns when a transfer has waited for this many block times. There is no event for that. */
 const OVERDUE_BLOCKS = 10;
 const TRANSFERS_WAITING = "transfers-waiting";
@@ -52,8 +53,10 @@ const MINED = ["done", "refused", "failed"];
 const LOST = { state: "unclear", isUnanswered: false };
 /** Refusals that say nothing about an order, and pass by themselves. */
 const PASSING = ["bad-login", "catching-up"];
-const SEQUENCE_TAKEN = "your account has sent something else at the same time. Look at its history before you send this again.";
-const PAID_ELSEWHERE = "another device has just paid the same amount to the same account. Send this again only if you want to pay twice.";
+const SEQUENCE_TAKEN =
+  "your account has sent something else at the same time. Look at its history before you send this again.";
+const PAID_ELSEWHERE =
+  "another device has just paid the same amount to the same account. Send this again only if you want to pay twice.";
 const REFUSAL_WORDS = new Map([
   ["bad-tx-balance", "you do not have enough coins."],
   ["bad-tx-sequence-gap", "the node lacks something that you sent earlier, which must arrive first."],
@@ -65,7 +68,8 @@ export const isUnderWay = ({ state }) => state === "new" || state === "sending";
 export const isFinished = ({ state }) => state === "unsent" || MINED.includes(state);
 const isFollowed = ({ state }) => state === "pending" || state === "unclear";
 const isPutAway = (order) => isFinished(order) && order.isDismissed;
-const isSameForm = (one, other) => one.account === other.account && ["kind", "app", "action"].every((name) => one.subject[name] === other.subject[name]);
+const isSameForm = (one, other) =>
+  one.account === other.account && ["kind", "app", "action"].every((name) => one.subject[name] === other.subject[name]);
 const isEqual = (one, other) => one.account === other.account && writeJson(one.subject) === writeJson(other.subject);
 /** An HTTP error in plain text may be a proxy's. It has no code, or from the client the code -1. */
 const mayBeFromProxy = ({ status, code }) => Number.isInteger(status) && (code ?? -1) === -1;
@@ -110,7 +114,10 @@ class Orders extends EventTarget {
   }
 
   #isHere({ chain, account }) {
-    return (chain === null || this.#chain === null || chain === this.#chain) && (account === null || account === identity.node?.address);
+    return (
+      (chain === null || this.#chain === null || chain === this.#chain) &&
+      (account === null || account === identity.node?.address)
+    );
   }
 
   /** The orders of this chain and of the present key, the oldest first. Those of other chains and keys wait. */
@@ -137,7 +144,9 @@ class Orders extends EventTarget {
     let added;
     await this.#edit((stored, store) => {
       const here = stored.filter((each) => this.#isHere(each) && each.account === order.account);
-      const earlier = here.filter((each) => isSameForm(each, order) && each.state !== "unsent").slice(order.subject.kind === "call" ? -1 : 0);
+      const earlier = here
+        .filter((each) => isSameForm(each, order) && each.state !== "unsent")
+        .slice(order.subject.kind === "call" ? -1 : 0);
       if (!mayRepeat && earlier.some((each) => isEqual(each, order) && !isFinished(each) && !each.isDismissed)) return;
       // The new order takes the place of outcomes that need no attention, or that it answers.
       const outdated = here.filter((each) => each.state === "done" || (isFinished(each) && isSameForm(each, order)));
@@ -206,7 +215,7 @@ class Orders extends EventTarget {
   /** Works on an order until the node has answered, or the key or the chain has changed. */
   async #send(id) {
     this.#sending.add(id);
-    for (let order; (order = this.find(id)) && isUnderWay(order); ) {
+    for (let order; (order = this.find(id)) && isUnderWay(order);) {
       await this.#attempt(order, () => this.#advance(order));
       if (this.find(id)?.state === order.state) await pause(RETRY_MS);
     }
@@ -220,7 +229,8 @@ class Orders extends EventTarget {
     if (this.#chain === null) return;
     if (order.account === null) return this.#askNode(order);
     if (order.state === "sending") return this.#sendBytes(order);
-    if (this.all.find((each) => each.account === order.account && isUnderWay(each)).id === order.id) return this.#sign(order);
+    if (this.all.find((each) => each.account === order.account && isUnderWay(each)).id === order.id)
+      return this.#sign(order);
   }
 
   async #sign(order) {
@@ -229,17 +239,25 @@ class Orders extends EventTarget {
     const chain = this.#chain;
     let signed;
     try {
-      signed = await (kind === "call" ? node.app(app).signNext(action, parseJson(json)) : node.signNext(to, amount, { memo }));
-      if (signed.sequence > order.seenSequence) await requireNotPaidElsewhere(order, signed.sequence - order.seenSequence, this.all);
+      signed = await (kind === "call"
+        ? node.app(app).signNext(action, parseJson(json))
+        : node.signNext(to, amount, { memo }));
+      if (signed.sequence > order.seenSequence)
+        await requireNotPaidElsewhere(order, signed.sequence - order.seenSequence, this.all);
     } catch (error) {
       if (!isRefusal(error)) throw error;
       return this.#move(order, { state: "unsent", reason: reasonOf(error) });
     }
     const { genesis, hex, txid, sequence, fee } = signed;
-    if (genesis !== chain) return this.#move(order, { state: "unsent", reason: "the node has changed to another chain." });
+    if (genesis !== chain)
+      return this.#move(order, { state: "unsent", reason: "the node has changed to another chain." });
     // The node has lost or refused an equal order with this sequence. Only one of the two can count, so this stands for both.
     const isReplaced = (each) => each.chain === chain && each.sequence === sequence && isEqual(each, order);
-    await this.#move(order, { state: "sending", changedMs: order.changedMs, chain, hex, txid, sequence, fee }, isReplaced);
+    await this.#move(
+      order,
+      { state: "sending", changedMs: order.changedMs, chain, hex, txid, sequence, fee },
+      isReplaced,
+    );
   }
 
   async #sendBytes(order) {
@@ -258,7 +276,8 @@ class Orders extends EventTarget {
     } catch (error) {
       // A refusal says nothing about an earlier attempt, so the node must also answer that it lacks the transfer.
       if (!isRefusal(error) || ((await readState(order)) ?? LOST) !== LOST) throw error;
-      const aboutFee = error.reason === "bad-tx-balance" && order.fee > 0 ? ` You also need the fee of ${coinsText(order.fee)}.` : "";
+      const aboutFee =
+        error.reason === "bad-tx-balance" && order.fee > 0 ? ` You also need the fee of ${coinsText(order.fee)}.` : "";
       const refusal = `${reasonOf(error)}${aboutFee}`;
       // Another node may still mine a lost order, unless its sequence is used up.
       if (error.reason === "idempotency-key-transfer-lost") await this.#move(order, LOST);
@@ -270,11 +289,16 @@ class Orders extends EventTarget {
   /** Lets the node sign and send an order of a development key. */
   async #askNode(order) {
     const { kind, to, amount, app, action, json, developmentKey } = order.subject;
-    const isFirst = order.state === "new" && (await this.#move(order, { state: "sending", changedMs: order.changedMs, chain: this.#chain }));
+    const isFirst =
+      order.state === "new" &&
+      (await this.#move(order, { state: "sending", changedMs: order.changedMs, chain: this.#chain }));
     const once = [order.idempotencyKey, true];
     let changes;
     try {
-      const txid = kind === "call" ? await call("dev_callapp", app, action, parseJson(json), developmentKey, ...once) : (await call("dev_fund", to, amount, ...once)).txid;
+      const txid =
+        kind === "call"
+          ? await call("dev_callapp", app, action, parseJson(json), developmentKey, ...once)
+          : (await call("dev_fund", to, amount, ...once)).txid;
       changes = { state: "pending", txid };
     } catch (error) {
       if (error.isTransient) throw error;
@@ -319,9 +343,13 @@ class Orders extends EventTarget {
     const isOverdue = isWaiting && !status.dev && Date.now() - tipMs >= 1_000 * OVERDUE_BLOCKS * status.spacing;
     const isDue = !isCrowded || isOverdue || Date.now() - this.#polledMs >= CROWDED_POLL_MS;
     if (isDue) this.#polledMs = Date.now();
-    await this.#checkAll((order) => order.state === "sending" || (isFollowed(order) && (isDue || this.troubleOf(order)?.isTransient)));
+    await this.#checkAll(
+      (order) => order.state === "sending" || (isFollowed(order) && (isDue || this.troubleOf(order)?.isTransient)),
+    );
     if (!isOverdue || !this.all.some((order) => order.state === "pending")) return;
-    const line = (await get("status").catch(() => null))?.coded_warnings.find((each) => each.code === TRANSFERS_WAITING)?.text;
+    const line = (await get("status").catch(() => null))?.coded_warnings.find(
+      (each) => each.code === TRANSFERS_WAITING,
+    )?.text;
     if (line) this.#setWarning(`Nothing is being saved at the moment. Tell the organiser: ${line}`);
   }
 
@@ -342,15 +370,25 @@ function deleteOld(stored, store) {
 async function requireNotPaidElsewhere({ account, subject: { to, amount } }, count, own) {
   const { transactions } = await get(`account/${account}/history`, { limit: HISTORY, include_pending: true });
   const sent = transactions.filter(({ direction }) => direction === "out" || direction === "self").slice(0, count);
-  const isRepetition = (tx) => tx.counterparty === to && BigInt(tx.amount) === amount && !own.some(({ txid }) => txid === tx.txid);
+  const isRepetition = (tx) =>
+    tx.counterparty === to && BigInt(tx.amount) === amount && !own.some(({ txid }) => txid === tx.txid);
   if (sent.some(isRepetition)) throw new Error(PAID_ELSEWHERE);
 }
 
 /** Returns the state of an order whose time for sending is over. */
 async function giveUp(order) {
-  if (order.state === "new") return { state: "unsent", reason: "the node has not answered for 30 minutes. Check your connection, and try again." };
+  if (order.state === "new")
+    return {
+      state: "unsent",
+      reason: "the node has not answered for 30 minutes. Check your connection, and try again.",
+    };
   const unanswered = { state: "unclear", isUnanswered: true };
-  return order.txid ? readState(order).then((found) => found ?? LOST, () => unanswered) : unanswered;
+  return order.txid
+    ? readState(order).then(
+        (found) => found ?? LOST,
+        () => unanswered,
+      )
+    : unanswered;
 }
 
 /**
@@ -373,7 +411,8 @@ export function reasonOf(error) {
   if (error.name === "CallError") return error.reason;
   // The error's own advice is to reload the page, which would erase the form.
   if (error.isTransient && !error.code) return "the node does not answer. Check your connection, and try again.";
-  if (/^unknown-sender: .* was revoked/.test(error.message)) return "your card was revoked. Ask the organiser for a new one.";
+  if (/^unknown-sender: .* was revoked/.test(error.message))
+    return "your card was revoked. Ask the organiser for a new one.";
   return REFUSAL_WORDS.get(error.reason) ?? error.message;
 }
 

@@ -10,7 +10,8 @@ const LEAST_PX = 280;
 /** How often several resources are read to get a consistent set. If blocks arrive too fast, the last read is used. */
 const TRIES = 3;
 /** Seconds between polls for what has no event, such as a changed file. The second applies if a whole class polls. */
-const POLL_S = 3, CROWDED_POLL_S = 30;
+const POLL_S = 3,
+  CROWDED_POLL_S = 30;
 /** The wait before a refresh that has failed is repeated. */
 const RETRY_MS = 3_000;
 /** Longer than the node reuses its projection of a large mempool. */
@@ -91,7 +92,9 @@ export class Page {
 
   /** Like `get`, but an error of the node becomes the result {error}. It still throws if a login is needed. */
   getOrError(path, parameters) {
-    return this.get(path, parameters).catch((error) => (error.status && error.status !== 401 ? { error } : Promise.reject(error)));
+    return this.get(path, parameters).catch((error) =>
+      error.status && error.status !== 401 ? { error } : Promise.reject(error),
+    );
   }
 
   /** Call with the data of each event of these kinds. */

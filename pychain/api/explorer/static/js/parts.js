@@ -45,12 +45,15 @@ export function long(text, { href = null, copy = false, hue = null } = {}) {
 
 export const blockLink = (hash) => long(hash, { href: `#/block/${hash}` });
 export const transactionLink = (txid) => long(txid, { href: `#/tx/${txid}` });
-export const heightLink = (height, hash) => h("a", { class: "height", href: `#/block/${hash ?? height}` }, number(height));
+export const heightLink = (height, hash) =>
+  h("a", { class: "height", href: `#/block/${hash ?? height}` }, number(height));
 
 /** Returns a link with an account's name, or else its address. A coloured dot helps the reader to recognise it in a list. */
 export function accountLink(address) {
   const [href, hue, name] = [`#/account/${address}`, hueOf(address), nameOf(address)];
-  return name ? h("a", { class: "long named", href, title: address, "data-hue": hue }, h("span", { class: "head" }, name)) : long(address, { href, hue });
+  return name
+    ? h("a", { class: "long named", href, title: address, "data-hue": hue }, h("span", { class: "head" }, name))
+    : long(address, { href, hue });
 }
 
 function hueOf(address) {
@@ -60,12 +63,22 @@ function hueOf(address) {
 /** Returns a bar that is filled to `share`, from 0 to 1. A very small share is still visible. */
 export function bar(share) {
   const track = s("rect", { class: "track", width: "100%", height: "100%", rx: 3 });
-  return s("svg", { class: "bar", "aria-hidden": "true" }, track, s("rect", { width: `${Math.max(1, share * 100)}%`, height: "100%", rx: 3 }));
+  return s(
+    "svg",
+    { class: "bar", "aria-hidden": "true" },
+    track,
+    s("rect", { width: `${Math.max(1, share * 100)}%`, height: "100%", rx: 3 }),
+  );
 }
 
 /** Returns how full a block is, as a bar and a percentage of the size limit. */
 export function fullness({ size, max_size: limit }) {
-  return h("span", { class: "fullness", title: `${bytes(size)} of ${bytes(limit)}` }, bar(size / limit), `${percent(size / limit)} full`);
+  return h(
+    "span",
+    { class: "fullness", title: `${bytes(size)} of ${bytes(limit)}` },
+    bar(size / limit),
+    `${percent(size / limit)} full`,
+  );
 }
 
 /** Links to a resource as JSON and as the bytes that nodes send. */
@@ -80,7 +93,18 @@ export function sources(path, file) {
 
 /** A button that copies a text to the clipboard, through `listenForClicks`. */
 export function copyButton(text, label = null) {
-  return h("button", { type: "button", class: label ? "copy button" : "copy", "data-copy": text, title: "Copy", "aria-label": label ?? "Copy" }, icon("copy"), label);
+  return h(
+    "button",
+    {
+      type: "button",
+      class: label ? "copy button" : "copy",
+      "data-copy": text,
+      title: "Copy",
+      "aria-label": label ?? "Copy",
+    },
+    icon("copy"),
+    label,
+  );
 }
 
 export function button(text, act, kind = "") {
@@ -93,7 +117,17 @@ export function button(text, act, kind = "") {
 export function question(text, yes, no, answer) {
   const cancel = button(no, () => answer(false));
   requestAnimationFrame(() => cancel.focus());
-  return h("div", { class: "question" }, h("p", null, text), h("div", null, button(yes, () => answer(true), "primary"), cancel));
+  return h(
+    "div",
+    { class: "question" },
+    h("p", null, text),
+    h(
+      "div",
+      null,
+      button(yes, () => answer(true), "primary"),
+      cancel,
+    ),
+  );
 }
 
 /** Handle clicks on all copy buttons and shortened texts of the document. */
@@ -137,7 +171,8 @@ export function card(title, aside, ...children) {
 }
 
 /** A closed "Technical details", for what only a programmer needs. */
-export const details = (...children) => h("details", { class: "also" }, h("summary", null, "Technical details"), children);
+export const details = (...children) =>
+  h("details", { class: "also" }, h("summary", null, "Technical details"), children);
 
 /** Gives a card an identity, so that an update of the page never mistakes it for its neighbour. */
 export function keyed(key, element) {
@@ -158,7 +193,13 @@ export function tile(name, value, note = null) {
 /** Coins, with smaller decimals. */
 export function sum(units) {
   const [whole, decimals] = coins(units).split(".");
-  return h("span", { class: "sum" }, h("span", null, whole), decimals && h("wbr"), decimals && h("span", { class: "decimals" }, `.${decimals}`));
+  return h(
+    "span",
+    { class: "sum" },
+    h("span", null, whole),
+    decimals && h("wbr"),
+    decimals && h("span", { class: "decimals" }, `.${decimals}`),
+  );
 }
 
 export const tiles = (...children) => h("dl", { class: "tiles" }, children);
@@ -166,7 +207,11 @@ export const tiles = (...children) => h("dl", { class: "tiles" }, children);
 /** Names and values, one per line; null entries are skipped. */
 export function facts(entries) {
   const rows = entries.filter(Boolean);
-  return h("dl", { class: "facts" }, rows.map(([name, value]) => h("div", null, h("dt", null, name), h("dd", null, value))));
+  return h(
+    "dl",
+    { class: "facts" },
+    rows.map(([name, value]) => h("div", null, h("dt", null, name), h("dd", null, value))),
+  );
 }
 
 /**
@@ -176,16 +221,34 @@ export function facts(entries) {
 export function table(label, columns, rows, key) {
   const cell = (column, row) => {
     const content = column.cell(row);
-    return h("td", { role: "cell", class: content === null ? `${column.kind} none` : column.kind, "data-label": column.title }, content ?? "–");
+    return h(
+      "td",
+      { role: "cell", class: content === null ? `${column.kind} none` : column.kind, "data-label": column.title },
+      content ?? "–",
+    );
   };
   const element = h(
     "table",
     { role: "table", "aria-label": label },
-    h("thead", { role: "rowgroup" },
-      h("tr", { role: "row" }, columns.map((column) => h("th", { role: "columnheader", scope: "col", class: column.kind }, column.title))),
+    h(
+      "thead",
+      { role: "rowgroup" },
+      h(
+        "tr",
+        { role: "row" },
+        columns.map((column) => h("th", { role: "columnheader", scope: "col", class: column.kind }, column.title)),
+      ),
     ),
-    h("tbody", { role: "rowgroup" },
-      rows.map((row) => h("tr", { role: "row", "data-key": key(row) }, columns.map((column) => cell(column, row)))),
+    h(
+      "tbody",
+      { role: "rowgroup" },
+      rows.map((row) =>
+        h(
+          "tr",
+          { role: "row", "data-key": key(row) },
+          columns.map((column) => cell(column, row)),
+        ),
+      ),
     ),
   );
   return h("div", { class: "scrolls" }, element);
@@ -195,14 +258,24 @@ export const badge = (text, kind) => h("span", { class: `badge ${kind}` }, text)
 
 /** A placeholder: why there is nothing, and what to do about it. */
 export function empty(text, ...hints) {
-  return h("div", { class: "empty" }, h("p", null, text), hints.map((hint) => h("p", { class: "hint" }, hint)));
+  return h(
+    "div",
+    { class: "empty" },
+    h("p", null, text),
+    hints.map((hint) => h("p", { class: "hint" }, hint)),
+  );
 }
 
 /** Links to the page before and after; either may be null. */
 export function pager(newer, older, words = ["Newer", "Older"]) {
   if (!newer && !older) return null;
   const link = (href, text, rel) => (href ? h("a", { class: "button", href, rel }, text) : h("span"));
-  return h("nav", { class: "pager", "aria-label": "Pages" }, link(newer, `← ${words[0]}`, "prev"), link(older, `${words[1]} →`, "next"));
+  return h(
+    "nav",
+    { class: "pager", "aria-label": "Pages" },
+    link(newer, `← ${words[0]}`, "prev"),
+    link(older, `${words[1]} →`, "next"),
+  );
 }
 
 /** A page's heading, with its subject. */
@@ -214,12 +287,18 @@ export function heading(title, ...more) {
 export function paymentHints({ network, dev }) {
   const command = "pychain wallet send ADDRESS 1.5";
   const own = ["Pay from your own wallet: ", h("code", null, command)];
-  return dev || network === "race" ? [["Pay on a devnet: ", h("code", null, `${command} --wallet devnet`)], own] : [own];
+  return dev || network === "race"
+    ? [["Pay on a devnet: ", h("code", null, `${command} --wallet devnet`)], own]
+    : [own];
 }
 
 /** Explains why a page cannot be shown. */
 export function failure(error) {
-  if (error.status === 404) return empty(`Nothing here: ${error.message}.`, "It may be on another network, or this node may not have received it yet.");
+  if (error.status === 404)
+    return empty(
+      `Nothing here: ${error.message}.`,
+      "It may be on another network, or this node may not have received it yet.",
+    );
   if (error.status) return empty(`The node returned an error: ${error.message}`);
   return empty("The node is not reachable.", "This page loads as soon as the node is back.");
 }

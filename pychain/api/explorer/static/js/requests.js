@@ -19,7 +19,10 @@ const PLAIN_TEXT = "text/plain; charset=utf-8";
 
 /** Returns the error for a request that the node has not answered. A proxy's answer counts as none. */
 export function noAnswer(cause = undefined) {
-  return Object.assign(new TypeError("the node does not answer. Check your connection, and reload the page"), { cause, isTransient: true });
+  return Object.assign(new TypeError("the node does not answer. Check your connection, and reload the page"), {
+    cause,
+    isTransient: true,
+  });
 }
 
 /**
@@ -57,7 +60,12 @@ export async function request(url, { timeoutMs = TIMEOUT_MS, signal = null, list
   try {
     const response = await fetch(url, { ...options, signal: connection.signal });
     const { ok, status, headers } = response;
-    return { ok, status, headers, text: ok && listener ? await readEvents(response.body, listener, extend) : await response.text() };
+    return {
+      ok,
+      status,
+      headers,
+      text: ok && listener ? await readEvents(response.body, listener, extend) : await response.text(),
+    };
   } catch (cause) {
     abort();
     throw noAnswer(cause);
@@ -106,10 +114,17 @@ async function readEvents(body, { onOpen, onEvents }, onSignOfLife) {
     if (isFirst) onOpen();
     const blocks = (unfinished + decoder.decode(value, { stream: true })).split("\n\n");
     unfinished = blocks.pop();
-    onEvents(blocks.map((block) => ({ kind: fieldOf(block, "event"), data: fieldOf(block, "data") })).filter(({ kind }) => kind));
+    onEvents(
+      blocks
+        .map((block) => ({ kind: fieldOf(block, "event"), data: fieldOf(block, "data") }))
+        .filter(({ kind }) => kind),
+    );
   }
 }
 
 function fieldOf(block, name) {
-  return block.split("\n").find((line) => line.startsWith(`${name}: `))?.slice(name.length + 2);
+  return block
+    .split("\n")
+    .find((line) => line.startsWith(`${name}: `))
+    ?.slice(name.length + 2);
 }

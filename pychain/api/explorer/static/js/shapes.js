@@ -35,10 +35,16 @@ export function shape(value, { schema = null, isExact = false } = {}) {
   const showKey = (key, owner) => (owner?.properties && partType(owner, key) ? labelOf(key) : shape(key));
   if (isObject(value)) return pairs(value, (key) => showKey(key, type), inside, !isExact && !type);
   const keys = sharedKeys(value);
-  if (keys === null) return h("ul", { class: "shape" }, value.map((each, index) => h("li", null, inside(each, index))));
+  if (keys === null)
+    return h(
+      "ul",
+      { class: "shape" },
+      value.map((each, index) => h("li", null, inside(each, index))),
+    );
   const part = (row, key, index) => shape(row[key], { schema: partType(partType(type, index), key), isExact });
   const titles = value.some(isObject) ? keys.map((key) => showKey(key, partType(type, 0))) : [];
-  const cells = (row, index) => keys.map((key) => (row === null ? scalar(null) : Object.hasOwn(row, key) ? part(row, key, index) : null));
+  const cells = (row, index) =>
+    keys.map((key) => (row === null ? scalar(null) : Object.hasOwn(row, key) ? part(row, key, index) : null));
   return grid(titles, value.map(cells));
 }
 
@@ -54,7 +60,9 @@ function sharedKeys(list) {
   const rows = list.filter((row) => row !== null);
   if (!rows.every(isObject) && !rows.every(Array.isArray)) return null;
   const keys = [...new Set(rows.flatMap((row) => entriesOf(row).map(([key]) => key)))];
-  return keys.length > 0 && (keys.length <= MAX_COLUMNS || rows.every((row) => Object.keys(row).length === keys.length)) ? keys : null;
+  return keys.length > 0 && (keys.length <= MAX_COLUMNS || rows.every((row) => Object.keys(row).length === keys.length))
+    ? keys
+    : null;
 }
 
 function scalar(value) {
@@ -65,9 +73,13 @@ function scalar(value) {
 function textShape(text, type, isExact) {
   const kind = type && kindOf(type);
   if (kind !== "str" && nameOf(text)) return accountLink(text);
-  if (kind === "Address" && new RegExp(type.pattern).test(text)) return isExact ? h("span", { class: "text hex" }, text) : accountLink(text);
-  if (!isExact) return h("span", { class: text.length > SHORT_TEXT ? "text lengthy" : "text", dir: "auto" }, visible(text));
-  const pieces = splitInvisible(text).map((piece, index) => (index % 2 ? h("span", { class: "escape" }, piece) : piece));
+  if (kind === "Address" && new RegExp(type.pattern).test(text))
+    return isExact ? h("span", { class: "text hex" }, text) : accountLink(text);
+  if (!isExact)
+    return h("span", { class: text.length > SHORT_TEXT ? "text lengthy" : "text", dir: "auto" }, visible(text));
+  const pieces = splitInvisible(text).map((piece, index) =>
+    index % 2 ? h("span", { class: "escape" }, piece) : piece,
+  );
   return text === "" ? nothing("empty text") : h("span", { class: "text", dir: "auto" }, pieces);
 }
 
@@ -86,25 +98,47 @@ function pairs(object, showKey, showValue, mayHaveBars) {
     const shown = showValue(value, key);
     if (hasBars) shown.dataset.padding = "0".repeat(width - String(value).length);
     const cell = hasBars ? h("div", { class: "measure" }, bar(most && Number(value) / most), shown) : shown;
-    return h("tr", null, h("th", { scope: "row" }, key === "" ? nothing("empty text") : showKey(key)), h("td", null, cell));
+    return h(
+      "tr",
+      null,
+      h("th", { scope: "row" }, key === "" ? nothing("empty text") : showKey(key)),
+      h("td", null, cell),
+    );
   };
   return h("table", { class: hasBars ? "shape pairs bars" : "shape pairs" }, h("tbody", null, entries.map(row)));
 }
 
 function bar(share) {
-  return s("svg", { class: "bar", "aria-hidden": "true" }, s("rect", { width: `${100 * share}%`, height: "100%", rx: 5 }));
+  return s(
+    "svg",
+    { class: "bar", "aria-hidden": "true" },
+    s("rect", { width: `${100 * share}%`, height: "100%", rx: 5 }),
+  );
 }
 
 /** Returns a table of elements. A title may be null, and without any title the table has no header. `classes` are the rows'. */
 export function grid(titles, rows, { label = null, keys = [], classes = [] } = {}) {
-  const isNumeric = (column) => rows.some((row) => row[column]?.className === "figure") && rows.every((row) => ["figure", "nothing", undefined].includes(row[column]?.className));
+  const isNumeric = (column) =>
+    rows.some((row) => row[column]?.className === "figure") &&
+    rows.every((row) => ["figure", "nothing", undefined].includes(row[column]?.className));
   const kinds = (rows[0] ?? []).map((_, column) => (isNumeric(column) ? "number" : null));
-  const title = (text, column) => (text === null || text.textContent === "" ? h("td") : h("th", { scope: "col", class: kinds[column] }, text));
+  const title = (text, column) =>
+    text === null || text.textContent === "" ? h("td") : h("th", { scope: "col", class: kinds[column] }, text);
   return h(
     "table",
     { class: "shape", "aria-label": label },
     titles.some((text) => text !== null) && h("thead", null, h("tr", null, titles.map(title))),
-    h("tbody", null, rows.map((row, index) => h("tr", { "data-key": keys[index], class: classes[index] }, row.map((cell, column) => h("td", { class: kinds[column] }, cell))))),
+    h(
+      "tbody",
+      null,
+      rows.map((row, index) =>
+        h(
+          "tr",
+          { "data-key": keys[index], class: classes[index] },
+          row.map((cell, column) => h("td", { class: kinds[column] }, cell)),
+        ),
+      ),
+    ),
   );
 }
 
@@ -125,7 +159,9 @@ export function inline(value) {
 
 /** Returns a sentence, such as the reason of a refusal, with a link in place of each named address. */
 export function withNames(text) {
-  return visible(text).split(ADDRESS_IN_TEXT).map((piece, index) => (index % 2 && nameOf(piece) ? accountLink(piece) : piece));
+  return visible(text)
+    .split(ADDRESS_IN_TEXT)
+    .map((piece, index) => (index % 2 && nameOf(piece) ? accountLink(piece) : piece));
 }
 
 /** Returns a docstring as plain text, or null. Lines that the author only wrapped are joined, so that they fit a phone. */

@@ -23,7 +23,8 @@ function findDoubt({ sync, peers, coded_warnings: warnings, peer_outage: outage 
   if (sync.problem === "no-peers" || (hasFailedDial && peers.inbound + peers.outbound === 0)) {
     return "is not connected to any other node";
   }
-  if (sync.behind && sync.blocks === sync.headers) return "is still syncing, and is receiving the headers of a peer's chain";
+  if (sync.behind && sync.blocks === sync.headers)
+    return "is still syncing, and is receiving the headers of a peer's chain";
   if (sync.behind) return `is still syncing, at block ${number(sync.blocks)} of ${number(sync.headers)}`;
   const refusal = warnings.find((each) => REFUSED_CHAINS.includes(each.code));
   if (refusal) return `does not follow the chain with the most work (${refusal.code})`;

@@ -24,7 +24,9 @@ export function ignoreSecondTaps() {
   // This runs after the control's own listeners, which may have opened a dialog.
   addEventListener("click", (event) => event.target.closest?.(CONTROLS) && coverLastTap());
   addEventListener("change", () => (used = null), { capture: true });
-  addEventListener("keydown", (event) => event.key === "Enter" || event.target === used || (used = null), { capture: true });
+  addEventListener("keydown", (event) => event.key === "Enter" || event.target === used || (used = null), {
+    capture: true,
+  });
   cover.addEventListener("mousedown", (event) => event.preventDefault()); // The focus stays where it is.
 }
 

@@ -37,7 +37,9 @@ export function showOrders(live) {
   nameEvents.addEventListener("change", draw);
   live.addEventListener("state", draw);
   // Whatever is scrolled into view must not end up behind the tray.
-  new ResizeObserver(() => document.documentElement.style.setProperty("--tray", `${tray.offsetHeight}px`)).observe(tray);
+  new ResizeObserver(() => document.documentElement.style.setProperty("--tray", `${tray.offsetHeight}px`)).observe(
+    tray,
+  );
   orders.start(live);
 }
 
@@ -73,7 +75,8 @@ export async function askBeforeSending(text, yes) {
   const isWanted = await new Promise((resolve) => {
     element = question(text, yes, "Do not send", resolve);
     // The `submit` that has led here may still be bubbling, so the listeners capture.
-    for (const kind of ["hashchange", "input", "submit"]) addEventListener(kind, () => resolve(false), { signal: asked.signal, capture: true });
+    for (const kind of ["hashchange", "input", "submit"])
+      addEventListener(kind, () => resolve(false), { signal: asked.signal, capture: true });
     identity.addEventListener("change", () => resolve(false), { signal: asked.signal });
     tray.append(element);
     coverLastTap();
@@ -91,20 +94,36 @@ function draw() {
 
 function row(order) {
   const isStranded = order.account !== null && !isFinished(order) && ownRevokedName() !== null;
-  const mayDismiss = isFinished(order) || order.state === "unclear" || isStranded || (order.state === "pending" && lastingTroubleOf(order) !== null);
+  const mayDismiss =
+    isFinished(order) ||
+    order.state === "unclear" ||
+    isStranded ||
+    (order.state === "pending" && lastingTroubleOf(order) !== null);
   const note = isStranded ? REVOKED : noteOf(order);
   const { result = null } = order.state === "done" && order.receipt ? parseJson(order.receipt) : {};
   const isKnown = order.txid && !isUnderWay(order) && order.state !== "unsent";
   return h(
     "li",
     { "data-key": order.id, "data-state": order.state },
-    h("div", { class: "story" },
-      h("p", null, stateBadge(order), " ", describe(order), " ", isKnown && h("a", { class: "json", href: `#/tx/${order.txid}` }, "Details")),
+    h(
+      "div",
+      { class: "story" },
+      h(
+        "p",
+        null,
+        stateBadge(order),
+        " ",
+        describe(order),
+        " ",
+        isKnown && h("a", { class: "json", href: `#/tx/${order.txid}` }, "Details"),
+      ),
       note && h("p", { class: "note" }, note),
       result !== null && framed(shape(result)),
     ),
     // The buttons' listeners belong to one state, so they are replaced with it.
-    h("div", { class: "replies", "data-live": `${order.state} ${isStranded} ${mayDismiss}` },
+    h(
+      "div",
+      { class: "replies", "data-live": `${order.state} ${isStranded} ${mayDismiss}` },
       order.state === "unclear" && order.hex && !isStranded && button("Try again", () => orders.sendAgain(order)),
       mayDismiss && button("OK", () => orders.dismiss(order)),
     ),
@@ -118,9 +137,22 @@ export function stateBadge(order) {
 }
 
 function describe({ state, subject: { kind, to, amount, app, action, json, memo } }) {
-  if (kind === "call") return h("span", { class: "subject" }, h("a", { href: `#/app/${app}` }, labelOf(action)), " ", inline(parseJson(json)));
+  if (kind === "call")
+    return h(
+      "span",
+      { class: "subject" },
+      h("a", { href: `#/app/${app}` }, labelOf(action)),
+      " ",
+      inline(parseJson(json)),
+    );
   const text = state === "pending" || state === "done" ? `Sent ${coinsText(amount)}` : coinsText(amount);
-  return h("span", { class: "subject" }, `${text} to `, accountLink(to), memo && [" ", h("bdi", null, `“${visible(memo)}”`)]);
+  return h(
+    "span",
+    { class: "subject" },
+    `${text} to `,
+    accountLink(to),
+    memo && [" ", h("bdi", null, `“${visible(memo)}”`)],
+  );
 }
 
 /** Returns why an order does not go on, unless the node only does not answer. Returns null otherwise. */
@@ -136,7 +168,8 @@ export function noteOf(order) {
   if (state === "unsent") return ["Not sent: ", withNames(plainReason(reason))];
   if (state === "unclear" && refusal) return [LOST, " The last attempt was refused: ", withNames(refusal)];
   if (state === "unclear") return [order.txid && !order.isUnanswered ? LOST : UNANSWERED, order.hex && SAFE_TO_RETRY];
-  if (isUnderWay(order)) return ["Waiting for the node. You do not need to send it again.", trouble && [" The last answer was: ", trouble]];
+  if (isUnderWay(order))
+    return ["Waiting for the node. You do not need to send it again.", trouble && [" The last answer was: ", trouble]];
   if (state === "pending" && trouble) return ["Sent, but the outcome is not known yet: ", trouble];
   if (order.subject.kind !== "call") return (isFromOtherDevice ? OTHER_DEVICE_WORDS : PAYMENT_WORDS)[state];
   if (reason) return withNames(plainReason(reason));

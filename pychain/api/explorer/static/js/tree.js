@@ -72,7 +72,13 @@ export function drawTree(tree, width) {
   const label = `Block tree from height ${number(low)} to ${number(high)}, ${depth ? `${depth} lanes of branches` : "no branches"}`;
   const parts = shown.map((block) => edge(block, x, y, columns, lanes, pitch));
   const nodes = shown.map((block) => node(block, x(block.height), y(block.hash), size, block.hash === tree.tip));
-  const drawing = s("svg", { class: "tree", width, height: bottom, viewBox: `0 0 ${width} ${bottom}`, role: "group", "aria-label": label }, parts, nodes, axis(columns, x, bottom, pitch));
+  const drawing = s(
+    "svg",
+    { class: "tree", width, height: bottom, viewBox: `0 0 ${width} ${bottom}`, role: "group", "aria-label": label },
+    parts,
+    nodes,
+    axis(columns, x, bottom, pitch),
+  );
   return { drawing, hidden };
 }
 
@@ -96,11 +102,31 @@ function node(block, x, y, size, isTip) {
   const half = size / 2;
   return s(
     "a",
-    { href: `#/block/${block.hash}`, "data-key": block.hash, class: `node ${block.status}${isTip ? " tip" : ""}`, "aria-label": title, tabindex: block.status === "active" && !isTip ? -1 : null },
+    {
+      href: `#/block/${block.hash}`,
+      "data-key": block.hash,
+      class: `node ${block.status}${isTip ? " tip" : ""}`,
+      "aria-label": title,
+      tabindex: block.status === "active" && !isTip ? -1 : null,
+    },
     s("title", null, title),
     s("rect", { x: x - half, y: y - half, width: size, height: size, rx: size * 0.16 }),
-    transfers > 0 && s("rect", { class: "fill", x: x - half + 1, y: y + half - 1 - filled, width: size - 2, height: filled, rx: size * 0.1 }),
-    transfers > 0 && size >= COUNT_PX && s("text", { x, y: y + 4, "text-anchor": "middle" }, transfers < 1_000 ? String(transfers) : `${Math.floor(transfers / 1_000)}k`),
+    transfers > 0 &&
+      s("rect", {
+        class: "fill",
+        x: x - half + 1,
+        y: y + half - 1 - filled,
+        width: size - 2,
+        height: filled,
+        rx: size * 0.1,
+      }),
+    transfers > 0 &&
+      size >= COUNT_PX &&
+      s(
+        "text",
+        { x, y: y + 4, "text-anchor": "middle" },
+        transfers < 1_000 ? String(transfers) : `${Math.floor(transfers / 1_000)}k`,
+      ),
   );
 }
 
@@ -110,9 +136,12 @@ function axis(columns, x, bottom, pitch) {
   const heights = [...columns.keys()];
   const isBehindGap = (height) => columns.get(height) > 0 && !columns.has(height - 1);
   const labelled = heights.filter(isBehindGap);
-  const hasRoom = (height) => labelled.every((other) => Math.abs(columns.get(other) - columns.get(height)) * pitch >= LABEL_PX);
+  const hasRoom = (height) =>
+    labelled.every((other) => Math.abs(columns.get(other) - columns.get(height)) * pitch >= LABEL_PX);
   for (const height of heights.filter((each) => each % step === 0)) if (hasRoom(height)) labelled.push(height);
-  const labels = labelled.map((height) => s("text", { x: x(height), y: bottom - 6, "text-anchor": "middle", "data-key": `at-${height}` }, number(height)));
+  const labels = labelled.map((height) =>
+    s("text", { x: x(height), y: bottom - 6, "text-anchor": "middle", "data-key": `at-${height}` }, number(height)),
+  );
   return s("g", { class: "axis", "aria-hidden": "true", "data-key": "axis" }, labels);
 }
 

@@ -73,15 +73,24 @@ export function typeName(schema) {
  */
 export function sortByNames(rows, keySchema, nameOf) {
   const flatten = (schema, value) => {
-    if (kindOf(schema) === "group" && value !== null) return partsOf(schema).flatMap((part) => flatten(part.schema, value[part.key] ?? null));
-    return [{ json: writeJson(value), name: kindOf(schema) === "Address" && value !== null ? (nameOf(value) ?? `~${value}`) : null }];
+    if (kindOf(schema) === "group" && value !== null)
+      return partsOf(schema).flatMap((part) => flatten(part.schema, value[part.key] ?? null));
+    return [
+      {
+        json: writeJson(value),
+        name: kindOf(schema) === "Address" && value !== null ? (nameOf(value) ?? `~${value}`) : null,
+      },
+    ];
   };
   const compare = (one, other) => {
     const at = one.parts.findIndex((part, index) => part.json !== other.parts[index]?.json);
     const [first, second] = [one.parts[at]?.name, other.parts[at]?.name];
     return first && second ? (first > second) - (first < second) : one.index - other.index;
   };
-  return rows.map((row, index) => ({ row, index, parts: flatten(keySchema, row.key) })).sort(compare).map(({ row }) => row);
+  return rows
+    .map((row, index) => ({ row, index, parts: flatten(keySchema, row.key) }))
+    .sort(compare)
+    .map(({ row }) => row);
 }
 
 // --- drafts
@@ -115,10 +124,13 @@ function draftOf(schema, value, nameOf) {
 export function fitDraft(schema, draft) {
   const kind = kindOf(schema);
   if (draft === null) return kind === "str" ? null : emptyDraft(schema);
-  if (kind === "rows") return (Array.isArray(draft) ? draft : [draft]).map((item) => fitDraft(innerOf(schema).items, item));
+  if (kind === "rows")
+    return (Array.isArray(draft) ? draft : [draft]).map((item) => fitDraft(innerOf(schema).items, item));
   if (kind === "group") {
     const old = typeof draft === "string" ? { [partsOf(schema)[0]?.key]: draft } : draft;
-    return mapParts(schema, (part) => (Object.hasOwn(old, part.key) ? fitDraft(part.schema, old[part.key]) : emptyDraft(part.schema)));
+    return mapParts(schema, (part) =>
+      Object.hasOwn(old, part.key) ? fitDraft(part.schema, old[part.key]) : emptyDraft(part.schema),
+    );
   }
   if (typeof draft !== "string") return fitDraft(schema, Object.values(draft)[0] ?? "");
   return kind === "bool" && draft !== "true" && draft !== "false" ? "" : draft;
@@ -146,11 +158,15 @@ export function readDraft(name, schema, draft, findAddress) {
     const place = { ...outer, hasDefault: outer.hasDefault || "default" in type };
     const inside = (key, label) => ({ ...place, path: [...place.path, key], labels: [...place.labels, label] });
     const kind = kindOf(type);
-    if (kind === "group") return mapParts(type, (part) => read(part.schema, each[part.key], inside(part.key, part.label)));
+    if (kind === "group")
+      return mapParts(type, (part) => read(part.schema, each[part.key], inside(part.key, part.label)));
     if (kind !== "rows") return readScalar(innerOf(type), each, place, findAddress);
-    if (each.length > 0 && isEmpty(type, each) && !place.hasDefault) throw new FieldError(place, "needs an entry. To send none, remove the empty row");
+    if (each.length > 0 && isEmpty(type, each) && !place.hasDefault)
+      throw new FieldError(place, "needs an entry. To send none, remove the empty row");
     const { items } = innerOf(type);
-    return each.flatMap((row, index) => (isEmpty(items, row) ? [] : [read(items, row, inside(index, `row ${index + 1}`))]));
+    return each.flatMap((row, index) =>
+      isEmpty(items, row) ? [] : [read(items, row, inside(index, `row ${index + 1}`))],
+    );
   };
   return read(schema, draft, { path: [name], labels: [labelOf(name)] });
 }
@@ -178,7 +194,8 @@ function readScalar(schema, text, place, findAddress) {
   if (text.trim() === "") return refuse(kind === "int" ? "needs a number" : "needs a name");
   if (kind === "Address") return readAddress(schema, text, place, findAddress);
   const digits = text.trim().replace(/^[\u2212\u2013]/, "-");
-  if (!/^[-+]?\d+$/.test(digits)) return refuse(`must be a whole number, with only digits and no point or comma, not "${text.trim()}"`);
+  if (!/^[-+]?\d+$/.test(digits))
+    return refuse(`must be a whole number, with only digits and no point or comma, not "${text.trim()}"`);
   return fitsInt(BigInt(digits)) ? BigInt(digits) : refuse(`must be between ${MIN_INT} and ${MAX_INT}`);
 }
 
@@ -195,7 +212,12 @@ export function toValue(schema, data, findAddress) {
   if (kind === "int") return only((typeof data === "bigint" || Number.isSafeInteger(data)) && fitsInt(data));
   if (kind === "Address") return typeof data === "string" ? (findAddress(inner, data) ?? undefined) : undefined;
   if (!(inner.properties ? isObject(data) : Array.isArray(data))) return undefined;
-  const convert = (part) => (Object.hasOwn(data, part.key) ? toValue(part.schema, data[part.key], findAddress) : undefined);
-  const value = kind === "rows" ? data.map((item) => toValue(inner.items, item, findAddress)) : mapParts(inner, convert);
-  return only(Object.keys(value).length === Object.keys(data).length && !Object.values(value).includes(undefined), value);
+  const convert = (part) =>
+    Object.hasOwn(data, part.key) ? toValue(part.schema, data[part.key], findAddress) : undefined;
+  const value =
+    kind === "rows" ? data.map((item) => toValue(inner.items, item, findAddress)) : mapParts(inner, convert);
+  return only(
+    Object.keys(value).length === Object.keys(data).length && !Object.values(value).includes(undefined),
+    value,
+  );
 }

@@ -27,7 +27,16 @@ export class ForkTree {
   /** Draw a state, if it looks different from the last one. */
   draw(state, colours, chosen) {
     const { context, width, height } = fit(this.#canvas);
-    const key = [state.known, state.best?.number, ...[...state.on].flatMap(([tip, nodes]) => [tip.number, nodes.length]), chosen?.number, width, height, colours.text, this.#model.lanesKey].join();
+    const key = [
+      state.known,
+      state.best?.number,
+      ...[...state.on].flatMap(([tip, nodes]) => [tip.number, nodes.length]),
+      chosen?.number,
+      width,
+      height,
+      colours.text,
+      this.#model.lanesKey,
+    ].join();
     if (key === this.#drawn) return;
     this.#drawn = key;
     context.clearRect(0, 0, width, height);

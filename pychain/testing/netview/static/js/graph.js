@@ -45,7 +45,17 @@ export class Graph {
       this.#drawHops(context, state.time, speed, colours);
     }
     const hops = chosen && countUntil(chosen.hops, state.time);
-    const key = [state.changes, state.known, this.#placesOf, width, height, colours.text, chosen?.number, hops, this.#model.lanesKey].join();
+    const key = [
+      state.changes,
+      state.known,
+      this.#placesOf,
+      width,
+      height,
+      colours.text,
+      chosen?.number,
+      hops,
+      this.#model.lanesKey,
+    ].join();
     if (key === this.#drawn) return;
     this.#drawn = key;
     this.#drawStill(state, colours, chosen);
@@ -185,7 +195,8 @@ export class Graph {
       const colour = tip ? colours.branches[markOf(lane)] : colours.quiet;
       const runs = state.states[number] === "running";
       const behind = !tip || (tip !== state.best && this.#model.isBehind(tip, state.best));
-      const unaware = arrivals && chosen.finder !== null && chosen.finder !== number && !(arrivals.get(number) <= state.time);
+      const unaware =
+        arrivals && chosen.finder !== null && chosen.finder !== number && !(arrivals.get(number) <= state.time);
       context.globalAlpha = unaware ? 0.35 : 1;
       trace(context, lane, x, y, radius);
       const full = runs && !behind;
@@ -198,7 +209,11 @@ export class Graph {
       context.setLineDash([]);
       if (radius < LABEL_PX) return;
       context.fillStyle = full ? colours.surface : runs ? colours.text : colours.quiet;
-      context.fillText({ down: "×", paused: "II" }[state.states[number]] ?? labelOf(this.#model.nodes[number].name), x, y + radius * 0.06);
+      context.fillText(
+        { down: "×", paused: "II" }[state.states[number]] ?? labelOf(this.#model.nodes[number].name),
+        x,
+        y + radius * 0.06,
+      );
     });
     context.globalAlpha = 1;
   }

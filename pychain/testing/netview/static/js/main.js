@@ -90,18 +90,33 @@ function showFigures(state) {
   const figures = [
     ["height", state.best ? number(state.best.height) : "0"],
     ["tips", number(state.on.size)],
-    [state.lowest > 1 ? `stale since ${number(state.lowest)}` : "stale blocks", state.stale === null ? "unknown" : number(state.stale)],
+    [
+      state.lowest > 1 ? `stale since ${number(state.lowest)}` : "stale blocks",
+      state.stale === null ? "unknown" : number(state.stale),
+    ],
     ["reorgs", number(state.reorganisations)],
     ["traffic", bytes(state.bytes)],
   ];
   const key = figures.join();
   if (key === figured) return;
   figured = key;
-  patch(part("figures"), figures.map(([name, value]) => h("div", null, h("dt", null, name), h("dd", null, value))));
+  patch(
+    part("figures"),
+    figures.map(([name, value]) => h("div", null, h("dt", null, name), h("dd", null, value))),
+  );
 }
 
 function showDetails(state) {
-  const key = [shown.chosen?.number, shown.chosen && countUntil(shown.chosen.hops, state.time), ...[...state.on].flatMap(([tip, nodes]) => [tip.number, ...nodes]), state.states, state.known, model.lanesKey, isEnded && shown.following, colours.text].join();
+  const key = [
+    shown.chosen?.number,
+    shown.chosen && countUntil(shown.chosen.hops, state.time),
+    ...[...state.on].flatMap(([tip, nodes]) => [tip.number, ...nodes]),
+    state.states,
+    state.known,
+    model.lanesKey,
+    isEnded && shown.following,
+    colours.text,
+  ].join();
   if (key === listed) return;
   listed = key;
   patch(part("details"), shown.chosen ? spread(shown.chosen, state) : branches(state));
@@ -112,18 +127,31 @@ function showDetails(state) {
 function branches(state) {
   const tips = [...state.on].sort(([one, a], [other, b]) => other.height - one.height || b.length - a.length);
   const rows = tips.map(([tip, nodes]) => {
-    return h("li", null,
+    return h(
+      "li",
+      null,
       h("canvas", { "data-lane": tip.lane, "data-behind": model.isBehind(tip, state.best), "aria-hidden": "true" }),
       h("strong", null, count(nodes.length, "node")),
-      h("span", { class: "names" }, `height ${number(tip.height)} · ${tip.hash.slice(-8)} · ${namesOf(nodes)}`));
+      h("span", { class: "names" }, `height ${number(tip.height)} · ${tip.hash.slice(-8)} · ${namesOf(nodes)}`),
+    );
   });
   const down = [...state.states.keys()].filter((node) => state.states[node] === "down");
-  const downRow = down.length > 0 && h("li", null, h("strong", null, `${count(down.length, "node")} down`), h("span", { class: "names" }, namesOf(down)));
+  const downRow =
+    down.length > 0 &&
+    h(
+      "li",
+      null,
+      h("strong", null, `${count(down.length, "node")} down`),
+      h("span", { class: "names" }, namesOf(down)),
+    );
   return [h("header", null, h("h2", null, verdict(state, down))), h("ol", { class: "branches" }, rows, downRow)];
 }
 
 function namesOf(nodes) {
-  const names = nodes.slice(0, NAMES).map((each) => model.nodes[each].name).join(", ");
+  const names = nodes
+    .slice(0, NAMES)
+    .map((each) => model.nodes[each].name)
+    .join(", ");
   return nodes.length > NAMES ? `${names} and ${nodes.length - NAMES} more` : names;
 }
 
@@ -156,18 +184,34 @@ function spread(block, state) {
   const facts = [
     `${model.isInferred ? "first reported" : "mined"} by ${model.nodes[block.finder]?.name}`,
     half && `half of the nodes had it after ${after(half)}`,
-    hops.length >= others && others > 0 ? `all after ${after(hops.at(-1))}` : `${hops.length} of ${others} others were seen to get it`,
+    hops.length >= others && others > 0
+      ? `all after ${after(hops.at(-1))}`
+      : `${hops.length} of ${others} others were seen to get it`,
   ];
   const summary = block.finder === null ? "It was not seen to be mined." : facts.filter(Boolean).join(", ");
   return [
-    h("header", null,
+    h(
+      "header",
+      null,
       h("h2", null, `Block ${number(block.height)}`),
       h("span", { class: BADGES[status] ?? "badge" }, status),
-      h("button", { class: "close", type: "button", id: "close" }, "Close")),
+      h("button", { class: "close", type: "button", id: "close" }, "Close"),
+    ),
     h("p", { class: "summary hex" }, block.hash),
     h("p", { class: "summary quiet" }, summary),
     model.isInferred && hops.length > 0 && h("p", { class: "summary quiet" }, INFERRED),
-    h("ol", { class: "spread" }, hops.map((hop) => h("li", null, `${name(hop.source)} → ${name(hop.target)}`, block.finder !== null && h("span", { class: "ms quiet" }, after(hop))))),
+    h(
+      "ol",
+      { class: "spread" },
+      hops.map((hop) =>
+        h(
+          "li",
+          null,
+          `${name(hop.source)} → ${name(hop.target)}`,
+          block.finder !== null && h("span", { class: "ms quiet" }, after(hop)),
+        ),
+      ),
+    ),
   ];
 }
 
@@ -187,7 +231,8 @@ function frame(now) {
   before = now;
   if (shown.following) {
     const behind = model.now - LATE_S - shown.time;
-    shown.time = Math.abs(behind) > 3 ? Math.max(0, model.now - LATE_S) : Math.max(0, shown.time + passed * (1 + 0.5 * behind));
+    shown.time =
+      Math.abs(behind) > 3 ? Math.max(0, model.now - LATE_S) : Math.max(0, shown.time + passed * (1 + 0.5 * behind));
   } else if (shown.playing) {
     shown.time = Math.min(model.now, shown.time + passed * shown.speed);
     if (shown.time >= model.now && !model.live) play(false);
@@ -220,7 +265,9 @@ function begin() {
   part("title").textContent = model.title;
   document.title = `${model.title} · pychain`;
   part("live").hidden = !model.live;
-  part("hint").textContent = model.nodes.some((node) => node.url) ? "Click a node to open its explorer, or a block to see how it spread" : "Click a block to see how it spread";
+  part("hint").textContent = model.nodes.some((node) => node.url)
+    ? "Click a node to open its explorer, or a block to see how it spread"
+    : "Click a block to see how it spread";
   setSpeed(model.live ? 1 : usualSpeed());
   if (model.live) follow(true);
   else play(true);

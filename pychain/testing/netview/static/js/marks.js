@@ -2,7 +2,15 @@
 
 const NAMES = ["main", "branch-1", "branch-2", "branch-3", "branch-4", "branch-5", "branch-6"];
 /** Corners of each shape, and the angle of the first; 0 is a circle. */
-const SHAPES = [[0, 0], [4, Math.PI / 4], [3, -Math.PI / 2], [4, 0], [6, 0], [3, Math.PI / 2], [5, -Math.PI / 2]];
+const SHAPES = [
+  [0, 0],
+  [4, Math.PI / 4],
+  [3, -Math.PI / 2],
+  [4, 0],
+  [6, 0],
+  [3, Math.PI / 2],
+  [5, -Math.PI / 2],
+];
 /** Corners reach further out, so that all shapes look equally large. */
 const REACH = { 0: 1, 3: 1.35, 4: 1.22, 5: 1.14, 6: 1.1 };
 

@@ -179,7 +179,9 @@ export class Model {
       return change && change.state !== "running" ? change.at : Infinity;
     });
     const latest = Math.max(...stopTimes);
-    return nodes.filter((_, index) => stopTimes[index] >= latest - TOGETHER_S).map((node) => lastUntil(node.tips, time).block);
+    return nodes
+      .filter((_, index) => stopTimes[index] >= latest - TOGETHER_S)
+      .map((node) => lastUntil(node.tips, time).block);
   }
 
   /** The highest tip that continues the chain of `block`. The blocks of a stopped node are not lost until others compete. */

@@ -34,8 +34,10 @@ async function main() {
   await call("blocks", "getchaintxstats", { nblocks: 1 });
   await call("blocks", "preciousblock", { blockhash });
   await call("blocks", "verifychain");
-  for (const method of ["getblockcount", "getchaintips", "getblockchaininfo", "getdifficulty"]) await call("blocks", method);
-  for (const method of ["getnetworkinfo", "getconnectioncount", "getnodeaddresses", "ping"]) await call("network", method);
+  for (const method of ["getblockcount", "getchaintips", "getblockchaininfo", "getdifficulty"])
+    await call("blocks", method);
+  for (const method of ["getnetworkinfo", "getconnectioncount", "getnodeaddresses", "ping"])
+    await call("network", method);
   await call("network", "addnode", { node: "127.0.0.1:1", command: "add" });
   await call("network", "getaddednodeinfo");
   await call("network", "addnode", { node: "127.0.0.1:1", command: "remove" });

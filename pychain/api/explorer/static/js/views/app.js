@@ -26,7 +26,8 @@ const LIMIT = 100;
 /** The node orders a table by address, so a table with names is read in pages that hold a whole school. */
 const NAMED_LIMIT = 1_000;
 /** The most calls of the browser's own key that are shown, and the entries of its history that are searched for them. */
-const OWN_CALLS = 3, OWN_HISTORY = 25;
+const OWN_CALLS = 3,
+  OWN_HISTORY = 25;
 /** An application that is further behind the tip is being rebuilt, and a read would only wait for its timeout. */
 const MAX_LAG = 10;
 const VERSION_POLL_S = 3;
@@ -39,7 +40,10 @@ export function app(page) {
   /** For each resource, its last `answer` and the `state` of the application or the chain that it belongs to. */
   const answers = new Map();
   const dateOf = blockDates(page);
-  let details = null, tipHeight = 0, viewsState = null, hasFailed = false;
+  let details = null,
+    tipHeight = 0,
+    viewsState = null,
+    hasFailed = false;
 
   const read = async (resource, parameters, state) => {
     if (answers.get(resource)?.state === state) return answers.get(resource).answer;
@@ -59,18 +63,33 @@ export function app(page) {
       if (isWhole) return LIMIT; // The preview searches these for the browser's own rows and the first names.
       return isClosed ? NAMED_LIMIT : LIMIT;
     };
-    const table = async (name) => tableCard(details, name, await read(`${path}/tables/${name}`, { after: cursor("after"), limit: rowLimit(name) }, state), isWhole, cursor("after"));
-    const readReceipts = () => read(`${path}/receipts`, { before: cursor("before"), limit }, `${changes} ${details.file_sha256}`);
+    const table = async (name) =>
+      tableCard(
+        details,
+        name,
+        await read(`${path}/tables/${name}`, { after: cursor("after"), limit: rowLimit(name) }, state),
+        isWhole,
+        cursor("after"),
+      );
+    const readReceipts = () =>
+      read(`${path}/receipts`, { before: cursor("before"), limit }, `${changes} ${details.file_sha256}`);
     // This card is drawn after all other reads, because a date that arrived between drawing and showing would be lost.
     const drawReceipts = (answer) => receiptsCard(details, answer, isWhole, cursor("before"), dateOf);
-    if (only !== null) return Object.hasOwn(details.tables, only) ? table(only) : empty("This application has no such table.");
+    if (only !== null)
+      return Object.hasOwn(details.tables, only) ? table(only) : empty("This application has no such table.");
     if (!isWhole) return drawReceipts(await readReceipts());
     const refreshViews = async () => {
       if (viewsState === state) return;
-      if ((await Promise.all(Object.keys(details.views).map((name) => views.get(name).refresh()))).every(Boolean)) viewsState = state;
+      if ((await Promise.all(Object.keys(details.views).map((name) => views.get(name).refresh()))).every(Boolean))
+        viewsState = state;
       else hasFailed = true;
     };
-    const [tables, receipts, own] = await Promise.all([Promise.all(Object.keys(details.tables).map(table)), readReceipts(), readOwnReceipts(read, details, changes), refreshViews()]);
+    const [tables, receipts, own] = await Promise.all([
+      Promise.all(Object.keys(details.tables).map(table)),
+      readReceipts(),
+      readOwnReceipts(read, details, changes),
+      refreshViews(),
+    ]);
     return [ownCallsCard(details, own, dateOf), ...tables, drawReceipts(receipts)];
   };
 
@@ -82,14 +101,19 @@ export function app(page) {
     hasFailed = false;
     const obstacle = sendingObstacle(() => {});
     const maySend = status.development || (identity.isOn && obstacle === null);
-    const actionItems = itemsOf(actions, isWhole && maySend ? details.actions : {}, (name) => new ActionItem(page, name));
+    const actionItems = itemsOf(
+      actions,
+      isWhole && maySend ? details.actions : {},
+      (name) => new ActionItem(page, name),
+    );
     const viewItems = itemsOf(views, isWhole ? details.views : {}, (name) => new ViewItem(page, name));
     for (const item of viewItems) item.update(details.views[item.name]);
     for (const item of actionItems) {
       item.update(details.actions[item.name]);
       item.offerSenders(status, obstacle === null);
     }
-    const isReadable = details.state === "ready" || (details.state !== "stalled" && tipHeight - details.height <= MAX_LAG);
+    const isReadable =
+      details.state === "ready" || (details.state !== "stalled" && tipHeight - details.height <= MAX_LAG);
     const cards = isReadable ? await readCards(changes, status.closed) : unreadable(details, tipHeight);
     page.show(
       details.name,
@@ -97,7 +121,15 @@ export function app(page) {
       isWhole ? docstring(details.description) : backLink(details),
       warnings(details),
       isWhole && !status.development && obstacle,
-      actionItems.length > 0 && keyed("actions", card("What you can do", quiet("“Share” makes a link to a form, with what you have filled in."), itemList("actions"))),
+      actionItems.length > 0 &&
+        keyed(
+          "actions",
+          card(
+            "What you can do",
+            quiet("“Share” makes a link to a form, with what you have filled in."),
+            itemList("actions"),
+          ),
+        ),
       viewItems.length > 0 && keyed("views", card("What you can look up", null, itemList("views"))),
       cards,
       detailsCard(details),
@@ -109,7 +141,10 @@ export function app(page) {
   page.on("tip", ({ height }) => (tipHeight = height));
   page.on("change", refresh);
   followVersions(page, () => details, refresh);
-  page.poll(refresh, () => hasFailed || (details !== null && details.state !== "ready" && tipHeight - details.height > 1));
+  page.poll(
+    refresh,
+    () => hasFailed || (details !== null && details.state !== "ready" && tipHeight - details.height > 1),
+  );
 }
 
 /** Calls `refresh` until the details belong to the version of the next block. Even an empty block can activate one. */
@@ -117,7 +152,8 @@ export function followVersions(page, currentDetails, refresh) {
   let tipHeight = 0;
   const check = () => {
     const details = currentDetails();
-    if (details?.versions.some((version) => version.height > details.height + 1 && version.height <= tipHeight + 1)) refresh();
+    if (details?.versions.some((version) => version.height > details.height + 1 && version.height <= tipHeight + 1))
+      refresh();
   };
   page.on("tip", ({ height }) => {
     tipHeight = height;
@@ -146,40 +182,72 @@ export async function readOwnReceipts(read, details, changes, select = (calls) =
   if (identity.node === null) return [];
   const { transactions = [] } = await read(`account/${identity.node.address}/history`, { limit: OWN_HISTORY }, changes);
   const decoded = transactions.map((tx) => ({ ...decodeCall(tx), txid: tx.txid, blockhash: tx.blockhash }));
-  const calls = select(decoded.filter(({ app, action }) => app === details.name && Object.hasOwn(details.actions, action)));
-  const receipts = await Promise.all(calls.map(({ txid, blockhash }) => read(`apps/${details.name}/receipts/${txid}`, {}, `${blockhash} ${details.file_sha256}`)));
+  const calls = select(
+    decoded.filter(({ app, action }) => app === details.name && Object.hasOwn(details.actions, action)),
+  );
+  const receipts = await Promise.all(
+    calls.map(({ txid, blockhash }) =>
+      read(`apps/${details.name}/receipts/${txid}`, {}, `${blockhash} ${details.file_sha256}`),
+    ),
+  );
   return receipts.filter((receipt) => !receipt.error);
 }
 
 /** Returns the link from a part of an application to its whole page. */
-export const backLink = ({ name }) => h("a", { class: "back", href: `#/app/${name}` }, `← ${labelOf(name)}: all forms and results`);
+export const backLink = ({ name }) =>
+  h("a", { class: "back", href: `#/app/${name}` }, `← ${labelOf(name)}: all forms and results`);
 
 export function warnings({ error, history_changed: hasChanged, previous, peers_differing: differing }) {
   const lines = [
     error && visible(error),
     hasChanged && "Old blocks have other results than before the file, Python or pychain changed.",
     previous && `The results of the previous files are gone. The node keeps those files in ${visible(previous)}.`,
-    differing > 0 && `The digest differs from that of ${count(differing, "peer")}. They may run other files or another version of Python, or the code may not be deterministic.`,
+    differing > 0 &&
+      `The digest differs from that of ${count(differing, "peer")}. They may run other files or another version of Python, or the code may not be deterministic.`,
   ];
   return lines.filter(Boolean).map((line) => h("p", { class: "card warning", "data-key": line }, line));
 }
 
 function unreadable(details, tipHeight) {
-  const why = details.state === "stalled" ? "The application is stalled, so its tables are out of date." : `The application is at block ${number(details.height)} of ${number(tipHeight)}.`;
-  return keyed("unreadable", card("Tables", null, empty(why, "The tables and receipts appear when it has reached the tip.")));
+  const why =
+    details.state === "stalled"
+      ? "The application is stalled, so its tables are out of date."
+      : `The application is at block ${number(details.height)} of ${number(tipHeight)}.`;
+  return keyed(
+    "unreadable",
+    card("Tables", null, empty(why, "The tables and receipts appear when it has reached the tip.")),
+  );
 }
 
 /** Returns a method as its file declares it, such as `vote(poll: str, option: str)`. */
 function signature(name, schema) {
-  return `${name}(${Object.entries(schema.properties).map(([parameter, type]) => `${parameter}: ${typeName(type)}`).join(", ")})`;
+  return `${name}(${Object.entries(schema.properties)
+    .map(([parameter, type]) => `${parameter}: ${typeName(type)}`)
+    .join(", ")})`;
 }
 
 function detailsCard(details) {
-  const version = ({ height, file_sha256: hash }) => [`Version from block ${number(height)}${height > details.height + 1 ? " (not active yet)" : ""}`, long(hash, { copy: true })];
+  const version = ({ height, file_sha256: hash }) => [
+    `Version from block ${number(height)}${height > details.height + 1 ? " (not active yet)" : ""}`,
+    long(hash, { copy: true }),
+  ];
   const tableType = (name, { properties: { key, value } }) => `${name}: Table[${typeName(key)}, ${typeName(value)}]`;
-  const lines = (title, schemas, describe) => Object.keys(schemas).length > 0 && [title, Object.entries(schemas).map((entry) => h("p", { class: "hex" }, describe(...entry)))];
+  const lines = (title, schemas, describe) =>
+    Object.keys(schemas).length > 0 && [
+      title,
+      Object.entries(schemas).map((entry) => h("p", { class: "hex" }, describe(...entry))),
+    ];
   const rows = [
-    ["State", [stateBadge(details), " read at block ", heightLink(details.height, details.blockhash), " ", h("a", { href: `api/v1/apps/${details.name}` }, "JSON")]],
+    [
+      "State",
+      [
+        stateBadge(details),
+        " read at block ",
+        heightLink(details.height, details.blockhash),
+        " ",
+        h("a", { href: `api/v1/apps/${details.name}` }, "JSON"),
+      ],
+    ],
     lines("Actions", details.actions, signature),
     lines("Views", details.views, signature),
     lines("Tables", details.tables, tableType),
@@ -188,16 +256,24 @@ function detailsCard(details) {
     ["Source", details.published ? "published by the network's administrator" : "this node's own files"],
     ...details.versions.map(version),
   ];
-  return h("details", { class: "card raw", "data-key": "details" }, h("summary", null, "Technical details"), facts(rows));
+  return h(
+    "details",
+    { class: "card raw", "data-key": "details" },
+    h("summary", null, "Technical details"),
+    facts(rows),
+  );
 }
 
 // --- tables and receipts
 
-const jsonLink = (details, resource) => h("a", { class: "json", href: `api/v1/apps/${details.name}/${resource}` }, "Data for programs");
+const jsonLink = (details, resource) =>
+  h("a", { class: "json", href: `api/v1/apps/${details.name}/${resource}` }, "Data for programs");
 
 /** Returns true if a value is the address of the browser's key, or contains it. */
 function isOwn(value) {
-  return typeof value === "object" && value !== null ? Object.values(value).some(isOwn) : value === identity.node?.address;
+  return typeof value === "object" && value !== null
+    ? Object.values(value).some(isOwn)
+    : value === identity.node?.address;
 }
 
 function tableCard(details, name, { rows: unsorted = [], next, error }, isPreview, after) {
@@ -207,19 +283,37 @@ function tableCard(details, name, { rows: unsorted = [], next, error }, isPrevie
   const all = sortByNames(unsorted, key, nameOf);
   const isOwnRow = (row) => hasAddress(key) && isOwn(row.key);
   const rows = isPreview ? [...all.filter(isOwnRow), ...all.filter((row) => !isOwnRow(row))].slice(0, PREVIEW) : all;
-  const options = { label: name, keys: rows.map((row) => writeJson(row.key)), classes: rows.map((row) => isOwnRow(row) && "own") };
-  const draw = () => grid(columns.map((column) => column.title), rows.map((row) => columns.map((column) => column.cell(row))), options);
+  const options = {
+    label: name,
+    keys: rows.map((row) => writeJson(row.key)),
+    classes: rows.map((row) => isOwnRow(row) && "own"),
+  };
+  const draw = () =>
+    grid(
+      columns.map((column) => column.title),
+      rows.map((row) => columns.map((column) => column.cell(row))),
+      options,
+    );
   const content = error ? empty(visible(error.message)) : rows.length ? framed(draw()) : empty("Nothing yet.");
-  const more = isPreview && (next || all.length > PREVIEW) && h("p", { class: "more-rows" }, h("a", { href: route }, `Only ${PREVIEW} rows; show all`));
+  const more =
+    isPreview &&
+    (next || all.length > PREVIEW) &&
+    h("p", { class: "more-rows" }, h("a", { href: route }, `Only ${PREVIEW} rows; show all`));
   const made = keyed(`table-${name}`, card(labelOf(name), jsonLink(details, `tables/${name}`), content, more));
-  return isPreview ? made : [made, pager(after && route, next && `${route}&after=${encodeURIComponent(next)}`, ["First", "Next"])];
+  return isPreview
+    ? made
+    : [made, pager(after && route, next && `${route}&after=${encodeURIComponent(next)}`, ["First", "Next"])];
 }
 
 /** Returns the columns for the `key` or the `value` of a row. Only the fields of a record have names, and so titles. */
 function columnsOf(side, schema) {
-  if (isOptional(schema) || kindOf(schema) !== "group") return [{ title: null, cell: (row) => shape(row[side], { schema }) }];
+  if (isOptional(schema) || kindOf(schema) !== "group")
+    return [{ title: null, cell: (row) => shape(row[side], { schema }) }];
   // The rows of a block before a new version may lack that version's fields.
-  return partsOf(schema).map((part) => ({ title: schema.properties ? part.label : null, cell: (row) => shape(row[side][part.key] ?? null, { schema: part.schema }) }));
+  return partsOf(schema).map((part) => ({
+    title: schema.properties ? part.label : null,
+    cell: (row) => shape(row[side][part.key] ?? null, { schema: part.schema }),
+  }));
 }
 
 export function ownCallsCard(details, receipts, dateOf) {
@@ -229,11 +323,22 @@ export function ownCallsCard(details, receipts, dateOf) {
 
 function receiptsCard(details, { receipts, next, error }, isPreview, before, dateOf) {
   const route = `#/app/${details.name}?receipts`;
-  const list = () => h("ol", { class: "receipts" }, receipts.map((receipt) => receiptItem(receipt, details.actions, dateOf)));
-  const content = error ? empty(visible(error.message)) : receipts.length ? list() : empty("Nothing has been recorded yet.");
+  const list = () =>
+    h(
+      "ol",
+      { class: "receipts" },
+      receipts.map((receipt) => receiptItem(receipt, details.actions, dateOf)),
+    );
+  const content = error
+    ? empty(visible(error.message))
+    : receipts.length
+      ? list()
+      : empty("Nothing has been recorded yet.");
   const more = isPreview && next && h("p", { class: "more-rows" }, h("a", { href: route }, "Show older ones"));
   const made = keyed("receipts", card("What was sent", jsonLink(details, "receipts"), content, more));
-  return isPreview ? made : [made, pager(before && route, next && `${route}&before=${encodeURIComponent(next)}`, ["Newest", "Older"])];
+  return isPreview
+    ? made
+    : [made, pager(before && route, next && `${route}&before=${encodeURIComponent(next)}`, ["Newest", "Older"])];
 }
 
 function receiptItem(receipt, actions, dateOf) {
@@ -241,13 +346,37 @@ function receiptItem(receipt, actions, dateOf) {
   const title = action === null ? (status === "refused" ? "Malformed call" : "Payment") : labelOf(action);
   const schema = Object.hasOwn(actions, action) ? actions[action] : null;
   // A call has its arguments in alphabetical order, and the form in the order of the file.
-  const names = [...new Set([...Object.keys(schema?.properties ?? {}), ...Object.keys(receipt.arguments ?? {})])].filter((name) => Object.hasOwn(receipt.arguments ?? {}, name));
-  const values = names.map((name) => h("div", null, h("dt", null, visible(labelOf(name))), h("dd", null, framed(shape(receipt.arguments[name], { schema: partType(schema, name) })))));
+  const names = [
+    ...new Set([...Object.keys(schema?.properties ?? {}), ...Object.keys(receipt.arguments ?? {})]),
+  ].filter((name) => Object.hasOwn(receipt.arguments ?? {}, name));
+  const values = names.map((name) =>
+    h(
+      "div",
+      null,
+      h("dt", null, visible(labelOf(name))),
+      h("dd", null, framed(shape(receipt.arguments[name], { schema: partType(schema, name) }))),
+    ),
+  );
   const outcome = receiptOutcome({ ...receipt, reason: receipt.reason && plainReason(receipt.reason) });
   return h(
     "li",
     { "data-key": txid },
-    h("p", null, h("strong", null, title), quiet("by"), accountLink(sender), statusBadge(status), dateOf(blockhash), h("a", { class: "json", href: `#/tx/${txid}` }, "Technical details")),
-    (values.length > 0 || outcome) && h("dl", null, values, outcome && h("div", null, h("dt", null, receipt.reason === null ? "Result" : "Reason"), h("dd", null, outcome))),
+    h(
+      "p",
+      null,
+      h("strong", null, title),
+      quiet("by"),
+      accountLink(sender),
+      statusBadge(status),
+      dateOf(blockhash),
+      h("a", { class: "json", href: `#/tx/${txid}` }, "Technical details"),
+    ),
+    (values.length > 0 || outcome) &&
+      h(
+        "dl",
+        null,
+        values,
+        outcome && h("div", null, h("dt", null, receipt.reason === null ? "Result" : "Reason"), h("dd", null, outcome)),
+      ),
   );
 }

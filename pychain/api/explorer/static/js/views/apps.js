@@ -14,10 +14,28 @@ export function apps(page) {
   const refresh = page.refresher(async () => {
     const list = await page.get("apps");
     isSettled = list.every((app) => app.state !== "syncing");
-    const advice = ["To run one, start the node with ", h("code", null, "--app FILE"), ", or on a closed network with ", h("code", null, "--published-apps")];
-    const none = empty("This node runs no application.", ...(identity.isOn ? ["It appears here as soon as the organiser has added one.", details(advice)] : [advice]));
-    const item = (app) => h("li", { "data-key": app.name }, h("a", { href: `#/app/${app.name}` }, labelOf(app.name)), app.state !== "ready" && stateBadge(app));
-    page.show("Applications", heading("Applications"), h("section", { class: "card" }, list.length ? h("ul", { class: "apps" }, list.map(item)) : none));
+    const advice = [
+      "To run one, start the node with ",
+      h("code", null, "--app FILE"),
+      ", or on a closed network with ",
+      h("code", null, "--published-apps"),
+    ];
+    const none = empty(
+      "This node runs no application.",
+      ...(identity.isOn ? ["It appears here as soon as the organiser has added one.", details(advice)] : [advice]),
+    );
+    const item = (app) =>
+      h(
+        "li",
+        { "data-key": app.name },
+        h("a", { href: `#/app/${app.name}` }, labelOf(app.name)),
+        app.state !== "ready" && stateBadge(app),
+      );
+    page.show(
+      "Applications",
+      heading("Applications"),
+      h("section", { class: "card" }, list.length ? h("ul", { class: "apps" }, list.map(item)) : none),
+    );
   });
   page.on("manifest", refresh);
   page.poll(refresh, () => !isSettled);

@@ -27,7 +27,11 @@ export function blocks(page) {
     page.show(
       "Blocks",
       heading("Blocks"),
-      card(list.length ? `${number(list.at(-1).height)} to ${number(list[0].height)}` : "None", null, table("Blocks", COLUMNS, list, (block) => block.hash)),
+      card(
+        list.length ? `${number(list.at(-1).height)} to ${number(list[0].height)}` : "None",
+        null,
+        table("Blocks", COLUMNS, list, (block) => block.hash),
+      ),
       pager(newer, next === null ? null : `#/blocks?before=${next}`),
     );
   });

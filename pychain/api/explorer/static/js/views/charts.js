@@ -16,17 +16,34 @@ export function charts(page) {
   const asked = page.parameters.get("blocks");
   const blocks = asked === "all" ? null : Number(asked) || DEFAULT;
   const lines = [
-    [new LineChart("Time between blocks", seconds), (samples) => movingAverage(samples, (sum) => sum.seconds / sum.blocks)],
-    [new LineChart("Transactions in a block", quantity), (samples) => perBlock(samples, "transactions", "most_transactions")],
-    [new LineChart("Block size", (size) => bytes(Math.round(size))), (samples) => perBlock(samples, "size", "largest_size")],
+    [
+      new LineChart("Time between blocks", seconds),
+      (samples) => movingAverage(samples, (sum) => sum.seconds / sum.blocks),
+    ],
+    [
+      new LineChart("Transactions in a block", quantity),
+      (samples) => perBlock(samples, "transactions", "most_transactions"),
+    ],
+    [
+      new LineChart("Block size", (size) => bytes(Math.round(size))),
+      (samples) => perBlock(samples, "size", "largest_size"),
+    ],
     [new LineChart("Fees in a block", (fees) => coins(Math.round(fees))), (samples) => perBlock(samples, "fees")],
-    [new LineChart("Hash rate", hashRate), (samples) => movingAverage(samples, (sum) => sum.hashes / Math.max(sum.seconds, 1))],
+    [
+      new LineChart("Hash rate", hashRate),
+      (samples) => movingAverage(samples, (sum) => sum.hashes / Math.max(sum.seconds, 1)),
+    ],
     [new LineChart("Difficulty", quantity), difficulties],
   ];
   const coverage = h("p", { class: "sub" });
   const refresh = page.refresher(async () => {
     const { samples } = await page.get("series", { points: POINTS, blocks, contents: true });
-    if (!coverage.isConnected) page.show("Charts", heading("Charts", coverage, ranges(blocks)), lines.map(([chart]) => chart.element));
+    if (!coverage.isConnected)
+      page.show(
+        "Charts",
+        heading("Charts", coverage, ranges(blocks)),
+        lines.map(([chart]) => chart.element),
+      );
     coverage.textContent = describeCoverage(samples);
     for (const [chart, series] of lines) chart.update(series(samples));
     // The node reads a limited number of blocks for each request, so ask again until it has read all of them.
@@ -46,7 +63,9 @@ function describeCoverage(samples) {
     `Blocks ${number(samples[0].totals.from_height)} to ${number(samples.at(-1).height)}.`,
     unread > 0 && `Still reading the contents of ${count(unread, "block")} …`,
     pruned > 0 && `The contents of ${count(pruned, "pruned block")} are missing.`,
-  ].filter(Boolean).join(" ");
+  ]
+    .filter(Boolean)
+    .join(" ");
 }
 
 /** Returns the mean of `field` over the blocks of each point, and the value of the highest block in `peakField`. */
@@ -77,7 +96,8 @@ function movingAverage(samples, value) {
   let widest = 0;
   const points = samples.map(({ height, time }, index) => {
     const sum = { blocks: 0, seconds: 0, hashes: 0 };
-    for (const span of spans.slice(Math.max(0, index - reach), index + reach + 1)) for (const name in sum) sum[name] += span[name];
+    for (const span of spans.slice(Math.max(0, index - reach), index + reach + 1))
+      for (const name in sum) sum[name] += span[name];
     widest = Math.max(widest, sum.blocks);
     return { height, time, value: value(sum) };
   });
@@ -91,6 +111,11 @@ function difficulties(samples) {
 }
 
 function ranges(blocks) {
-  const link = (range) => h("a", { href: `#/charts?blocks=${range ?? "all"}`, "aria-current": range === blocks ? "true" : null }, range === null ? "all" : number(range));
+  const link = (range) =>
+    h(
+      "a",
+      { href: `#/charts?blocks=${range ?? "all"}`, "aria-current": range === blocks ? "true" : null },
+      range === null ? "all" : number(range),
+    );
   return h("nav", { class: "choices", "aria-label": "Blocks" }, quiet("the last"), RANGES.map(link), quiet("blocks"));
 }

@@ -28,9 +28,15 @@ import { findObstacle } from "./key.js";
  */
 function viewLinks(app, action, given) {
   const links = Object.entries(app.views).map(([name, view]) => {
-    const isFixed = (parameter) => given.get(parameter)?.length === 1 && typeName(action.properties[parameter]) === typeName(view.properties[parameter]);
+    const isFixed = (parameter) =>
+      given.get(parameter)?.length === 1 &&
+      typeName(action.properties[parameter]) === typeName(view.properties[parameter]);
     if (!view.required.every(isFixed)) return null;
-    const values = Object.fromEntries(Object.keys(view.properties).filter(isFixed).map((parameter) => [parameter, given.get(parameter)[0]]));
+    const values = Object.fromEntries(
+      Object.keys(view.properties)
+        .filter(isFixed)
+        .map((parameter) => [parameter, given.get(parameter)[0]]),
+    );
     return h("a", { class: "button primary", href: linkTo(app.name, name, view, values) }, `See “${labelOf(name)}”`);
   });
   return h("p", { class: "onward" }, links);
@@ -39,7 +45,14 @@ function viewLinks(app, action, given) {
 /** Returns true if a call has each argument that a link has fixed, such as the name of a poll. */
 function fitsLink({ arguments: values }, schema, given) {
   // A call has the keys of a record in alphabetical order, and may leave out a default.
-  const sent = (parameter) => writeJson(toValue(schema.properties[parameter], values[parameter] ?? schema.properties[parameter].default ?? null, (_, text) => text) ?? null);
+  const sent = (parameter) =>
+    writeJson(
+      toValue(
+        schema.properties[parameter],
+        values[parameter] ?? schema.properties[parameter].default ?? null,
+        (_, text) => text,
+      ) ?? null,
+    );
   return [...given].every(([parameter, allowed]) => allowed.length > 1 || writeJson(allowed[0]) === sent(parameter));
 }
 
@@ -54,15 +67,23 @@ function questionOf(app, view) {
 function totalOf(result) {
   const counts = isTally(result) && Object.values(result);
   if (!counts || !counts.every((each) => typeof each === "bigint" || Number.isInteger(each))) return null;
-  return h("span", { class: "total" }, "Total ", h("strong", null, number(counts.reduce((sum, each) => sum + BigInt(each), 0n))));
+  return h(
+    "span",
+    { class: "total" },
+    "Total ",
+    h("strong", null, number(counts.reduce((sum, each) => sum + BigInt(each), 0n))),
+  );
 }
 
 export function method(page) {
   const path = `apps/${encodeURIComponent(page.name)}`;
   const title = visible(labelOf(page.part));
   /** The application's details, or null if this browser may not read them. They are read again if `isOutdated`. */
-  let app = null, isOutdated = true, isUnknownApp = false;
-  let item = null, isRemembered = false;
+  let app = null,
+    isOutdated = true,
+    isUnknownApp = false;
+  let item = null,
+    isRemembered = false;
   const dateOf = blockDates(page);
   const isAction = () => app !== null && Object.hasOwn(app.actions, page.part);
   const show = (subject, ...parts) => page.show(title, keyed("heading", heading(title, subject)), parts);
@@ -78,11 +99,23 @@ export function method(page) {
 
   const home = () => h("p", { class: "sub" }, backLink(app));
   const showWrongLink = (subject, problem, advice = "Ask whoever gave it to you for a new one.") =>
-    show(subject, card("This link is wrong", null, empty(h("span", { class: "problem" }, splitInvisible(problem).join("")), advice)));
+    show(
+      subject,
+      card(
+        "This link is wrong",
+        null,
+        empty(h("span", { class: "problem" }, splitInvisible(problem).join("")), advice),
+      ),
+    );
 
   /** Explains that the node has neither an action nor a view of this name. */
   const showMissing = () => {
-    if (isUnknownApp) return showWrongLink(null, `There is no application "${page.name}" here.`, "Ask the organiser whether it has been published.");
+    if (isUnknownApp)
+      return showWrongLink(
+        null,
+        `There is no application "${page.name}" here.`,
+        "Ask the organiser whether it has been published.",
+      );
     if (app.error) return show(home(), warnings(app));
     return showWrongLink(home(), `${labelOf(app.name)} has no form or result "${page.part}" at the moment.`);
   };
@@ -103,11 +136,19 @@ export function method(page) {
     item.offerSenders(status, obstacle === null);
     // Once the form has sent something, it shows the outcome itself. It also works if earlier calls cannot be read.
     // Only the application knows whether a call replaces the ones before it, so no earlier call is shown.
-    const selectLast = (calls) => calls.filter(({ action }) => action === page.part).slice(0, 1).filter((call) => fitsLink(call, schema, given));
-    const readEarlier = () => readOwnReceipts((resource, parameters) => page.get(resource, parameters), app, null, selectLast);
+    const selectLast = (calls) =>
+      calls
+        .filter(({ action }) => action === page.part)
+        .slice(0, 1)
+        .filter((call) => fitsLink(call, schema, given));
+    const readEarlier = () =>
+      readOwnReceipts((resource, parameters) => page.get(resource, parameters), app, null, selectLast);
     const earlier = item.hasSent || obstacle ? [] : await readEarlier().catch(() => []);
     const sharing = h("p", { class: "note" }, "“Share” passes this form on to other people, without your answers.");
-    const form = keyed("form", h("section", { class: "card alone" }, itemList("action"), viewLinks(app, schema, given), sharing));
+    const form = keyed(
+      "form",
+      h("section", { class: "card alone" }, itemList("action"), viewLinks(app, schema, given), sharing),
+    );
     show(home(), docstring(app.description), warnings(app), obstacle, ownCallsCard(app, earlier, dateOf), form);
     if (!page.isEnded) fillList("action", [item]);
   };
@@ -115,7 +156,9 @@ export function method(page) {
   const showView = async () => {
     const resource = `${path}/views/${encodeURIComponent(page.part)}?${page.parameters}`;
     const { result, height, blockhash, error } = await page.getOrError(resource);
-    const given = [...page.parameters].map(([name, text]) => h("span", { class: "given" }, h("span", null, visible(labelOf(name))), " ", shape(text)));
+    const given = [...page.parameters].map(([name, text]) =>
+      h("span", { class: "given" }, h("span", null, visible(labelOf(name))), " ", shape(text)),
+    );
     const subject = h("p", { class: "sub" }, given);
     if (error) {
       // The link may be meant for an action, so the node's complaint about a view's name or query would mislead.
@@ -127,21 +170,43 @@ export function method(page) {
         app = await page.get(path).catch(nullIfHidden);
         if (isAction()) return showAction();
         // Only a form's link repeats an argument, so the login is what is missing.
-        if (app === null && !isUnknownApp && new Set(page.parameters.keys()).size < page.parameters.size) throw new ApiError(401, error.message);
+        if (app === null && !isUnknownApp && new Set(page.parameters.keys()).size < page.parameters.size)
+          throw new ApiError(401, error.message);
       }
       const isMissing = mayBeAction && (isUnknownApp || (app !== null && !Object.hasOwn(app.views, page.part)));
       if (isMissing) showMissing();
-      else show(subject, h("section", { class: "card" }, empty(h("span", { class: "problem" }, withNames(error.message)))), app && backLink(app));
+      else
+        show(
+          subject,
+          h("section", { class: "card" }, empty(h("span", { class: "problem" }, withNames(error.message)))),
+          app && backLink(app),
+        );
       isOutdated ||= isMissing || error.status === 404;
       if (error.status === 429 || error.status >= 500) throw error;
       return;
     }
-    const tools = [app && keyed("back", backLink(app)), app && keyed("share", button("Share", () => share(title, location.hash))), h("a", { href: `api/v1/${resource}` }, "Data for programs")];
+    const tools = [
+      app && keyed("back", backLink(app)),
+      app &&
+        keyed(
+          "share",
+          button("Share", () => share(title, location.hash)),
+        ),
+      h("a", { href: `api/v1/${resource}` }, "Data for programs"),
+    ];
     show(
       h("p", { class: "sub" }, given, totalOf(result)),
       app && questionOf(app, page.part),
       keyed("result", h("section", { class: "card stage" }, framed(shape(result)))),
-      keyed("tools", h("div", { class: "tools" }, tools, details(h("p", null, `${page.name}.${page.part}, computed at block `, heightLink(height, blockhash))))),
+      keyed(
+        "tools",
+        h(
+          "div",
+          { class: "tools" },
+          tools,
+          details(h("p", null, `${page.name}.${page.part}, computed at block `, heightLink(height, blockhash))),
+        ),
+      ),
     );
   };
 
@@ -164,7 +229,12 @@ export function method(page) {
     } catch (error) {
       const obstacle = error.status === 401 && identity.isOn && (await askForKey());
       if (!obstacle) throw error;
-      show(null, obstacle, !isSecureContext && h("a", { href: `#/wallet?${new URLSearchParams({ next: location.hash.slice(2) })}` }, "Use an API password"));
+      show(
+        null,
+        obstacle,
+        !isSecureContext &&
+          h("a", { href: `#/wallet?${new URLSearchParams({ next: location.hash.slice(2) })}` }, "Use an API password"),
+      );
     }
   });
   const reread = () => {

@@ -21,7 +21,11 @@ const SHARES = [
 const WORKERS = [
   { title: "Worker", kind: "wide key", cell: (worker) => accountLink(worker.address) },
   { title: "Name", kind: "agent", cell: (worker) => worker.user.slice(worker.address.length + 1) || null },
-  { title: "Connections", kind: "number", cell: (worker) => (worker.connections ? number(worker.connections) : badge("disconnected", "")) },
+  {
+    title: "Connections",
+    kind: "number",
+    cell: (worker) => (worker.connections ? number(worker.connections) : badge("disconnected", "")),
+  },
   ...SHARES,
 ];
 const CONNECTIONS = [
@@ -47,22 +51,51 @@ function figures(own) {
   return tiles(
     own.paused
       ? tile("This node", "paused", own.paused)
-      : tile("This node", own.mining ? hashRate(own.hashespersec) : "off", own.mining ? count(own.threads, "thread") : "does not mine"),
-    tile("Network", hashRate(own.networkhashps), own.mining ? `about ${percent(share)} of it is this node` : "estimated from the chain"),
+      : tile(
+          "This node",
+          own.mining ? hashRate(own.hashespersec) : "off",
+          own.mining ? count(own.threads, "thread") : "does not mine",
+        ),
+    tile(
+      "Network",
+      hashRate(own.networkhashps),
+      own.mining ? `about ${percent(share)} of it is this node` : "estimated from the chain",
+    ),
     tile("Next block", number(own.next.height), `difficulty ${quantity(own.next.difficulty)}`),
-    own.hashespersec > 0 && tile("A block takes", duration((own.next.difficulty * HASHES_AT_1) / own.hashespersec), "on average, if only this node mines"),
+    own.hashespersec > 0 &&
+      tile(
+        "A block takes",
+        duration((own.next.difficulty * HASHES_AT_1) / own.hashespersec),
+        "on average, if only this node mines",
+      ),
   );
 }
 
 function node(own) {
   if (!own.mining && !own.paused) {
-    return card("The node's own miner", null, empty("This node does not mine.", ["To mine, run ", h("code", null, "pychain rpc setmining ADDRESS"), ", or start the node with ", h("code", null, "--mine")]));
+    return card(
+      "The node's own miner",
+      null,
+      empty("This node does not mine.", [
+        "To mine, run ",
+        h("code", null, "pychain rpc setmining ADDRESS"),
+        ", or start the node with ",
+        h("code", null, "--mine"),
+      ]),
+    );
   }
   return card(
     "The node's own miner",
     own.paused ? badge(`paused ${own.paused}`, "warn") : badge("on", "good"),
-    h("dl", { class: "facts" },
-      h("div", null, h("dt", null, "Mines to"), h("dd", null, own.miningaddress ? accountLink(own.miningaddress) : "–")),
+    h(
+      "dl",
+      { class: "facts" },
+      h(
+        "div",
+        null,
+        h("dt", null, "Mines to"),
+        h("dd", null, own.miningaddress ? accountLink(own.miningaddress) : "–"),
+      ),
       h("div", null, h("dt", null, "Current block"), h("dd", null, count(own.currentblocktx ?? 0, "transfer"))),
     ),
   );
@@ -70,22 +103,39 @@ function node(own) {
 
 function server(stratum) {
   if (stratum.listening === null) {
-    return card("Stratum", null, empty("The Stratum server is off.", ["To turn it on, start the node with ", h("code", null, "--stratum-port 3333")]));
+    return card(
+      "Stratum",
+      null,
+      empty("The Stratum server is off.", [
+        "To turn it on, start the node with ",
+        h("code", null, "--stratum-port 3333"),
+      ]),
+    );
   }
   const invite = ["Start one: ", h("code", null, `pychain miner stratum+tcp://${stratum.listening} --user ADDRESS`)];
   return [
     card(
       "Stratum workers",
       quiet(`${stratum.listening} · ${hashRate(stratum.shares.hashespersec)}`),
-      stratum.workers.length ? bounded("Workers", WORKERS, stratum.workers, (worker) => worker.user) : empty("Nobody mines here yet.", invite),
+      stratum.workers.length
+        ? bounded("Workers", WORKERS, stratum.workers, (worker) => worker.user)
+        : empty("Nobody mines here yet.", invite),
     ),
-    stratum.connections.length > 0 && card("Stratum connections", quiet(number(stratum.connections.length)), bounded("Connections", CONNECTIONS, stratum.connections, (each) => each.addr)),
+    stratum.connections.length > 0 &&
+      card(
+        "Stratum connections",
+        quiet(number(stratum.connections.length)),
+        bounded("Connections", CONNECTIONS, stratum.connections, (each) => each.addr),
+      ),
   ];
 }
 
 function bounded(label, columns, rows, key) {
   const left = rows.length - MAX_ROWS;
-  return [table(label, columns, rows.slice(0, MAX_ROWS), key), left > 0 && h("p", { class: "more-rows quiet" }, `and ${number(left)} more`)];
+  return [
+    table(label, columns, rows.slice(0, MAX_ROWS), key),
+    left > 0 && h("p", { class: "more-rows quiet" }, `and ${number(left)} more`),
+  ];
 }
 
 function rejected({ rejected: reasons }) {

@@ -6,7 +6,20 @@ import { h, quiet } from "../dom.js";
 import { bytes, coins, count, duration, hashRate, number, percent, quantity } from "../format.js";
 import { memoLine } from "../memos.js";
 import { agreeing } from "../page.js";
-import { accountLink, badge, blockLink, card, empty, fullness, heading, long, paymentHints, since, tile, tiles } from "../parts.js";
+import {
+  accountLink,
+  badge,
+  blockLink,
+  card,
+  empty,
+  fullness,
+  heading,
+  long,
+  paymentHints,
+  since,
+  tile,
+  tiles,
+} from "../parts.js";
 import { drawTree } from "../tree.js";
 
 const BLOCKS = 8;
@@ -25,8 +38,23 @@ export function overview(page) {
   const read = page.refresher(async () => {
     const width = page.width - FRAME_PX;
     const depth = Math.max(8, Math.floor(width / PITCH_PX[page.width < 600 ? 1 : 0]) - 2);
-    const parts = () => Promise.all([page.get("status"), page.get("blocks", { limit: BLOCKS }), page.get("tree", { depth, contents: true }), page.get("transfers", { limit: TRANSFERS })]);
-    const [node, { blocks }, tree, transfers] = await agreeing(parts, ([{ tip }, { blocks: [newest] }, branches]) => tip === newest.hash && tip === branches.tip);
+    const parts = () =>
+      Promise.all([
+        page.get("status"),
+        page.get("blocks", { limit: BLOCKS }),
+        page.get("tree", { depth, contents: true }),
+        page.get("transfers", { limit: TRANSFERS }),
+      ]);
+    const [node, { blocks }, tree, transfers] = await agreeing(
+      parts,
+      ([
+        { tip },
+        {
+          blocks: [newest],
+        },
+        branches,
+      ]) => tip === newest.hash && tip === branches.tip,
+    );
     status = node;
     page.show("Overview", ...content({ status, blocks, tree, transfers }, width, controlsFor));
     page.at(status.height);
@@ -35,7 +63,13 @@ export function overview(page) {
   }, 500);
   page.on("tip peer tx", read);
   page.onResize(read);
-  page.every(POLL_S, () => page.live.state === "live" && (status?.mining || status?.mining_paused || status?.sync.behind || status?.development) && read());
+  page.every(
+    POLL_S,
+    () =>
+      page.live.state === "live" &&
+      (status?.mining || status?.mining_paused || status?.sync.behind || status?.development) &&
+      read(),
+  );
   // A node that is stuck has no events, so its warnings would never appear or disappear.
   page.every(IDLE_POLL_S, async () => {
     const latest = await page.get("status").catch(() => status);
@@ -43,7 +77,8 @@ export function overview(page) {
   });
 }
 
-const summarise = (status) => status && [status.mining, status.mining_paused, status.sync.behind, ...status.warnings].join();
+const summarise = (status) =>
+  status && [status.mining, status.mining_paused, status.sync.behind, ...status.warnings].join();
 
 function content({ status, blocks: latest, tree, transfers }, width, controlsFor) {
   return [
@@ -54,21 +89,38 @@ function content({ status, blocks: latest, tree, transfers }, width, controlsFor
     status.development && controlsFor(status),
     // The clock buttons raise and end this warning, so it must not move them.
     status.development && clockWarning(status.development),
-    card("Chain", [h("span", { class: "quiet method" }, "transfers in each block"), h("a", { href: "#/forks" }, "Forks")], h("div", { class: "canvas" }, drawTree(tree, width).drawing)),
+    card(
+      "Chain",
+      [h("span", { class: "quiet method" }, "transfers in each block"), h("a", { href: "#/forks" }, "Forks")],
+      h("div", { class: "canvas" }, drawTree(tree, width).drawing),
+    ),
     h("div", { class: "columns" }, blocks(latest, status), transactions(transfers, status)),
   ];
 }
 
 function tipLine(status) {
-  return [h("span", null, "Block ", h("strong", null, number(status.height)), " was mined ", since(status.time)), blockLink(status.tip)];
+  return [
+    h("span", null, "Block ", h("strong", null, number(status.height)), " was mined ", since(status.time)),
+    blockLink(status.tip),
+  ];
 }
 
 function figures(status, latest) {
   const { development, mempool, peers, mining_paused: paused } = status;
   const mined = [
-    tile("Hash rate", hashRate(status.networkhashps), status.mining ? `${hashRate(status.hashespersec)} here` : "estimated from the chain"),
+    tile(
+      "Hash rate",
+      hashRate(status.networkhashps),
+      status.mining ? `${hashRate(status.hashespersec)} here` : "estimated from the chain",
+    ),
     tile("Difficulty", quantity(status.difficulty), "1 is Bitcoin's easiest"),
-    paused ? tile("Mining", "paused", paused) : tile("Mining", status.mining ? "on" : "off", status.mining ? hashRate(status.hashespersec) : "--mine turns it on"),
+    paused
+      ? tile("Mining", "paused", paused)
+      : tile(
+          "Mining",
+          status.mining ? "on" : "off",
+          status.mining ? hashRate(status.hashespersec) : "--mine turns it on",
+        ),
   ];
   return tiles(
     tile("Height", number(status.height), development ? "on this node" : `target: every ${duration(status.spacing)}`),
@@ -84,7 +136,12 @@ function sync(status) {
   return h(
     "section",
     { class: "card syncing", "aria-label": "Synchronisation" },
-    h("p", null, h("strong", null, `Syncing, ${percent(progress)}`), ` ${number(blocks)} of ${number(headers)} blocks${left}`),
+    h(
+      "p",
+      null,
+      h("strong", null, `Syncing, ${percent(progress)}`),
+      ` ${number(blocks)} of ${number(headers)} blocks${left}`,
+    ),
     h("progress", { max: 1, value: progress }),
   );
 }
@@ -99,8 +156,17 @@ function blocks(list, status) {
       "li",
       { "data-key": block.hash },
       h("a", { class: "height", href: `#/block/${block.hash}` }, number(block.height)),
-      h("div", { class: "middle" }, block.miner ? blockContents(block) : [blockLink(block.hash), quiet("body not stored")]),
-      h("div", { class: "end" }, since(block.time), block.reward !== undefined && h("span", { class: "quiet roomy" }, `+${coins(block.reward)}`)),
+      h(
+        "div",
+        { class: "middle" },
+        block.miner ? blockContents(block) : [blockLink(block.hash), quiet("body not stored")],
+      ),
+      h(
+        "div",
+        { class: "end" },
+        since(block.time),
+        block.reward !== undefined && h("span", { class: "quiet roomy" }, `+${coins(block.reward)}`),
+      ),
     ),
   );
   return card("Latest blocks", all, h("ol", { class: "feed", id: "latest-blocks" }, rows));
@@ -128,16 +194,35 @@ function transactions({ transfers, complete, pruned }, status) {
     h(
       "li",
       { "data-key": tx.txid },
-      h("div", { class: "middle" },
+      h(
+        "div",
+        { class: "middle" },
         h("a", { class: "subject", href: `#/tx/${tx.txid}` }, memoLine(tx) ?? long(tx.txid)),
-        h("span", { class: "quiet route" }, accountLink(tx.sender), !decodeCall(tx) && ["→", accountLink(tx.recipient)]),
+        h(
+          "span",
+          { class: "quiet route" },
+          accountLink(tx.sender),
+          !decodeCall(tx) && ["→", accountLink(tx.recipient)],
+        ),
       ),
-      h("div", { class: "end" }, h("span", { class: "amount" }, decodeCall(tx) ? "call" : coins(tx.amount)), chainStatus(tx)),
+      h(
+        "div",
+        { class: "end" },
+        h("span", { class: "amount" }, decodeCall(tx) ? "call" : coins(tx.amount)),
+        chainStatus(tx),
+      ),
     ),
   );
-  return card("Latest transfers", all, h("ol", { class: "feed", id: "latest-transfers" }, rows), gap && h("p", { class: "more-rows quiet" }, gap));
+  return card(
+    "Latest transfers",
+    all,
+    h("ol", { class: "feed", id: "latest-transfers" }, rows),
+    gap && h("p", { class: "more-rows quiet" }, gap),
+  );
 }
 
 function chainStatus({ blockhash, blockheight }) {
-  return blockhash ? h("a", { class: "badge good", href: `#/block/${blockhash}` }, `block ${number(blockheight)}`) : badge("pending", "warn");
+  return blockhash
+    ? h("a", { class: "badge good", href: `#/block/${blockhash}` }, `block ${number(blockheight)}`)
+    : badge("pending", "warn");
 }

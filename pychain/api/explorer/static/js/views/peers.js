@@ -17,14 +17,23 @@ const COLUMNS = [
   { title: "Latency", kind: "number", cell: latency },
   { title: "Sent", kind: "number", cell: (peer) => bytes(peer.bytessent) },
   { title: "Received", kind: "number", cell: (peer) => bytes(peer.bytesrecv) },
-  { title: "Height when connected", kind: "number", cell: (peer) => (peer.startingheight === undefined ? null : number(peer.startingheight)) },
+  {
+    title: "Height when connected",
+    kind: "number",
+    cell: (peer) => (peer.startingheight === undefined ? null : number(peer.startingheight)),
+  },
   { title: "Connected", kind: "number when", cell: (peer) => since(peer.conntime) },
 ];
 
 export function peers(page) {
   const refresh = page.refresher(async () => {
     const [list, network] = await Promise.all([page.getUnlessHidden("peers"), page.getUnlessHidden("network")]);
-    if (list === null || network === null) return page.show("Peers", heading("Peers"), card("Connections", null, empty("This node shows its peers only on its own machine, and to API users.")));
+    if (list === null || network === null)
+      return page.show(
+        "Peers",
+        heading("Peers"),
+        card("Connections", null, empty("This node shows its peers only on its own machine, and to API users.")),
+      );
     const members = network.member === undefined ? null : await membersCard(page);
     page.show("Peers", heading("Peers"), figures(list, network), members, connections(list), self(network));
   });
@@ -49,13 +58,26 @@ function figures(list, network) {
 
 function connections(list) {
   if (!list.length) {
-    return card("Connections", null, empty("No peers.", ["Join a network: ", h("code", null, "pychain peers add HOST:PORT")], "The node needs the address of at least one peer."));
+    return card(
+      "Connections",
+      null,
+      empty(
+        "No peers.",
+        ["Join a network: ", h("code", null, "pychain peers add HOST:PORT")],
+        "The node needs the address of at least one peer.",
+      ),
+    );
   }
   const left = list.length - MAX_ROWS;
   return card(
     "Connections",
     left > 0 ? quiet(`and ${number(left)} more`) : null,
-    table("Connections", list.some((peer) => peer.member) ? [MEMBER, ...COLUMNS] : COLUMNS, list.slice(0, MAX_ROWS), (peer) => peer.id),
+    table(
+      "Connections",
+      list.some((peer) => peer.member) ? [MEMBER, ...COLUMNS] : COLUMNS,
+      list.slice(0, MAX_ROWS),
+      (peer) => peer.id,
+    ),
   );
 }
 
@@ -66,7 +88,12 @@ function self(network) {
     facts([
       ["Software", `${network.subversion}, protocol ${network.protocolversion}`],
       ["Id", long(network.node_id, { copy: true })],
-      ["Listens on", network.localaddresses.length ? h("span", { class: "host" }, network.localaddresses.map(hostPort).join(", ")) : "nothing: it accepts no connections"],
+      [
+        "Listens on",
+        network.localaddresses.length
+          ? h("span", { class: "host" }, network.localaddresses.map(hostPort).join(", "))
+          : "nothing: it accepts no connections",
+      ],
     ]),
   );
 }

@@ -17,8 +17,11 @@ export function search(page) {
     const found = await page.get("search", { q: /^\d+$/.test(text) ? text : addressOf(text) });
     const route = ROUTES[found.kind];
     // A height has `matches` too if its digits also abbreviate a hash.
-    const advice = route ? "This is a height, and also a part of a hash" : "Type a few more characters to narrow the search";
-    if (found.matches) page.show("Several found", heading("Several found", h("p", { class: "sub" }, advice)), several(found.matches));
+    const advice = route
+      ? "This is a height, and also a part of a hash"
+      : "Type a few more characters to narrow the search";
+    if (found.matches)
+      page.show("Several found", heading("Several found", h("p", { class: "sub" }, advice)), several(found.matches));
     else if (route) location.replace(route(found));
     else page.show("Nothing found", heading("Nothing found"), nothing(text, found.reason));
   }, 1_000);
@@ -27,7 +30,13 @@ export function search(page) {
 
 function several(matches) {
   const rows = matches.map((match) => {
-    if (match.kind === "block") return h("li", { "data-key": match.hash }, heightLink(match.height, match.hash), h("div", { class: "middle" }, blockLink(match.hash)));
+    if (match.kind === "block")
+      return h(
+        "li",
+        { "data-key": match.hash },
+        heightLink(match.height, match.hash),
+        h("div", { class: "middle" }, blockLink(match.hash)),
+      );
     const link = match.kind === "transaction" ? transactionLink(match.txid) : accountLink(match.address);
     return h("li", { "data-key": match.txid ?? match.address }, quiet(match.kind), h("div", { class: "middle" }, link));
   });
@@ -38,11 +47,21 @@ function nothing(text, reason) {
   return card(
     "Searched for",
     quiet("repeats after every block and transfer"),
-    h("div", { class: "empty" },
+    h(
+      "div",
+      { class: "empty" },
       h("p", { class: "memo hex" }, text || "nothing entered"),
       reason && h("p", null, `${reason[0].toUpperCase()}${reason.slice(1)}.`),
-      h("p", { class: "hint" }, "A search finds a block by its height or hash, a transaction by its id, and an account by its address. A height has no leading zeros. The first four or the last six digits of a hash are enough if they are unique. An address needs its network's prefix and four more characters."),
-      h("p", { class: "hint" }, "Transactions older than 1,000 blocks need their whole id. Account labels are stored in wallets, so the explorer cannot find them."),
+      h(
+        "p",
+        { class: "hint" },
+        "A search finds a block by its height or hash, a transaction by its id, and an account by its address. A height has no leading zeros. The first four or the last six digits of a hash are enough if they are unique. An address needs its network's prefix and four more characters.",
+      ),
+      h(
+        "p",
+        { class: "hint" },
+        "Transactions older than 1,000 blocks need their whole id. Account labels are stored in wallets, so the explorer cannot find them.",
+      ),
     ),
   );
 }
