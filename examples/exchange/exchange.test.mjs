@@ -17,7 +17,9 @@ const REWARD = 50 * 10 ** 8;
 const here = import.meta.dirname;
 const started = [];
 
-after(() => started.forEach((process) => process.kill()));
+after(() => {
+  for (const process of started) process.kill();
+});
 
 function start(command, ...args) {
   const process = spawn(command, args, { cwd: here, stdio: ["ignore", "pipe", "inherit"] });

@@ -27,7 +27,7 @@ class Schemas {
   }
 
   resolve(schema) {
-    const name = schema.$ref && schema.$ref.split("/").pop();
+    const name = schema.$ref?.split("/").pop();
     return name ? { title: name, ...this.components[name] } : schema;
   }
 

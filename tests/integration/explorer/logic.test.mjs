@@ -24,12 +24,13 @@ const rows = (items) => ({ type: "array", items });
 const pair = (...prefixItems) => ({ type: "array", prefixItems });
 const record = (properties) => ({ type: "object", properties });
 const BAG = record({ content: STR, net_kilos: INT });
-const findAddress = (schema, text) => (["anna", "net1anna"].includes(text) ? "net1anna" : null);
+const findAddress = (_schema, text) => (["anna", "net1anna"].includes(text) ? "net1anna" : null);
 const read = (schema, draft) => readDraft("my_field", schema, draft, findAddress);
 
 test("JSON keeps all digits, texts and the order of keys", () => {
   const text =
-    '{"9":9007199254740993,"2":[-9223372036854775808,1e+300,9007199254740991],"__proto__":"\\"1\\":12345678901234567890"}';
+    '{"9":9007199254740993,"2":[-9223372036854775808,1e+300,9007199254740991],' +
+    '"__proto__":"\\"1\\":12345678901234567890"}';
   const value = parseJson(text);
   assert.deepEqual(entriesOf(value), [
     ["9", 9007199254740993n],
@@ -245,7 +246,7 @@ test("a link is remembered once, and for ten minutes", (context) => {
 function mockSilentNode(context) {
   let stream;
   context.mock.timers.enable({ apis: ["setTimeout"] });
-  context.mock.method(globalThis, "fetch", async (url, { signal }) => {
+  context.mock.method(globalThis, "fetch", async (_url, { signal }) => {
     signal.addEventListener("abort", () => stream.error(signal.reason));
     return new Response(new ReadableStream({ start: (controller) => (stream = controller) }));
   });
@@ -295,9 +296,10 @@ test("polls replace a stream until it opens, but not after a refusal", async (co
   const options = { signal: new AbortController().signal, onOpen: () => steps.push("open") };
   const poll = () => steps.push("poll");
   const failures = [{ status: 503 }, { isTransient: true }];
-  const readStream = async ({ listener }) => (
-    steps.push("stream"), failures.length ? Promise.reject(failures.shift()) : listener.onOpen()
-  );
+  const readStream = async ({ listener }) => {
+    steps.push("stream");
+    return failures.length ? Promise.reject(failures.shift()) : listener.onOpen();
+  };
   await streamOrPoll(readStream, poll, options);
   assert.equal(steps.join(" "), "stream poll poll stream poll poll poll poll stream open");
 
@@ -325,7 +327,7 @@ test("a new version is read again if the application had not reached its block y
   // A real channel would keep Node.js running.
   Object.assign(globalThis, { matchMedia: () => ({}), document, BroadcastChannel: class {} });
   const { followVersions } = await import("./js/views/app.js");
-  const page = { on: (kind, listener) => (page.onTip = listener), every: (seconds, tick) => (page.onTimer = tick) };
+  const page = { on: (_kind, listener) => (page.onTip = listener), every: (_seconds, tick) => (page.onTimer = tick) };
   const details = { height: 3, versions: [{ height: 1 }, { height: 6 }] };
   let reads = 0;
   followVersions(
@@ -399,7 +401,7 @@ test("only the node's own error has a code", () => {
   assert.equal(refusal(502, "text/plain; charset=utf-8", "Bad Gateway"), null);
 });
 
-test("the banner shows if the node refuses a heavier chain or has lost its peers, but not for other warnings", (context) => {
+test("the banner shows for a refused chain and for lost peers, but not for other warnings", (context) => {
   context.mock.method(globalThis, "setInterval", () => 0);
   function isShown(code, problem, outage = null) {
     const status = {

@@ -1,4 +1,5 @@
 // Runs before anything is painted. It uses only old syntax, so that it also runs where the modules cannot.
+// biome-ignore-all lint: the advice needs newer syntax
 "use strict";
 try {
   var chosenTheme = localStorage.getItem("theme");

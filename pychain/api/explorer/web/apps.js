@@ -44,7 +44,10 @@ export class App {
     return [{ recipient: key.publicKey, amount: 0n, memo }, dryRun];
   }
 
-  /** Waits until a call or its fee bump has this many confirmations, and returns its receipt. Rejects with a CallError if it has failed. */
+  /**
+   * Waits until a call or its fee bump has this many confirmations, and returns its receipt. Rejects with a CallError
+   * if it has failed.
+   */
   async wait(txid, { confirmations = 1, timeoutS = undefined } = {}) {
     if (timeoutS === undefined) {
       const status = new Deadline().repeat(() => this.#session.get("status"));
@@ -141,7 +144,9 @@ export class App {
   }
 }
 
-/** Returns the memo of a call. Throws a TypeError for an invalid value, and a CallError if no memo can hold the call. */
+/**
+ * Returns the memo of a call. Throws a TypeError for an invalid value, and a CallError if no memo can hold the call.
+ */
 function encodeCall(app, action, args) {
   for (const name of [app, action]) {
     if (typeof name !== "string" || !NAME.test(name)) throw new CallError("refused", `"${name}" is not a valid name`);

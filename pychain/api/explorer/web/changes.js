@@ -49,7 +49,9 @@ export class Changes {
     }
   }
 
-  /** Reads one stream until it ends, and polls the tip while the stream does not open or other tabs have the streams. */
+  /**
+   * Reads one stream until it ends, and polls the tip while the stream does not open or other tabs have the streams.
+   */
   async #listen(ended) {
     if (ended.aborted) return;
     const connection = new AbortController();

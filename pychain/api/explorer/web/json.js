@@ -10,7 +10,8 @@ export function canonicalJson(value) {
   if (Array.isArray(value)) return `[${Array.from(value, canonicalJson).join(",")}]`;
   if (!isPlainObject(value)) {
     throw new TypeError(
-      `JSON cannot hold ${value?.constructor?.name ?? value}; use null, a string, an integer, an array or a plain object`,
+      `JSON cannot hold ${value?.constructor?.name ?? value}; ` +
+        "use null, a string, an integer, an array or a plain object",
     );
   }
   // UTF-8 sorts by code point. JavaScript's own order is that of UTF-16, which differs for emoji.

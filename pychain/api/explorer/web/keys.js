@@ -157,6 +157,7 @@ export function forgetKey() {
 /** Deletes the login cookies. Those of other nodes on this host go too, and their pages log in again. */
 export function forgetLogin() {
   for (const cookie of document.cookie.split("; ")) {
+    // biome-ignore lint/suspicious/noDocumentCookie: older phones have no Cookie Store API
     if (cookie.startsWith(COOKIE_PREFIX)) document.cookie = `${cookie.split("=")[0]}=; Path=/; Max-Age=0`;
   }
 }

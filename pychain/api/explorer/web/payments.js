@@ -104,7 +104,8 @@ export class Payer {
   }
 
   /**
-   * Signs a payment with the account's next sequence, and sends nothing. The result also has the `genesis` of its chain.
+   * Signs a payment with the account's next sequence, and sends nothing. The result also has the `genesis` of its
+   * chain.
    *
    * check: as in `pay`.
    */
@@ -199,7 +200,9 @@ export class Payer {
     }
   }
 
-  /** Returns a status in which the node has caught up with its peers. Before that, it may report an outdated sequence. */
+  /**
+   * Returns a status in which the node has caught up with its peers. Before that, it may report an outdated sequence.
+   */
   async #waitForSync(status, deadline) {
     while (status.sync.behind || this.#shouldWaitFor(status.peer_outage)) {
       if (!(await deadline.pause())) {
@@ -262,7 +265,10 @@ async function txidOf(raw) {
   return toHex((await sha256(await sha256(raw))).reverse());
 }
 
-/** Returns true if the node has answered a request with an idempotency key that another caller's transfer has the sequence. */
+/**
+ * Returns true if the node has answered a request with an idempotency key that another caller's transfer has the
+ * sequence.
+ */
 export function isSequenceTaken(error) {
   return error.code === ALREADY_MINED || SEQUENCE_TAKEN.includes(error.reason);
 }

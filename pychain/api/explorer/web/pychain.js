@@ -33,7 +33,9 @@ export async function connect({ key, usePassword = false } = {}) {
   return new Node(session);
 }
 
-/** Returns the stored key, or null. The key stops signing, and so logging in, when another tab forgets or replaces it. */
+/**
+ * Returns the stored key, or null. The key stops signing, and so logging in, when another tab forgets or replaces it.
+ */
 async function storedKey() {
   const phrase = storedPhrase();
   if (phrase === null) return null;
@@ -100,7 +102,10 @@ class Node {
     return this.#payer.sendPayment(hex);
   }
 
-  /** Like `sendPayment`, under an idempotency key or null, and with a `check` before each attempt. Only the explorer uses it. */
+  /**
+   * Like `sendPayment`, under an idempotency key or null, and with a `check` before each attempt. Only the explorer
+   * uses it.
+   */
   sendOrder(hex, key, check) {
     return this.#payer.sendPayment(hex, key, check);
   }

@@ -1,4 +1,5 @@
-// A js-libp2p guest for a web page. `join(address)` dials a node by WebSocket, and `blocks` collects its messages in hex.
+// A js-libp2p guest for a web page. `join(address)` dials a node by WebSocket, and `blocks` collects its messages in
+// hex.
 
 import { noise } from "@chainsafe/libp2p-noise";
 import { gossipsub } from "@libp2p/gossipsub";

@@ -70,7 +70,7 @@ async function read(stream, size) {
   return Buffer.concat(came);
 }
 
-const relays = process.argv.filter((word) => word.startsWith("via=")).map((word) => word.slice(4) + "/p2p-circuit");
+const relays = process.argv.filter((word) => word.startsWith("via=")).map((word) => `${word.slice(4)}/p2p-circuit`);
 const place = process.argv.find((word) => word.startsWith("listen="))?.slice(7);
 const dht = kadDHT({ protocol: "/pychain/kad/1.0.0", clientMode: false, peerInfoMapper: passthroughMapper });
 const fixedKey = await generateKeyPairFromSeed("Ed25519", new Uint8Array(32).fill(7));
@@ -143,9 +143,11 @@ const commands = {
     report("score", node.services.pubsub.getScore(peer.toString()));
   },
   async direct() {
-    let found;
-    while ((found = node.getConnections(peer).find(({ limits }) => limits == null)) == null) {
+    const findDirect = () => node.getConnections(peer).find(({ limits }) => limits == null);
+    let found = findDirect();
+    while (found == null) {
       await sleep(10);
+      found = findDirect();
     }
     report("direct", found.remoteAddr);
   },

@@ -50,7 +50,10 @@ export async function read(path, options) {
   throw [401, 403].includes(answer.status) ? new ApiError(answer.status, "access is denied") : noAnswer();
 }
 
-/** Returns the status of a transfer, read with `reader.get`. Its `confirmations` are null if the node has pruned its block. */
+/**
+ * Returns the status of a transfer, read with `reader.get`. Its `confirmations` are null if the node has pruned its
+ * block.
+ */
 export async function fetchStatus(reader, txid) {
   const unknown = { status: "unknown", confirmations: 0, reason: null, conflictTxid: null, conflictKind: null };
   let found;
@@ -100,8 +103,8 @@ export async function followEvents(readStream, poll, { signal, onOpen, onEvents 
 }
 
 /**
- * Announces a stream to all tabs. Returns a controller that is aborted with `signal`, or when `MAX_STREAMS` newer streams
- * are open. Web Locks would be simpler, but a page that is served over plain HTTP does not have them.
+ * Announces a stream to all tabs. Returns a controller that is aborted with `signal`, or when `MAX_STREAMS` newer
+ * streams are open. Web Locks would be simpler, but a page that is served over plain HTTP does not have them.
  */
 function takeTurn(signal) {
   const turn = new AbortController();

@@ -6,7 +6,9 @@ import { noAnswer, refusalOf, request } from "./requests.js";
 const FORBIDDEN = 403;
 let key = null;
 
-/** Calls an RPC method with the key that only the explorer's own page can get. Throws an Error with the node's message. */
+/**
+ * Calls an RPC method with the key that only the explorer's own page can get. Throws an Error with the node's message.
+ */
 export async function call(method, ...params) {
   const isFresh = key === null;
   key ??= await fetchKey();

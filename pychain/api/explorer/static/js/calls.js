@@ -27,7 +27,10 @@ export function appNames({ reread = false } = {}) {
   if (reread) runningApps = null;
   runningApps ??= get("apps").then(
     (apps) => apps.map((app) => app.name),
-    () => ((runningApps = null), []),
+    () => {
+      runningApps = null;
+      return [];
+    },
   );
   return runningApps;
 }

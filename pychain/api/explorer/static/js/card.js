@@ -56,7 +56,8 @@ export function cardPrompt(onKey, ...more) {
   const scan = h(
     "p",
     null,
-    "This page does not know yet who you are. Open this phone's camera app, point it at the QR code on your card, and tap the link that appears.",
+    "This page does not know yet who you are. Open this phone's camera app, point it at the QR code on your " +
+      "card, and tap the link that appears.",
   );
   return stableCard("new", "Your card is needed", scan, form, outcome, more);
 }
@@ -72,10 +73,14 @@ export async function isStranger(phrase) {
   );
 }
 
-/** A link has no checksum, and one in 16 wrong phrases passes its own. A name for such a key would be a second, empty account. */
+/**
+ * A link has no checksum, and one in 16 wrong phrases passes its own. A name for such a key would be a second, empty
+ * account.
+ */
 export function strangerWarning(useAnyway) {
   const text =
-    "What you typed belongs to nobody here, so there is probably a typing mistake. Compare it with your card and try again, or ask the organiser.";
+    "What you typed belongs to nobody here, so there is probably a typing mistake. Compare it with your card " +
+    "and try again, or ask the organiser.";
   const advice = h(
     "p",
     null,
@@ -103,7 +108,9 @@ export async function takeActionLink() {
   );
 }
 
-/** Returns where a card leads without a remembered link: to the site, the only application, their list, or the wallet. */
+/**
+ * Returns where a card leads without a remembered link: to the site, the only application, their list, or the wallet.
+ */
 export async function homeOf(status) {
   if (status.site) return "site/";
   const apps = await get("apps").catch(() => null);
@@ -111,7 +118,9 @@ export async function homeOf(status) {
   return apps?.length === 1 ? `#/app/${apps[0].name}` : "#/apps";
 }
 
-/** Returns the card for a revoked key. It offers no command, because whoever has found a lost card may be reading it. */
+/**
+ * Returns the card for a revoked key. It offers no command, because whoever has found a lost card may be reading it.
+ */
 export function revokedCard(name) {
   const text = [
     "The card of ",

@@ -1,8 +1,8 @@
 /**
  * The browser's database of orders, which all tabs share.
  *
- * It is IndexedDB, because that has transactions across tabs. With localStorage, a tab can miss what another tab has just
- * written, even if both hold a lock.
+ * It is IndexedDB, because that has transactions across tabs. With localStorage, a tab can miss what another tab has
+ * just written, even if both hold a lock.
  */
 
 const NAME = "pychain";
@@ -47,7 +47,9 @@ export async function transact(edit) {
   }
 }
 
-/** Once WebKit has lost its storage process, as on an iPhone in the background, only a new document can open a database. */
+/**
+ * Once WebKit has lost its storage process, as on an iPhone in the background, only a new document can open a database.
+ */
 async function connect() {
   const used = frame;
   try {

@@ -97,7 +97,8 @@ function nameOfMode({ mode, interval }) {
 
 function describeAutomatic({ mining, development: { automine } }) {
   const isMining = automine.mode === "off" && mining;
-  return `Automatic blocks: ${nameOfMode(automine)}.${isMining ? " The node's own miner goes on. To stop it, run: pychain rpc setmining null" : ""}`;
+  const aboutMiner = isMining ? " The node's own miner goes on. To stop it, run: pychain rpc setmining null" : "";
+  return `Automatic blocks: ${nameOfMode(automine)}.${aboutMiner}`;
 }
 
 function describeClock({ development: { clock_offset: offset, clock_frozen: isFrozen } }) {
@@ -138,7 +139,8 @@ async function setAutomatic(mode) {
 }
 
 /**
- * Returns a function that gives the card with the buttons for a status. The card is drawn only once, so typed text stays.
+ * Returns a function that gives the card with the buttons for a status. The card is drawn only once, so typed text
+ * stays.
  * `changed` is called after a change.
  */
 export function controls(page, changed) {
@@ -211,7 +213,10 @@ function funding(outcome) {
 export function dropping(txid, later, changes) {
   const followers = later > 0 ? `This also drops the sender's ${count(later, "later transfer")}. ` : "";
   const outcome = new Outcome(`${followers}Only this node drops it, so its peers may still mine it.`);
-  const drop = async () => (await call("dev_droptransaction", txid), "It has left the mempool.");
+  const drop = async () => {
+    await call("dev_droptransaction", txid);
+    return "It has left the mempool.";
+  };
   return h(
     "section",
     { class: "card controls", "data-live": `drop-${txid}-${later}-${changes}`, "aria-label": "Development" },

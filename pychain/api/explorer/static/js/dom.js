@@ -57,7 +57,8 @@ function fill(element, attributes, children) {
 /**
  * Update the children of an element to match new ones, and keep every node that need not change, so that focus,
  * selection and hover stay. Children with `data-key` are matched by it, others by position; a component with
- * `data-live` draws itself, so it is either kept as it is or, if that value differs, replaced together with its listeners.
+ * `data-live` draws itself, so it is either kept as it is or, if that value differs, replaced together with its
+ * listeners.
  */
 export function patch(parent, ...children) {
   const wasEmpty = !parent.hasChildNodes();

@@ -10,7 +10,10 @@ import { button } from "./parts.js";
 import { emptyDraft, innerOf, isOptional, kindOf, mapParts, partsOf } from "./values.js";
 
 let lastId = 0;
-const newId = () => `field-${(lastId += 1)}`;
+const newId = () => {
+  lastId += 1;
+  return `field-${lastId}`;
+};
 
 /** Returns a field whose text the browser neither corrects, remembers nor sends to a spell checker. */
 export const textField = (attributes) =>
@@ -75,7 +78,9 @@ function inputField(kind, draft, place) {
   return { element, draft: () => (leaveEmpty?.checked ? null : text()), find: () => input };
 }
 
-/** Returns the checkbox with which a person sends an empty text. The style sheet shows it once the field was refused. */
+/**
+ * Returns the checkbox with which a person sends an empty text. The style sheet shows it once the field was refused.
+ */
 function leaveEmptyBox(input, isChecked, { label }) {
   const box = h("input", { type: "checkbox", "aria-label": `Leave empty: ${label}` });
   box.checked = isChecked;
@@ -101,8 +106,8 @@ function described(control, text) {
 }
 
 /**
- * Returns a choice among `options`, each a draft and its content. Radio buttons without a `name` do not form a group, so
- * this function unchecks the others and handles the arrow keys.
+ * Returns a choice among `options`, each a draft and its content. Radio buttons without a `name` do not form a group,
+ * so this function unchecks the others and handles the arrow keys.
  */
 export function choiceField(options, draft, place, kind = "") {
   const radios = options.map(([value], index) =>
@@ -117,7 +122,14 @@ export function choiceField(options, draft, place, kind = "") {
   const clear =
     place.mayBeEmpty &&
     described(
-      button("Clear", () => (choose(null), radios[0].focus()), "plain"),
+      button(
+        "Clear",
+        () => {
+          choose(null);
+          radios[0].focus();
+        },
+        "plain",
+      ),
       `Clear ${place.label}`,
     );
   const choose = (chosen) => {

@@ -156,11 +156,11 @@ export function memoText(hex) {
   }
 }
 
-const escape = (character) => `\\u{${character.codePointAt(0).toString(16)}}`;
+const escapeOf = (character) => `\\u{${character.codePointAt(0).toString(16)}}`;
 
 /** Returns a text with its unprintable characters written as escapes, such as \u{202e}. */
 export function visible(text) {
-  return text.replace(UNPRINTABLE, (found, character) => (character ? escape(character) : found));
+  return text.replace(UNPRINTABLE, (found, character) => (character ? escapeOf(character) : found));
 }
 
 /** Matches every character that leaves no mark, except a single space between words. */
@@ -168,7 +168,7 @@ const INVISIBLE = /([\p{C}\p{Default_Ignorable_Code_Point}\u2800]|[^\P{Z} ]|(?<!
 
 /** Splits a text at its invisible characters. The pieces at odd indexes are those characters, written as escapes. */
 export function splitInvisible(text) {
-  return text.split(INVISIBLE).map((piece, index) => (index % 2 ? escape(piece) : piece));
+  return text.split(INVISIBLE).map((piece, index) => (index % 2 ? escapeOf(piece) : piece));
 }
 
 const LATIN = {

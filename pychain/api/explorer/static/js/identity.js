@@ -52,7 +52,10 @@ class Identity extends EventTarget {
   /** Stores a phrase in place of any other, and signs with its key. Rejects if this browser cannot sign. */
   async adopt(phrase) {
     await this.client.keyFromPhrase(phrase);
-    this.isTemporary = !attempt(() => (this.client.storePhrase(phrase), true));
+    this.isTemporary = !attempt(() => {
+      this.client.storePhrase(phrase);
+      return true;
+    });
     this.client.forgetLogin();
     this.#choosePassword(false);
     await this.#use(() => phrase);

@@ -17,7 +17,7 @@ export function parseJson(text) {
     if (Math.abs(Number(token)) < FIRST_UNSAFE) return token;
     return FIRST_UNSAFE + 2 * (large.push(isInteger(token) ? BigInt(token) : Number(token)) - 1);
   });
-  return JSON.parse(marked, (key, value) => {
+  return JSON.parse(marked, (_key, value) => {
     if (typeof value === "number" && value >= FIRST_UNSAFE) return large[(value - FIRST_UNSAFE) / 2];
     return isObject(value) ? objectOf(Object.entries(value).map(([name, each]) => [name.slice(1), each])) : value;
   });

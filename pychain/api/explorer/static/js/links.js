@@ -1,4 +1,7 @@
-/** Links to one action or view, `#/app/APP/NAME?ARG=VALUE`. A `str` or an `Address` is written as it is, any other value as JSON. */
+/**
+ * Links to one action or view, `#/app/APP/NAME?ARG=VALUE`. A `str` or an `Address` is written as it is, any other value
+ * as JSON.
+ */
 
 import { hasFloat, parseJson, writeJson } from "./json.js";
 import { kindOf, labelOf, toValue } from "./values.js";
@@ -40,7 +43,8 @@ export function readLink(schema, parameters, findAddress) {
     const value = type.type === "string" ? toValue(type, text, findAddress) : readJson(type, text, findAddress);
     if (value === undefined)
       throw new Error(
-        `${labelOf(name)} must be ${WANTED[kindOf(type)]}${type.anyOf ? " or null, written as JSON" : ""}, but the link has ${name}=${text}`,
+        `${labelOf(name)} must be ${WANTED[kindOf(type)]}${type.anyOf ? " or null, written as JSON" : ""}, ` +
+          `but the link has ${name}=${text}`,
       );
     given.set(name, [...(given.get(name) ?? []), value]);
   }

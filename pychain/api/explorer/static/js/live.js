@@ -25,7 +25,10 @@ const BASIC_KINDS = ["tip", "reorg"],
 export class Live extends EventTarget {
   /** `connecting`, `live`, `away`, or `locked` if this browser has no login that allows reading. */
   state = "connecting";
-  /** The node's status when the stream was opened or at the latest poll, or null before that. Only its tip follows the events. */
+  /**
+   * The node's status when the stream was opened or at the latest poll, or null before that. Only its tip follows the
+   * events.
+   */
   status = null;
   /** Counts the events after which an application may have other data. */
   changes = 0;
@@ -90,7 +93,8 @@ export class Live extends EventTarget {
 
   async #connect() {
     this.#close();
-    const { signal } = (this.#connection = new AbortController());
+    this.#connection = new AbortController();
+    const { signal } = this.#connection;
     let state = "away";
     try {
       await this.#follow(signal);
@@ -117,7 +121,8 @@ export class Live extends EventTarget {
       if (this.#isOpen) this.#onPoll(status);
       else this.#onOpen(status);
     };
-    // No event reports what has happened before the stream opened. So the status is read then, and the events wait for it.
+    // No event reports what has happened before the stream opened. So the status is read then, and the events wait for
+    // it.
     await new Promise((resolve, reject) => {
       let queue = Promise.resolve();
       const enqueue = (step) => {
@@ -130,7 +135,10 @@ export class Live extends EventTarget {
           this.#isPolling = false;
           this.#onOpen(status);
         });
-      const onEvents = (events) => enqueue(() => events.forEach((event) => this.#onEvent(event)));
+      const onEvents = (events) =>
+        enqueue(() => {
+          for (const event of events) this.#onEvent(event);
+        });
       followEvents((options) => read(`events?types=${this.#types}`, options), poll, { signal, onOpen, onEvents }).then(
         resolve,
         reject,

@@ -208,7 +208,8 @@ function showState() {
     awayTimer = setTimeout(() => {
       // A page cannot see that the browser's exception for a certificate has ended.
       const advice = location.protocol.startsWith("https") ? " If it does not, reload it." : "";
-      banner.textContent = `The node is not reachable. This page shows its last state, and updates when it is back.${advice}`;
+      const text = "The node is not reachable. This page shows its last state, and updates when it is back.";
+      banner.textContent = text + advice;
       banner.hidden = false;
     }, AWAY_MS);
   }

@@ -136,7 +136,10 @@ export class ActionItem extends Item {
     this.#send.hidden = senders.length === 0;
   }
 
-  /** Makes "Send" look plain while it would only repeat a call. It still works, because some actions are meant to be repeated. */
+  /**
+   * Makes "Send" look plain while it would only repeat a call. It still works, because some actions are meant to be
+   * repeated.
+   */
   #markSent(isSent) {
     this.#send.classList.toggle("sent", isSent);
   }
@@ -257,7 +260,8 @@ export class ViewItem extends Item {
   /** Reads the shown result again. Returns false if that is worth repeating, and throws if the node is unreachable. */
   async refresh() {
     if (this.#values === null) return true;
-    const attempt = (this.#attempt += 1);
+    this.#attempt += 1;
+    const attempt = this.#attempt;
     const path = `${this.path}/views/${this.name}?${queryOf(this.schema, this.#values)}`;
     const answer = await this.page.getOrError(path);
     if (attempt !== this.#attempt) return true;
@@ -292,8 +296,7 @@ export function fillList(id, items) {
   const list = document.getElementById(id);
   if (list === null) return;
   for (const child of [...list.children]) if (!items.some((item) => item.element === child)) child.remove();
-  items.forEach(
-    (item, index) =>
-      list.children[index] !== item.element && list.insertBefore(item.element, list.children[index] ?? null),
-  );
+  for (const [index, { element }] of items.entries()) {
+    if (list.children[index] !== element) list.insertBefore(element, list.children[index] ?? null);
+  }
 }

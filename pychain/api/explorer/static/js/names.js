@@ -1,7 +1,8 @@
 /**
  * The named accounts of a closed network, including the revoked ones.
  *
- * The list may lack a newer name. So a text stands only for the name that it spells, and never for the most similar one.
+ * The list may lack a newer name. So a text stands only for the name that it spells, and never for the most similar
+ * one.
  */
 
 import { ApiError, get } from "./api.js";
@@ -84,7 +85,9 @@ export function namesIn(text) {
   return Object.fromEntries(named.map((address) => [address, nameOf(address)]));
 }
 
-/** Reads the names again, and throws if one in an earlier result of `namesIn` was revoked or given to another account. */
+/**
+ * Reads the names again, and throws if one in an earlier result of `namesIn` was revoked or given to another account.
+ */
 export async function requireSameNames(earlier = {}) {
   if (Object.keys(earlier).length > 0) await loadNames();
   for (const [address, name] of Object.entries(earlier)) {
@@ -95,7 +98,8 @@ export async function requireSameNames(earlier = {}) {
 
 /** Reads the names, and offers those that are not revoked in fields with `list="names"`. */
 export async function loadNames() {
-  const read = (lastRead += 1);
+  lastRead += 1;
+  const read = lastRead;
   const list = await get("names", { revoked: true });
   // A late answer must not bring back a card that a newer answer has revoked.
   if (read < shownRead) return;

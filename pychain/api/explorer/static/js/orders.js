@@ -92,7 +92,11 @@ class Orders extends EventTarget {
   start(live) {
     this.#live = live;
     const reread = () => this.#edit(deleteOld).catch(() => {}); // Without a storage, there are no orders.
-    const resume = () => reread().then(() => (this.#sendAll(), this.#checkAll((order) => !isPutAway(order))));
+    const resume = async () => {
+      await reread();
+      this.#sendAll();
+      await this.#checkAll((order) => !isPutAway(order));
+    };
     this.#otherTabs.onmessage = reread;
     live.addEventListener("resync", resume);
     identity.addEventListener("change", resume);
@@ -215,7 +219,7 @@ class Orders extends EventTarget {
   /** Works on an order until the node has answered, or the key or the chain has changed. */
   async #send(id) {
     this.#sending.add(id);
-    for (let order; (order = this.find(id)) && isUnderWay(order);) {
+    for (let order = this.find(id); order && isUnderWay(order); order = this.find(id)) {
       await this.#attempt(order, () => this.#advance(order));
       if (this.find(id)?.state === order.state) await pause(RETRY_MS);
     }
@@ -251,7 +255,8 @@ class Orders extends EventTarget {
     const { genesis, hex, txid, sequence, fee } = signed;
     if (genesis !== chain)
       return this.#move(order, { state: "unsent", reason: "the node has changed to another chain." });
-    // The node has lost or refused an equal order with this sequence. Only one of the two can count, so this stands for both.
+    // The node has lost or refused an equal order with this sequence. Only one of the two can count, so this stands for
+    // both.
     const isReplaced = (each) => each.chain === chain && each.sequence === sequence && isEqual(each, order);
     await this.#move(
       order,

@@ -32,8 +32,8 @@ function iso(time) {
 }
 
 /**
- * Returns a hash or an address that loses its middle if there is no room. `href` makes it a link, and `copy` adds a copy
- * button. If it is not a link, a click shows all of it.
+ * Returns a hash or an address that loses its middle if there is no room. `href` makes it a link, and `copy` adds a
+ * copy button. If it is not a link, a click shows all of it.
  */
 export function long(text, { href = null, copy = false, hue = null } = {}) {
   const parts = [h("span", { class: "head" }, text.slice(0, -6)), h("span", { class: "tail" }, text.slice(-6))];
@@ -48,7 +48,10 @@ export const transactionLink = (txid) => long(txid, { href: `#/tx/${txid}` });
 export const heightLink = (height, hash) =>
   h("a", { class: "height", href: `#/block/${hash ?? height}` }, number(height));
 
-/** Returns a link with an account's name, or else its address. A coloured dot helps the reader to recognise it in a list. */
+/**
+ * Returns a link with an account's name, or else its address. A coloured dot helps the reader to recognise it in a
+ * list.
+ */
 export function accountLink(address) {
   const [href, hue, name] = [`#/account/${address}`, hueOf(address), nameOf(address)];
   return name
@@ -283,7 +286,10 @@ export function heading(title, ...more) {
   return h("div", { class: "heading" }, h("h1", { tabindex: "-1" }, title), more);
 }
 
-/** Returns the hints for `empty` that show how to send a transfer. Only `race` and development networks have a devnet's wallet. */
+/**
+ * Returns the hints for `empty` that show how to send a transfer. Only `race` and development networks have a devnet's
+ * wallet.
+ */
 export function paymentHints({ network, dev }) {
   const command = "pychain wallet send ADDRESS 1.5";
   const own = ["Pay from your own wallet: ", h("code", null, command)];

@@ -77,7 +77,8 @@ export async function request(url, { timeoutMs = TIMEOUT_MS, signal = null, list
 
 /**
  * Reads an event stream until it ends or `signal` is aborted. While the stream does not open, the node may still answer
- * other requests, so this polls in between the attempts. Throws if a poll or an open stream fails, or access is refused.
+ * other requests, so this polls in between the attempts. Throws if a poll or an open stream fails, or access is
+ * refused.
  *
  * `readStream` sends the request with the options that it is given. `poll` reads the node's status.
  */

@@ -55,7 +55,10 @@ export function partType(type, key) {
   return schema && innerOf(schema);
 }
 
-/** Returns the keys or indexes of a list of objects or of lists, in which None may stand too. Returns null for other lists. */
+/**
+ * Returns the keys or indexes of a list of objects or of lists, in which None may stand too. Returns null for other
+ * lists.
+ */
 function sharedKeys(list) {
   const rows = list.filter((row) => row !== null);
   if (!rows.every(isObject) && !rows.every(Array.isArray)) return null;
@@ -116,7 +119,10 @@ function bar(share) {
   );
 }
 
-/** Returns a table of elements. A title may be null, and without any title the table has no header. `classes` are the rows'. */
+/**
+ * Returns a table of elements. A title may be null, and without any title the table has no header. `classes` are the
+ * rows'.
+ */
 export function grid(titles, rows, { label = null, keys = [], classes = [] } = {}) {
   const isNumeric = (column) =>
     rows.some((row) => row[column]?.className === "figure") &&
@@ -164,7 +170,9 @@ export function withNames(text) {
     .map((piece, index) => (index % 2 && nameOf(piece) ? accountLink(piece) : piece));
 }
 
-/** Returns a docstring as plain text, or null. Lines that the author only wrapped are joined, so that they fit a phone. */
+/**
+ * Returns a docstring as plain text, or null. Lines that the author only wrapped are joined, so that they fit a phone.
+ */
 export function docstring(text) {
   return text ? h("p", { class: "about" }, visible(text.replace(/(?<=[^\n])\n(?![\s*-]|\d+[.)] )/g, " "))) : null;
 }

@@ -9,11 +9,14 @@ import { TIMEOUT_MS } from "./requests.js";
 const MAX_LINK_BYTES = 2_000;
 const LOOPBACK = /^(localhost|.*\.localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/;
 
-/** Shows a link until the person closes it. It has this page's own host, because a browser keeps a key for each host. */
+/**
+ * Shows a link until the person closes it. It has this page's own host, because a browser keeps a key for each host.
+ */
 export function share(title, fragment) {
   const link = new URL(fragment, location.origin + location.pathname).href;
   const warning =
-    "Phones cannot open this link, because its address works only on this computer. Open this page at the address that is on the cards, and share it from there.";
+    "Phones cannot open this link, because its address works only on this computer. Open this page at the " +
+    "address that is on the cards, and share it from there.";
   const dialog = h(
     "dialog",
     { class: "sharing", "aria-label": `Link to ${title}` },
@@ -57,6 +60,9 @@ function code(link) {
   };
   const timer = setTimeout(fail, TIMEOUT_MS);
   image.addEventListener("load", () => clearTimeout(timer));
-  image.addEventListener("error", () => (clearTimeout(timer), fail()));
+  image.addEventListener("error", () => {
+    clearTimeout(timer);
+    fail();
+  });
   return image;
 }

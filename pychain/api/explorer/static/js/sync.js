@@ -1,4 +1,7 @@
-/** Whether blocks are coming, and the banner for a node that may lack the newest ones. It follows the verdict of `pychain status`. */
+/**
+ * Whether blocks are coming, and the banner for a node that may lack the newest ones. It follows the verdict of
+ * `pychain status`.
+ */
 
 import { get } from "./api.js";
 import { number } from "./format.js";

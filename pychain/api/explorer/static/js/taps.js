@@ -9,7 +9,10 @@ import { h } from "./dom.js";
 
 /** Systems count two clicks as a double click for up to 500 ms, and a finger can be slower. */
 const DOUBLE_TAP_MS = 700;
-/** People page through a list and mine blocks with quick clicks, so those links and the development buttons are left out. */
+/**
+ * People page through a list and mine blocks with quick clicks, so those links and the development buttons are left
+ * out.
+ */
 const CONTROLS = "button:not(.controls [type=button]), a:not([rel])";
 
 const cover = h("div", { class: "tap-cover" });
@@ -24,9 +27,15 @@ export function ignoreSecondTaps() {
   // This runs after the control's own listeners, which may have opened a dialog.
   addEventListener("click", (event) => event.target.closest?.(CONTROLS) && coverLastTap());
   addEventListener("change", () => (used = null), { capture: true });
-  addEventListener("keydown", (event) => event.key === "Enter" || event.target === used || (used = null), {
-    capture: true,
-  });
+  addEventListener(
+    "keydown",
+    (event) => {
+      if (event.key !== "Enter" && event.target !== used) used = null;
+    },
+    {
+      capture: true,
+    },
+  );
   cover.addEventListener("mousedown", (event) => event.preventDefault()); // The focus stays where it is.
 }
 

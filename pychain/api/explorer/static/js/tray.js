@@ -44,7 +44,8 @@ export function showOrders(live) {
 }
 
 /**
- * Places an order, and returns it when the node has answered. Returns null if the person cancels it, or the key changes.
+ * Places an order, and returns it when the node has answered. Returns null if the person cancels it, or the key
+ * changes.
  * Throws if the order cannot be stored.
  *
  * subject: as in orders.js. The browser's key signs, unless it is a funding or names a `developmentKey`.

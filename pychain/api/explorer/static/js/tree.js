@@ -38,7 +38,10 @@ export function lanesOf(blocks) {
       continue;
     }
     let branch = branchOf.get(block.previousblockhash);
-    if (branch?.at(-1).hash !== block.previousblockhash) branches.push((branch = []));
+    if (branch?.at(-1).hash !== block.previousblockhash) {
+      branch = [];
+      branches.push(branch);
+    }
     branch.push(block);
     branchOf.set(block.hash, branch);
   }
@@ -69,7 +72,8 @@ export function drawTree(tree, width) {
   const bottom = TOP_PX + depth * LANE_PX + AXIS_PX;
   const x = (height) => (columns.get(height) + 0.75) * pitch;
   const y = (hash) => TOP_PX + lanes.get(hash) * LANE_PX;
-  const label = `Block tree from height ${number(low)} to ${number(high)}, ${depth ? `${depth} lanes of branches` : "no branches"}`;
+  const branches = depth ? `${depth} lanes of branches` : "no branches";
+  const label = `Block tree from height ${number(low)} to ${number(high)}, ${branches}`;
   const parts = shown.map((block) => edge(block, x, y, columns, lanes, pitch));
   const nodes = shown.map((block) => node(block, x(block.height), y(block.hash), size, block.hash === tree.tip));
   const drawing = s(

@@ -1,4 +1,7 @@
-/** The fork tree of all nodes together: heights from left to right, the newest at the right, with the number of nodes on each tip. */
+/**
+ * The fork tree of all nodes together: heights from left to right, the newest at the right, with the number of nodes on
+ * each tip.
+ */
 
 import { countUntil } from "./model.js";
 import { fit, markOf, trace } from "./marks.js";

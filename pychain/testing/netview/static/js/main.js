@@ -32,7 +32,10 @@ const graph = new Graph(part("graph"), part("moving"), model);
 const tree = new ForkTree(part("tree"), model);
 const strip = new Strip(part("strip"), model);
 const darkScheme = matchMedia("(prefers-color-scheme: dark)");
-/** The playback state. `time` is the network's time in seconds, and `following` keeps it at the present of a live network. */
+/**
+ * The playback state. `time` is the network's time in seconds, and `following` keeps it at the present of a live
+ * network.
+ */
 const shown = { time: 0, speed: 1, playing: false, following: false, chosen: null };
 /** True while the server does not answer. */
 let isEnded = false;

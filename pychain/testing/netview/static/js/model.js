@@ -45,7 +45,10 @@ export class Model {
     this.run = null;
     this.now = 0;
     this.count = 0;
-    /** {number, name, url, tips: [{at, block}], states: [{at, state}], mined: [block]}. No tip has had the blocks in `mined` yet. */
+    /**
+     * {number, name, url, tips: [{at, block}], states: [{at, state}], mined: [block]}. No tip has had the blocks in
+     * `mined` yet.
+     */
     this.nodes = [];
     /**
      * {number, hash, height, previousblockhash, finder, at, lane, hops: [hop]}, in the order in which they were known.
@@ -91,7 +94,7 @@ export class Model {
     return `${this.blocks.length} ${this.main?.number}`;
   }
 
-  _node(at, name, url) {
+  _node(_at, name, url) {
     this.nodes.push({ number: this.nodes.length, name, url, tips: [], states: [], mined: [] });
   }
 
@@ -184,7 +187,10 @@ export class Model {
       .map((node) => lastUntil(node.tips, time).block);
   }
 
-  /** The highest tip that continues the chain of `block`. The blocks of a stopped node are not lost until others compete. */
+  /**
+   * The highest tip that continues the chain of `block`. The blocks of a stopped node are not lost until others
+   * compete.
+   */
   #extend(block, time) {
     const tips = this.nodes.map((node) => lastUntil(node.tips, time)?.block);
     return block && highest(tips.filter((tip) => tip && this.#descends(tip, block)));
@@ -212,7 +218,8 @@ export class Model {
   }
 
   /**
-   * The network at a moment. `on` maps each tip to its nodes that are not down, and `best` is the highest of these tips.
+   * The network at a moment. `on` maps each tip to its nodes that are not down, and `best` is the highest of these
+   * tips.
    * `head` ends the longest chain through `best`, and `stale` counts the blocks outside that chain,
    * from the height `lowest` on. It is null until the blocks that join all branches are recorded.
    */
@@ -277,7 +284,10 @@ export class Model {
     return found;
   }
 
-  /** The messages that are visible at a moment, if each is shown for `least` seconds or more, but only until its link is cut. */
+  /**
+   * The messages that are visible at a moment, if each is shown for `least` seconds or more, but only until its link is
+   * cut.
+   */
   hopsAt(time, least) {
     const shown = [];
     for (let index = countUntil(this.hops, time - least); index < this.hops.length; index += 1) {

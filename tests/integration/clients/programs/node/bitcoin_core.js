@@ -1,5 +1,4 @@
 // Calls through npm's bitcoin-core, by position, by name and in a batch.
-"use strict";
 
 const Client = require("bitcoin-core");
 

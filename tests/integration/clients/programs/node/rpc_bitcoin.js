@@ -1,5 +1,4 @@
 // Calls through npm's rpc-bitcoin, which gives all parameters by name.
-"use strict";
 
 const { RPCClient } = require("rpc-bitcoin");
 

@@ -25,7 +25,9 @@ const PREVIEW = 10;
 const LIMIT = 100;
 /** The node orders a table by address, so a table with names is read in pages that hold a whole school. */
 const NAMED_LIMIT = 1_000;
-/** The most calls of the browser's own key that are shown, and the entries of its history that are searched for them. */
+/**
+ * The most calls of the browser's own key that are shown, and the entries of its history that are searched for them.
+ */
 const OWN_CALLS = 3,
   OWN_HISTORY = 25;
 /** An application that is further behind the tip is being rebuilt, and a read would only wait for its timeout. */
@@ -203,7 +205,8 @@ export function warnings({ error, history_changed: hasChanged, previous, peers_d
     hasChanged && "Old blocks have other results than before the file, Python or pychain changed.",
     previous && `The results of the previous files are gone. The node keeps those files in ${visible(previous)}.`,
     differing > 0 &&
-      `The digest differs from that of ${count(differing, "peer")}. They may run other files or another version of Python, or the code may not be deterministic.`,
+      `The digest differs from that of ${count(differing, "peer")}. They may run other files or another ` +
+        "version of Python, or the code may not be deterministic.",
   ];
   return lines.filter(Boolean).map((line) => h("p", { class: "card warning", "data-key": line }, line));
 }

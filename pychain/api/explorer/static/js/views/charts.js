@@ -50,7 +50,9 @@ export function charts(page) {
     if (total(samples, "unread")) refresh();
   }, GAP_MS);
   page.on("tip reorg", refresh);
-  page.onResize(() => lines.forEach(([chart]) => chart.draw()));
+  page.onResize(() => {
+    for (const [chart] of lines) chart.draw();
+  });
 }
 
 const total = (samples, field) => samples.reduce((sum, { totals }) => sum + totals[field], 0);

@@ -65,8 +65,8 @@ function questionOf(app, view) {
 
 /** Returns the sum of a result that counts something, such as answers. Returns null for other results. */
 function totalOf(result) {
-  const counts = isTally(result) && Object.values(result);
-  if (!counts || !counts.every((each) => typeof each === "bigint" || Number.isInteger(each))) return null;
+  const counts = isTally(result) ? Object.values(result) : null;
+  if (!counts?.every((each) => typeof each === "bigint" || Number.isInteger(each))) return null;
   return h(
     "span",
     { class: "total" },

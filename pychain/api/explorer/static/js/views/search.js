@@ -55,12 +55,15 @@ function nothing(text, reason) {
       h(
         "p",
         { class: "hint" },
-        "A search finds a block by its height or hash, a transaction by its id, and an account by its address. A height has no leading zeros. The first four or the last six digits of a hash are enough if they are unique. An address needs its network's prefix and four more characters.",
+        "A search finds a block by its height or hash, a transaction by its id, and an account by its address. " +
+          "A height has no leading zeros. The first four or the last six digits of a hash are enough if they are " +
+          "unique. An address needs its network's prefix and four more characters.",
       ),
       h(
         "p",
         { class: "hint" },
-        "Transactions older than 1,000 blocks need their whole id. Account labels are stored in wallets, so the explorer cannot find them.",
+        "Transactions older than 1,000 blocks need their whole id. Account labels are stored in wallets, so the " +
+          "explorer cannot find them.",
       ),
     ),
   );

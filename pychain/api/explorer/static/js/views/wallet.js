@@ -29,11 +29,15 @@ import { findObstacle } from "./key.js";
 
 const PASSWORD_ADVICE = identity.needsPassword
   ? "This node shows its chain only to API users."
-  : "With a card you need no password. The people who run this site can get in with theirs, which is called an API password.";
+  : "With a card you need no password. The people who run this site can get in with theirs, which is called an " +
+    "API password.";
 const KEY_ADVICE =
-  "Your key is a list of secret words, also called the recovery phrase. If you have a card, these are the 12 words on it. This browser may forget them, so keep your card or write them down. Nothing else brings your account back.";
+  "Your key is a list of secret words, also called the recovery phrase. If you have a card, these are the 12 " +
+  "words on it. This browser may forget them, so keep your card or write them down. Nothing else brings your " +
+  "account back.";
 const REVOKED_KEY_ADVICE =
-  "This browser still has the words of the old card (its “recovery phrase”). You do not need them for a new card, but keep them if the old account has coins.";
+  "This browser still has the words of the old card (its “recovery phrase”). You do not need them for a new " +
+  "card, but keep them if the old account has coins.";
 const ADDRESS_ADVICE =
   "This is your account address, as a QR code and as text. It is not secret: others use it to send you coins.";
 
@@ -100,7 +104,8 @@ function withoutKey(onKey) {
       .then((phrase) => identity.adopt(phrase))
       .catch((error) => patch(outcome, problem(sentence(error))));
   const advice =
-    "Never type words that protect real money. This browser keeps the words without a password, and the people who run this site can read them.";
+    "Never type words that protect real money. This browser keeps the words without a password, and the people " +
+    "who run this site can read them.";
   return [
     cardPrompt(onKey, h("p", { class: "quiet" }, advice)),
     stableCard(
@@ -109,7 +114,8 @@ function withoutKey(onKey) {
       h(
         "p",
         { class: "quiet" },
-        "Ask the organiser for one. If there are no cards, “Create a key” gives you 12 new words for a new, empty account.",
+        "Ask the organiser for one. If there are no cards, “Create a key” gives you 12 new words for a new, " +
+          "empty account.",
       ),
       h("div", null, button("Create a key", create)),
       outcome,
@@ -125,7 +131,8 @@ async function withKey(page, node, status, onSent) {
     identity.isTemporary &&
     notice(
       "temporary",
-      "This browser refuses to store the key, so the key lasts only until you close or reload this page. Keep your link or recovery phrase.",
+      "This browser refuses to store the key, so the key lasts only until you close or reload this page. Keep " +
+        "your link or recovery phrase.",
     );
   if (ownRevokedName() !== null)
     return [revokedCard(ownRevokedName()), keyCard(`revoked-${address}`, REVOKED_KEY_ADVICE)];
@@ -162,7 +169,8 @@ function explainLocked({ name, address }) {
   if (name === null) return unnamedCard(address);
   return notice(
     "cookies",
-    "The node has accepted your key, but this browser does not keep the login. Allow cookies for this address, and open your link again.",
+    "The node has accepted your key, but this browser does not keep the login. Allow cookies for this address, " +
+      "and open your link again.",
   );
 }
 
@@ -294,7 +302,8 @@ function keyCard(id, advice = KEY_ADVICE) {
   };
   const explainLoss = () => {
     const isUnfinished = orders.all.some((order) => order.account !== null && !isFinished(order) && !order.isDismissed);
-    return `Without its card or recovery phrase, the key and its coins are then lost.${isUnfinished ? " What you have sent is not finished yet, and may still arrive." : ""}`;
+    const aboutOrders = isUnfinished ? " What you have sent is not finished yet, and may still arrive." : "";
+    return `Without its card or recovery phrase, the key and its coins are then lost.${aboutOrders}`;
   };
   const forgetKey = () =>
     identity.forget().then(() => location.hash === "#/wallet/key" && location.replace("#/wallet"));
