@@ -8,9 +8,9 @@ from tests.cli.run import EXIT_FAILURE
 from tests.cli.test_app_publish import Office, mine
 
 
-def version(action="choose", question="Lunch?", tables=("lunch",), about="Polls."):
+def version(action="choose", question="Lunch?", tables=("lunch",), about="Polls.", result="The votes."):
     declared = "".join(f"    {table}: Table[Address, str]\n" for table in tables)
-    return f'''from pychain.apps import Address, Application, Table, Transaction, action
+    return f'''from pychain.apps import Address, Application, Table, Transaction, action, view
 
 class Registry(Application):
     """{about}"""
@@ -24,6 +24,11 @@ class Registry(Application):
     @action
     def remark(self, tx: Transaction) -> None:
         pass
+
+    @view
+    def result(self) -> int:
+        """{result}"""
+        return 0
 '''
 
 
@@ -38,8 +43,8 @@ def office(capsys, tmp_path, monkeypatch):
 
 def test_new_question_needs_an_action_that_no_earlier_question_had(office):
     two, three = ("lunch", "drink"), ("lunch", "drink", "dessert")
-    for text in (version(question="Drink?", tables=two), version(about="Drink?", tables=two)):
-        refused = office.publish(text)
+    for place in ("question", "about", "result"):
+        refused = office.publish(version(tables=two, **{place: "Drink?"}))
         assert (refused.code, "a new name" in refused.out + refused.err) == (EXIT_FAILURE, True)
 
     assert office.publish(version("choose_drink", "Drink?", two, about="Drinks.")).code == 0
@@ -48,7 +53,8 @@ def test_new_question_needs_an_action_that_no_earlier_question_had(office):
 
 
 @pytest.mark.wide
-def test_docstring_and_tables_may_change_in_versions_of_their_own(office):
-    for text in (version(tables=("notes", "lunch")), version(question="Lunch today?", tables=("notes", "lunch"))):
-        assert office.publish(text).code == 0
-        mine(office.admin, blocks=2)
+def test_version_that_only_explains_its_question_needs_the_option_for_a_new_table(office):
+    explained = office.publish(version(question="Lunch today?"))
+    assert (explained.code, "earlier answers still count" in explained.out + explained.err) == (0, True)
+    mine(office.admin, blocks=2)
+    assert office.publish(version(question="Our lunch?", tables=("notes", "lunch")), "--same-questions").code == 0

@@ -173,8 +173,8 @@ class SimulationRecorder:
         for header in _headers(payload):
             if (header.hash, ends[1]) not in self._received and source.is_running:
                 self._received[header.hash, ends[1]] = None
-                number = self._record_block(header, source)
-                self._recording.add_hop(at_s, sent_s, *ends, number)
+                if (number := self._record_block(header, source)) is not None:
+                    self._recording.add_hop(at_s, sent_s, *ends, number)
 
     def _record_connected(self, host: Host, hashes: Sequence[bytes]) -> None:
         """Record the blocks that have joined a host's chain. Neither a miner nor a message shows a submitted block."""
@@ -199,14 +199,18 @@ class SimulationRecorder:
                 return
             self._recording.block(self._now_s, wanted, entry.height, hash_hex(entry.header.prev_hash))
 
-    def _record_block(self, header: Header, host: Host, finder: int | None = None) -> int:
+    def _record_block(self, header: Header, host: Host, finder: int | None = None) -> int | None:
         """Returns a block's number in the recording, adding the block if it is new.
 
-        Its height comes from its parent in `host`'s block tree.
+        Its height comes from its parent in `host`'s block tree. Returns None without that parent, as for the headers
+        that an attacker invents.
         """
-        parent = host.node.queries.entry(header.prev_hash)
-        height = 0 if parent is None else parent.height + 1
-        return self._recording.block(self._now_s, hash_hex(header.hash), height, hash_hex(header.prev_hash), finder)
+        if (parent := host.node.queries.entry(header.prev_hash)) is None:
+            return None
+        block_hash, parent_hash = hash_hex(header.hash), hash_hex(header.prev_hash)
+        number = self._recording.block(self._now_s, block_hash, parent.height + 1, parent_hash, finder)
+        self._fill_gaps()
+        return number
 
     def _node_number(self, host: Host) -> int:
         """Returns a host's number in the recording.

@@ -614,7 +614,7 @@ def test_finished_orders_are_unclear_after_a_restore(
     anna.wait_for_states("pending", "pending")
     anna.node.generate(1)
     anna.wait_for_states("done", "done")
-    anna.tap("OK")  # The tray puts the answer away, but its form still shows it.
+    anna.tap("OK")  # The tray puts the answer away.
     anna.wait_for_states("done")
     assert Shell(capsys)("restore", backup, "--datadir", str(tmp_path / "node")).code == 0
 
@@ -622,8 +622,10 @@ def test_finished_orders_are_unclear_after_a_restore(
         anna.link.node_port = int(restored.base.rpartition(":")[2])
         anna.link.cut_all()
 
+        anna.wait_for_states("unclear", "unclear")
+        assert "has arrived" not in anna.text
+        anna.tap("OK")
         anna.wait_for_states("unclear")
-        anna.until(lambda: "has arrived" not in anna.text)
         anna.tap("Try again")
         anna.wait_for_states("pending")
         restored.generate(1)

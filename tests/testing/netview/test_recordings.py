@@ -17,7 +17,7 @@ from pychain.sim.play import play
 from pychain.sim.scenarios import SCENARIOS
 from pychain.sim.world import World
 from pychain.testing.netview import recording as recordings
-from pychain.testing.netview.devnet import DevnetRecorder
+from pychain.testing.netview.devnet import DevnetRecorder, record_devnets
 from pychain.testing.netview.recording import (
     BlockKnown,
     Carried,
@@ -277,3 +277,29 @@ def test_devnet_view_shows_stopped_nodes_as_down_and_follows_the_next_devnet(tmp
                 await second.stop()
 
     asyncio.run(run())
+
+
+@pytest.mark.wide
+def test_invented_headers_get_no_invented_height() -> None:
+    blocks = recorded("swarm", seed=4).of_kind("block")
+    heights = {block_hash: height for _, block_hash, height, *_ in blocks}
+    assert [height for _, _, height, parent, _ in blocks if heights.get(parent) != height - 1] == [0]
+
+
+@pytest.mark.wide
+def test_revert_to_before_the_first_block_begins_a_new_recording(tmp_path: Path) -> None:
+    async def record_devnet(devnet: Devnet) -> None:
+        client, recording = devnet.nodes[0].client, Recording("devnet", live=True)
+        snapshot = await client.call("dev_snapshot")
+        await generate(devnet, index=0, blocks=60)
+        recorder_task = asyncio.create_task(record_devnets(devnet.plan.directory, DEV, recording))
+        await async_wait_until(lambda: recording.rows("tip"))
+
+        await client.call("dev_revert", snapshot)
+        await generate(devnet, index=0, blocks=2)
+
+        await async_wait_until(lambda: [row["height"] for row in recording.rows("block")] == [0, 1, 2])
+        recorder_task.cancel()
+        await asyncio.gather(recorder_task, return_exceptions=True)
+
+    on_devnet(tmp_path, 1, record_devnet)

@@ -328,8 +328,10 @@ class Orders extends EventTarget {
     // It is no news that the node lacks an order that it has never accepted.
     if (found === LOST && (order.state === "sending" || order.state === "unsent")) return;
     if (Object.entries(found).every(([name, value]) => order[name] === value)) return;
+    // The person has put it away as mined, and the account's later orders cannot arrive without it.
+    const changes = found === LOST && MINED.includes(order.state) ? { ...LOST, isDismissed: false } : found;
     // If another answer has come first, it may still be the older one.
-    if (!(await this.#move(order, found))) await this.#checkAll((each) => each.id === order.id && isFollowed(each));
+    if (!(await this.#move(order, changes))) await this.#checkAll((each) => each.id === order.id && isFollowed(each));
   }
 
   /** Polls never overlap, because on a silent link they would take all of the browser's connections. */

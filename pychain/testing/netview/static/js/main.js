@@ -94,7 +94,7 @@ function showFigures(state) {
     ["height", state.best ? number(state.best.height) : "0"],
     ["tips", number(state.on.size)],
     [
-      state.lowest > 1 ? `stale since ${number(state.lowest)}` : "stale blocks",
+      state.lowest > 1 ? `stale above ${number(state.lowest - 1)}` : "stale blocks",
       state.stale === null ? "unknown" : number(state.stale),
     ],
     ["reorgs", number(state.reorganisations)],

@@ -117,7 +117,8 @@ export function method(page) {
         "Ask the organiser whether it has been published.",
       );
     if (app.error) return show(home(), warnings(app));
-    return showWrongLink(home(), `${labelOf(app.name)} has no form or result "${page.part}" at the moment.`);
+    const problem = `${labelOf(app.name)} has no form or result "${page.part}" at the moment.`;
+    return showWrongLink(home(), problem, "Its question may be closed. The link above leads to the present forms.");
   };
 
   const showAction = async ({ hasNames = false } = {}) => {
