@@ -236,22 +236,26 @@ def test_only_the_latest_calls_in_the_order_of_the_file_count_as_its_import(
     assert "".join(file[line] for line in sorted(found)) == resumed
 
 
-def test_interrupted_repetition_of_an_import_names_the_line_to_continue_with(
+def test_interrupted_repetition_of_an_import_continues_under_the_key_that_it_names(
     shell: Shell, client: BlockingClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An import without --again would send nothing, because the first import has sent every row."""
     send = Payer.send
 
-    async def send_two(payer, sender, orders, deadline, **_):
+    async def send_two(payer, sender, orders, deadline, **options):
         error = UnreachableError("the node has gone")
-        error.txids = await send(payer, sender, orders[:2], deadline)
+        error.txids = await send(payer, sender, orders[:2], deadline, **options)
         raise error
 
     import_visits(shell, "name,parts\na,1\nb,1\nc,1", "--dev-key=0")
-    monkeypatch.setattr(Payer, "send", send_two)
-    error = shell("app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--again").err
+    words = ("app", "import", "land", "visit", "visits.csv", "--dev-key=0", "--again")
+    with monkeypatch.context() as patch:
+        patch.setattr(Payer, "send", send_two)
+        advice = shell(*words).err.partition("repeat the command with ")[2].split()[:2]
     assert len(client.call("getrawmempool")) == 5
-    assert ("from line 4 on" in error, "without --again" in error) == (True, False)
+
+    assert shell(*words, *advice).code == 0
+    assert len(client.call("getrawmempool")) == 6
 
 
 def test_interrupted_import_counts_the_calls_that_it_has_sent(

@@ -338,7 +338,7 @@ def test_faucet_says_that_it_may_have_paid_if_the_answer_has_no_txid(laptop: She
         error = laptop.fails(EXIT_FAILURE, "faucet", PAYEE, "1", "--node-url", node.url)
 
     assert "wrong form" in error
-    assert "the node may have the transfer" in error
+    assert ("the node may have the payment" in error, "--idempotency-key" in error) == (True, True)
 
 
 def test_bug_before_the_first_answer_keeps_its_traceback(
