@@ -283,7 +283,8 @@ def test_devnet_view_shows_stopped_nodes_as_down_and_follows_the_next_devnet(tmp
 def test_invented_headers_get_no_invented_height() -> None:
     blocks = recorded("swarm", seed=4).of_kind("block")
     heights = {block_hash: height for _, block_hash, height, *_ in blocks}
-    assert [height for _, _, height, parent, _ in blocks if heights.get(parent) != height - 1] == [0]
+    # Only the genesis block is not recorded.
+    assert [height for _, _, height, parent, _ in blocks if heights.get(parent, 0) != height - 1] == []
 
 
 @pytest.mark.wide
