@@ -82,7 +82,7 @@ class Link:
         """The beginnings and ends of requests since the link is back."""
         self.arrival = None
         for name in ("call", "batch"):
-            patch.setattr(LooplessClient, name, self._carry(getattr(LooplessClient, name)))
+            patch.setattr(LooplessClient, name, self._intercept(getattr(LooplessClient, name)))
         # Whatever its timeout is, a command gives up at once while the link is down.
         pause = Deadline.pause
         patch.setattr(Deadline, "pause", lambda deadline: self._give_up() if self.is_down else pause(deadline))
@@ -102,7 +102,7 @@ class Link:
             if self.moments == self.arrival:
                 self.deliver()
 
-    def _carry(self, request):
+    def _intercept(self, request):
         async def call(client, method, *arguments, **options):
             if self.is_down and str(method).startswith(SUBMISSIONS):
                 self._held = self._held or (method, *arguments)
