@@ -166,12 +166,15 @@ def test_devnet_recorder_follows_links_tips_and_kills(tmp_path: Path) -> None:
 
         # The fields of TipChanged are the node, the number of the block, and the depth of the reorganisation.
         await wait_for_events((LinkChanged, (0, 1, "open")), (TipChanged, (0, 0, 0)), (TipChanged, (1, 0, 0)))
+        # Over an open link, node 1 could report the block before node 0, which sends it before it has stored it.
+        await devnet.cut(0, 1)
         await generate(devnet, index=0, blocks=1)
+        await wait_for_events((LinkChanged, (0, 1, "cut")), (TipChanged, (0, 1, 0)))
+        await devnet.heal()
         await wait_for_events((TipChanged, (1, 1, 0)))
         (hop,) = [each for each in seen if isinstance(each, Carried) and each.block == 1]
         assert (hop.source, hop.target) == (0, 1)
         await devnet.cut(0, 1)
-        await wait_for_events((LinkChanged, (0, 1, "cut")))
         await generate(devnet, index=1, blocks=3)
         await wait_for_events((TipChanged, (1, 4, 0)))
         await devnet.kill(1)
