@@ -13,10 +13,10 @@ from pathlib import Path
 
 import support  # noqa: F401  (it makes the tests' helpers importable)
 
+from pychain.netview.document import document
+from pychain.netview.recording import NodeAdded, Recording, TipChanged
+from pychain.netview.site import ViewSite
 from pychain.testing.loop import LoopThread
-from pychain.testing.netview.document import document
-from pychain.testing.netview.recording import NodeAdded, Recording, TipChanged
-from pychain.testing.netview.site import ViewSite
 from tests.integration.explorer.browser import Browser
 
 MINERS, ROUNDS = 3, 9

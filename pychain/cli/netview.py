@@ -14,10 +14,10 @@ import click
 
 from pychain.cli.context import Context
 from pychain.cli.explorer import is_desktop
+from pychain.netview.recording import Recording
 from pychain.system.files import write_whole
 from pychain.system.signals import on_first_signal
 from pychain.system.streams import is_terminal
-from pychain.testing.netview.recording import Recording
 
 if TYPE_CHECKING:
     from pychain.chain.spec import ChainSpec
@@ -28,7 +28,7 @@ view_option = click.option("--view", is_flag=True, help="Show the network in a b
 
 def write_page(path: Path, recording: Recording) -> None:
     """Write the network view with the whole recording as one HTML file."""
-    from pychain.testing.netview.document import document
+    from pychain.netview.document import document
 
     write_whole(path, document(recording.since(0)), private=False)
 
@@ -38,7 +38,7 @@ def recorder_for(recording: Recording | None) -> Callable[[World], None]:
 
     def watch(world: World) -> None:
         if recording is not None:
-            from pychain.testing.netview.simulated import SimulationRecorder
+            from pychain.netview.simulated import SimulationRecorder
 
             SimulationRecorder(world, recording).start()
 
@@ -66,7 +66,7 @@ async def _serve_until_signal(context: Context, recording: Recording) -> None:
 @asynccontextmanager
 async def serve_view(recording: Recording) -> AsyncIterator[str]:
     """Serve a recording, and open it in a browser if a desktop is available. Yields the URL."""
-    from pychain.testing.netview.site import ViewSite
+    from pychain.netview.site import ViewSite
 
     site = ViewSite(recording)
     await site.start()
@@ -83,7 +83,7 @@ async def serve_view(recording: Recording) -> AsyncIterator[str]:
 @asynccontextmanager
 async def serve_devnet_view(directory: Path, spec: ChainSpec) -> AsyncIterator[tuple[str, str]]:
     """Record a running devnet and serve its live view. Yields a label and the URL, to show to the user."""
-    from pychain.testing.netview.devnet import record_devnets
+    from pychain.netview.devnet import record_devnets
 
     recording = Recording(f"devnet {spec.name}", live=True)
     following = asyncio.create_task(record_devnets(directory, spec, recording))

@@ -26,7 +26,7 @@ def test_quick_list_covers_each_package_with_code():
     paths = (ROOT / "tests" / "quick.txt").read_text().split()
     packages = {file.parent.name for file in ROOT.glob("pychain/*/*.py") if file.name != "__init__.py"}
     assert [path for path in paths if not (ROOT / path).exists()] == []
-    assert packages - {path.split("/")[1] for path in paths} == {"netview"}, "it only exports code of `testing`"
+    assert packages - {path.split("/")[1] for path in paths} == set()
 
 
 @pytest.mark.parametrize(

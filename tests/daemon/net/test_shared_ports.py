@@ -13,8 +13,8 @@ import pytest
 from pychain.cli.doctor.machine import check_ports
 from pychain.daemon.net.listeners import Flags, bind_listeners
 from pychain.daemon.settings import load_settings
-from pychain.testing.netview.recording import Recording
-from pychain.testing.netview.site import ViewSite
+from pychain.netview.recording import Recording
+from pychain.netview.site import ViewSite
 from pychain.testing.sim_server.hosts import HostSite
 from tests.support.connections import need_ipv6
 from tests.support.ports import reserve_port

@@ -4,10 +4,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from pychain.netview.recording import Recording
+from pychain.netview.simulated import record
 from pychain.sim.play import Report
 from pychain.sim.scenarios import SCENARIOS
-from pychain.testing.netview.recording import Recording
-from pychain.testing.netview.simulated import record
 
 
 class Recorded(NamedTuple):

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from tests.testing.netview.recorded import recorded
+from tests.netview.recorded import recorded
 
-NOTEBOOK = Path(__file__).parents[3] / "examples" / "forks.ipynb"
+NOTEBOOK = Path(__file__).parents[2] / "examples" / "forks.ipynb"
 
 
 async def run_cells(cells: list[str]) -> list[Any]:

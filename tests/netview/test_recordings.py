@@ -13,12 +13,9 @@ from pychain.cli.netview import serve_devnet_view
 from pychain.consensus.rulebook import Rulebook
 from pychain.devnet.keys import node_address
 from pychain.devnet.network import Devnet, Plan
-from pychain.sim.play import play
-from pychain.sim.scenarios import SCENARIOS
-from pychain.sim.world import World
-from pychain.testing.netview import recording as recordings
-from pychain.testing.netview.devnet import DevnetRecorder, record_devnets
-from pychain.testing.netview.recording import (
+from pychain.netview import recording as recordings
+from pychain.netview.devnet import DevnetRecorder, record_devnets
+from pychain.netview.recording import (
     BlockKnown,
     Carried,
     LinkChanged,
@@ -27,13 +24,16 @@ from pychain.testing.netview.recording import (
     Recording,
     TipChanged,
 )
-from pychain.testing.netview.simulated import SimulationRecorder
+from pychain.netview.simulated import SimulationRecorder
+from pychain.sim.play import play
+from pychain.sim.scenarios import SCENARIOS
+from pychain.sim.world import World
 from tests.api.node import SPEC
 from tests.api.simulated import START, mine
 from tests.daemon.process import TIMEOUT_S
 from tests.devnet.test_devnet_faults import DEV, generate, on_devnet
+from tests.netview.recorded import recorded
 from tests.support.waiting import async_wait_until
-from tests.testing.netview.recorded import recorded
 
 
 def test_block_hops_lead_from_the_miner_to_every_node() -> None:

@@ -6,7 +6,7 @@ import re
 from importlib.resources import files
 
 PAGE = "index.html"
-STATIC_FOLDERS = {"explorer/": ("pychain.api.explorer", "static"), "": ("pychain.testing.netview", "static")}
+STATIC_FOLDERS = {"explorer/": ("pychain.api.explorer", "static"), "": ("pychain.netview", "static")}
 """Maps a URL prefix to the package and folder that hold its static files."""
 POLICY = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; img-src data:"
 _IMPORT = re.compile(r'^import (\{[^}]*\}) from "([^"]+)";$', re.MULTILINE)

@@ -21,8 +21,8 @@ from pychain.devnet.directory import find_usable_network, is_up
 from pychain.devnet.errors import DevnetError
 from pychain.devnet.network import Devnet, DevnetNode
 from pychain.devnet.record import require_record
+from pychain.netview.recording import NodeAdded, NodeState, Recording, TipChanged, Traffic, round_time
 from pychain.system.sleeping import sleep
-from pychain.testing.netview.recording import NodeAdded, NodeState, Recording, TipChanged, Traffic, round_time
 
 POLL_S = 0.5
 """The interval for polling the links, the nodes' processes and their traffic counters."""

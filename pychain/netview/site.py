@@ -13,8 +13,8 @@ from pychain.api.http.message import JSON, NO_SNIFF, Files, Request, Response, R
 from pychain.api.http.router import Router
 from pychain.api.http.server import HttpServer
 from pychain.daemon.net.listeners import bind_listeners
-from pychain.testing.netview.document import STATIC_FOLDERS, document
-from pychain.testing.netview.recording import Recording
+from pychain.netview.document import STATIC_FOLDERS, document
+from pychain.netview.recording import Recording
 
 FILE = "network.html"
 

@@ -10,13 +10,13 @@ import pytest
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.ui import Select
 
+from pychain.netview import document as document_module
+from pychain.netview.document import document
+from pychain.netview.recording import Carried, LinkChanged, NodeAdded, Recording, TipChanged, Traffic
+from pychain.netview.site import ViewSite
 from pychain.testing.loop import LoopThread
-from pychain.testing.netview import document as document_module
-from pychain.testing.netview.document import document
-from pychain.testing.netview.recording import Carried, LinkChanged, NodeAdded, Recording, TipChanged, Traffic
-from pychain.testing.netview.site import ViewSite
 from tests.integration.explorer.browser import DESKTOP, PHONE, Browser
-from tests.testing.netview.recorded import Recorded, recorded
+from tests.netview.recorded import Recorded, recorded
 
 PAUSE_AT = """
     const [position, done] = arguments;

@@ -13,7 +13,7 @@ from typing import Any, Literal
 import msgspec
 
 from pychain.base.errors import ConfigError
-from pychain.testing.netview.gaps import Gaps
+from pychain.netview.gaps import Gaps
 
 MAX_HAPPENINGS = 1_000_000
 """The number of events at which the older half loses its hops.
@@ -245,7 +245,7 @@ class Recording:
 
     def _repr_html_(self) -> str:
         """Returns the network view in an iframe, which notebooks display."""
-        from pychain.testing.netview.document import document  # only notebooks need it
+        from pychain.netview.document import document  # only notebooks need it
 
         page = escape(document(self.since(0)).decode())
         return f'<iframe srcdoc="{page}" width="100%" height="{FRAME_PX}" style="border: 0"></iframe>'

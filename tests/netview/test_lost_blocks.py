@@ -7,16 +7,16 @@ import pytest
 
 from pychain.consensus.rulebook import Rulebook
 from pychain.devnet.keys import node_address
+from pychain.netview.devnet import DevnetRecorder
+from pychain.netview.recording import Recording
+from pychain.netview.simulated import SimulationRecorder
 from pychain.sim.world import World
-from pychain.testing.netview.devnet import DevnetRecorder
-from pychain.testing.netview.recording import Recording
-from pychain.testing.netview.simulated import SimulationRecorder
 from tests.api.node import SPEC
 from tests.api.simulated import START, mine
 from tests.devnet.test_devnet_faults import DEV, generate, on_devnet, wait_for_tip
 from tests.integration.explorer.browser import DESKTOP
+from tests.netview.test_view_page import forked, grow, pause_at, read_card, showing
 from tests.support.waiting import async_wait_until
-from tests.testing.netview.test_view_page import forked, grow, pause_at, read_card, showing
 
 READ_MODEL = """
     const [{ Model }, response] = await Promise.all([import("/js/model.js"), fetch("/recording")]);
