@@ -57,13 +57,13 @@ class NetworkId(NamedTuple):
 
 
 class MemberProof(Fields, frozen=True):
-    """The value `member` of `hello`. `serial` is 0 and unused, but a node of 0.19 requires the field."""
+    """The value `member` of `hello`. `serial` is unused, and is sent only because a node of 0.20 requires it."""
 
     name: MemberName
     member_key: KeyBytes
     certificate: Signature
     proof: Signature
-    serial: U64
+    serial: U64 = 0
 
 
 _PROOF_DECODER: Final = msgpack.Decoder(MemberProof)
@@ -88,7 +88,7 @@ class Credentials:
         """Returns the named value `member` for the hello of the node whose public identity key is `identity_key`."""
         key = _member_key(self.secret)
         proof = key.sign(_PROOF_PREFIX + self.network.genesis + identity_key).signature
-        value = MemberProof(self.name, key.verify_key.encode(), self.certificate, proof, serial=0)
+        value = MemberProof(self.name, key.verify_key.encode(), self.certificate, proof)
         return named_value(MEMBER_VALUE, value)
 
 

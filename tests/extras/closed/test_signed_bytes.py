@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from pychain.extras.closed.certificates import NetworkKey
+from pychain.extras.closed.certificates import MemberProof, NetworkKey
 from pychain.extras.closed.invitation import Invitation, InvitationError, decode_invitation, encode_invitation
 from pychain.extras.closed.manifest import ManifestError, sign_manifest, verify_manifest
 from pychain.p2p.limits import MAX_MANIFEST_BODY
@@ -28,6 +28,11 @@ def test_invitation_text_matches_the_documented_format(address: str) -> None:
 
 def test_membership_proof_matches_the_documented_bytes() -> None:
     assert bytes(ANNA.hello_value(b"k" * 32)["member"]) == msgspec.msgpack.encode(REFERENCE.member(b"k" * 32, 0))
+
+
+def test_membership_proof_may_lack_its_unused_serial() -> None:
+    *fields, _ = REFERENCE.member(b"k" * 32, 0)
+    assert msgspec.convert(fields, MemberProof) == MemberProof(*fields, 0)
 
 
 def test_member_secrets_differ_by_name_and_are_hidden_from_repr() -> None:
