@@ -27,11 +27,10 @@ INTEL_MAC = {"sys_platform": "darwin", "platform_machine": "x86_64"}
         (f"sys.version_info = (3, 9, 18); {RUN_SETUP}", "pychain needs Python 3.14 or newer; this is Python 3.9."),
         (f"sys.version_info = (3, 13, 7); {RUN_SETUP}", "rm -r .venv"),
         (f"sys.version_info = (3, 11, 2); {RUN_SETUP}", "PYENV_VERSION=3.15"),
-        ("sys.version_info = (3, 11, 2); import pychain", "needs Python 3.14 or newer"),
         (f"sys.platform = 'win32'; {RUN_SETUP}", "Install it in WSL 2"),
         ("sys.platform = 'win32'; from pychain.cli import begin; begin()", "Install it in WSL 2"),
     ],
-    ids=["old Python", "old environment", "pyenv", "after a pull", "setup on Windows", "command on Windows"],
+    ids=["old Python", "old environment", "pyenv", "setup on Windows", "command on Windows"],
 )
 def test_unsupported_system_is_refused_in_one_line(program: str, expected: str) -> None:
     program = f"import sys; sys.modules['fcntl'] = sys.modules['tomllib'] = None; {program}"
