@@ -2,9 +2,9 @@
 
     python bench/idempotency_keys.py [--against PYTHON] [--keys N] [--rounds N]
 
-PYTHON is the interpreter of an installation of 0.18, whose node keeps at most 250,000 keys by default, so it gets that
-many. Each node first makes and mines its keyed payments, which takes some minutes for a million. Each round then starts
-a copy of its directory. The CPU times of payments include mining them and stopping the node.
+PYTHON is the interpreter of another installation. Each node first makes and mines its keyed payments, which takes some
+minutes for a million. Each round then starts a copy of its directory. The CPU times of payments include mining them and
+stopping the node.
 """
 
 import argparse
@@ -27,7 +27,6 @@ from pychain.client import BlockingClient
 from pychain.ledger.mempool.local import KEPT_BLOCKS
 from pychain.wallet import PrivateKey
 
-FULLEST_POOL = 250_000
 QUEUE = 10_000
 """The pending transfers that an account may have. A block is mined after this many."""
 BATCH = 1_000
@@ -41,21 +40,15 @@ SHOP = encode_address("bench", chains.Account(2).key)
 class Side:
     name: str
     python: str
-    keys: int
     home: Path
 
-    @property
-    def variables(self) -> dict[str, str]:
-        """The node of 0.18 needs room for the measured payments."""
-        return {} if self.python == sys.executable else {"PYCHAIN_MAX_IDEMPOTENCY_KEYS": str(2 * FULLEST_POOL)}
 
-
-def fill(side: Side, network_file: Path) -> None:
+def fill(side: Side, network_file: Path, count: int) -> None:
     """Make and mine the keyed payments that the side's node keeps."""
     filler, genesis_hash = chains.Account(1), parse_spec(network_file.read_text()).genesis_hash
-    with run_node(side.home, network_file, python=side.python, variables=side.variables) as node:
-        for first in range(0, side.keys, BATCH):
-            keys = [f"order {number}" for number in range(first, min(first + BATCH, side.keys))]
+    with run_node(side.home, network_file, python=side.python) as node:
+        for first in range(0, count, BATCH):
+            keys = [f"order {number}" for number in range(first, min(first + BATCH, count))]
             raws = [filler.pay(genesis_hash, filler.key).hex() for _ in keys]
             assert node.call("sendnewtransactions", raws, 0, keys)["error"] is None
             if (first + BATCH) % QUEUE == 0:
@@ -81,7 +74,7 @@ def pay_list(client: BlockingClient) -> int:
 
 def measure(network_file: Path, side: Side, directory: Path) -> Results:
     datadir = shutil.copytree(side.home, directory / "node")
-    start = partial(run_node, datadir, network_file, python=side.python, variables=side.variables)
+    start = partial(run_node, datadir, network_file, python=side.python)
 
     def cost_of(pay: Callable[[BlockingClient], int]) -> float:
         with start() as node, BlockingClient.connect(datadir=datadir) as client:
@@ -108,11 +101,11 @@ def main() -> None:
         network = chains.network([(key, chains.BALANCE) for key in (chains.Account(1).key, PAYER.public_key)])
         network_file = directory / "network.toml"
         network_file.write_text(network.replace("[node]\n", f"[node]\nmax_pending_per_account = {QUEUE}\n"))
-        sides = [Side("pychain", sys.executable, arguments.keys, directory / "pychain")]
+        sides = [Side("pychain", sys.executable, directory / "pychain")]
         if arguments.against:
-            sides.insert(0, Side("0.18", arguments.against, min(arguments.keys, FULLEST_POOL), directory / "earlier"))
+            sides.insert(0, Side("earlier", arguments.against, directory / "earlier"))
         for side in sides:
-            fill(side, network_file)
+            fill(side, network_file, arguments.keys)
         compare(sides, partial(measure, network_file), arguments.rounds)
 
 

@@ -1,4 +1,4 @@
-"""Short tests on pychain's real nodes. `bench/testkit.py` runs a copy of this file, also with older releases."""
+"""Short tests on pychain's real nodes. `bench/testkit.py` runs a copy of this file, also with the last release."""
 
 import json
 import os

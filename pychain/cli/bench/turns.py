@@ -5,8 +5,7 @@
 FOLDER receives a copy of the C core, and the directories replace `sys.path`. The program first prints a line of JSON
 that describes the build. It then reads requests, one on each line, and answers each with the time of a turn.
 
-The other build's interpreter runs this file by its path. So it must work on Python 3.11, and may use only what
-pychain had in version 0.19.
+The other build's interpreter runs this file by its path. So it may use only what the last release of pychain has.
 """
 
 import json
