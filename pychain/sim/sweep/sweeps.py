@@ -6,7 +6,7 @@ import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import BrokenExecutor, ProcessPoolExecutor, as_completed
 from contextlib import contextmanager
-from multiprocessing import active_children, get_context, parent_process
+from multiprocessing import get_context, parent_process
 from types import MappingProxyType
 
 from msgspec import Struct
@@ -108,9 +108,7 @@ def worker_pool(count: int) -> Iterator[ProcessPoolExecutor]:
         except BrokenExecutor:
             raise RunFailedError("a worker process was killed, perhaps for lack of memory: try fewer --jobs") from None
         except BaseException:
-            for worker in active_children():  # they ignore Ctrl-C, so this process notices it first
-                worker.terminate()
-            pool.shutdown(cancel_futures=True)  # and wait, or leftover processes would print errors at exit
+            pool.terminate_workers()  # they ignore Ctrl-C, so this process notices it first
             raise
 
 
