@@ -8,11 +8,13 @@ The client follows no redirect and uses no proxy, so the login goes only to the 
 """
 
 import os
+from collections.abc import Sequence
+from functools import cached_property
 from http import HTTPStatus
 from ipaddress import ip_address
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from msgspec import Struct
+from msgspec import Raw, Struct
 
 from pychain.base.errors import METHOD_NOT_FOUND, ConfigError, DecodeError, PychainError
 from pychain.base.networks import packaged_network_of
@@ -25,6 +27,7 @@ from pychain.client.errors import (
     ClientError,
     RefusedError,
     UnauthorizedError,
+    UnknownFormError,
     UnreachableError,
     UntrustedCertificateError,
 )
@@ -50,6 +53,38 @@ class RemoteNode(LooplessClient):
 
     network = ""
     """The name that the node reports for its network."""
+
+    @cached_property
+    def _latest_answers(self) -> dict[str, list[Raw]]:
+        """The results of each method, from the last request that has called it."""
+        return {}
+
+    async def _post(self, calls: Sequence[Call], timeout_s: float | None) -> list[Raw | RefusedError]:
+        answers = await super()._post(calls, timeout_s)
+        results: dict[str, list[Raw]] = {}
+        for call, answer in zip(calls, answers, strict=True):
+            if not isinstance(answer, RefusedError):
+                results.setdefault(call.method, []).append(answer)
+        self._latest_answers.update(results)
+        return answers
+
+    def find_wrong_answer(self) -> PychainError | None:
+        """Returns an error if one of the latest answers does not have the type that the API declares for it.
+
+        Commands use many answers as plain JSON, because the API's types are slow to import. So this is checked only
+        after an unexpected exception, to learn whether the server or a bug has caused it.
+        """
+        from pychain.api.names import all_methods
+
+        for name, results in self._latest_answers.items():
+            method = all_methods().get(name)
+            try:
+                for result in results:
+                    decode_result(result, Any if method is None else method.result)
+            except UnknownFormError as error:
+                advice = "Check that the URL leads to a node with your version of pychain"
+                return PychainError(f"{name}: {error}. {advice}")
+        return None
 
     @classmethod
     async def open(cls, context: Context, url: NodeUrl) -> RemoteNode:

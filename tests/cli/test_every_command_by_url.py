@@ -100,6 +100,11 @@ def test_commands_that_talk_to_a_node_work_by_url(
     assert shell("wallet", "export", "--output", "phrase.txt").code == 0
     Path("voters.csv").write_text(f"poll,voter\nlunch,{PAYEE}\n")
 
+    # A right answer that seemed wrong would make a bug look like the node's fault.
+    wrong_answers = []
+    close = Context.close
+    monkeypatch.setattr(Context, "close", lambda self: (wrong_answers.append(self.find_wrong_answer()), close(self)))
+
     txid = ""
     with relay(server) as node:
         for line in TOUR:
@@ -113,6 +118,7 @@ def test_commands_that_talk_to_a_node_work_by_url(
                 txid = server.rpc("decoderawtransaction", node.transfers[-1])["txid"]
 
     assert not (server.datadir / "wallets").exists()
+    assert wrong_answers == [None] * len(TOUR)
 
 
 def test_node_names_accounts_in_its_answers_but_not_as_recipients(

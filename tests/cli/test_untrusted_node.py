@@ -341,10 +341,9 @@ def test_faucet_says_that_it_may_have_paid_if_the_answer_has_no_txid(laptop: She
     assert ("the node may have the payment" in error, "--idempotency-key" in error) == (True, True)
 
 
-def test_bug_before_the_first_answer_keeps_its_traceback(
-    laptop: Shell, server: Daemon, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("pychain.cli.chain.query_chain", None)
+@pytest.mark.parametrize("broken", ["query_chain", "print_facts"], ids=["before an answer", "after an answer"])
+def test_bug_keeps_its_traceback(laptop: Shell, server: Daemon, monkeypatch: pytest.MonkeyPatch, broken: str) -> None:
+    monkeypatch.setattr(f"pychain.cli.chain.{broken}", None)
 
     with pytest.raises(TypeError):
         laptop("chain", "block", "1", "--node-url", url_of(server))
