@@ -1,4 +1,4 @@
-"""A command that finds no node or chain names the running devnet."""
+"""A command that finds no node or chain lists the machine's other nodes, among them the running devnet."""
 
 import re
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ import pytest
 from pychain.system.layout import RESTORE_MARKER
 from pychain.system.networks import data_directory, default_devnet_directory
 from tests.cli.run import EXIT_UNREACHABLE, Shell
-from tests.cli.test_half_restored import list_node_commands
+from tests.cli.test_half_restored import ADDRESS, list_node_commands
 from tests.daemon.process import Daemon
 
 pytestmark = pytest.mark.wide
@@ -40,22 +40,42 @@ def test_every_command_that_finds_no_node_names_the_devnet(shell: Shell, options
     texts = {line: result.out + result.err for line, result in results.items()}
     denials = {line: text for line, text in texts.items() if DENIES_A_NODE.search(text)}
     assert {"status", "logs", "backup 1", "chain export 1", "miner", "doctor"} <= denials.keys()
-    assert {line: text for line, text in denials.items() if advice not in text or "has run" in text} == {}
+    assert {line: text for line, text in denials.items() if advice not in text} == {}
     assert [path.name for path in default_devnet_directory().parent.iterdir()] == ["devnet"]
 
 
-def test_wallet_list_names_the_devnet_unless_a_network_is_chosen(shell: Shell) -> None:
-    assert "a devnet runs" in "".join(shell("wallet", "list")[1:])
-    assert "wallet create" in "".join(shell("wallet", "list", "--network", "dev")[1:])
+def test_list_has_each_network_and_devnet_node_with_its_wallets(shell: Shell) -> None:
+    devnet = default_devnet_directory()
+    for name in ("ann", "bob"):
+        shell("wallet", "watch", "rent", ADDRESS, "--wallet", name, "--network", "dev")
+    data_directory(None, "test").mkdir()
+
+    with (
+        Daemon(devnet / "node1", network="dev").wait_ready(),
+        Daemon(devnet / "node2", network="dev").wait_ready(),
+    ):
+        shell.ok("wallet", "watch", "rent", ADDRESS, "--datadir", str(devnet / "node2"))
+        listed = shell.fails(EXIT_UNREACHABLE, "status").partition("on this machine, add ")[2].strip()
+
+    assert listed.split(", or add ") == [
+        "--network test (not running, no wallet)",
+        "--network dev (not running, wallets: ann, bob)",
+        f"--datadir {devnet / 'node0'} (a running devnet on 'dev', no wallet)",
+        f"--datadir {devnet / 'node2'} (a running devnet on 'dev', wallets: default)",
+    ]
+
+
+def test_chosen_directory_gets_no_list(shell: Shell) -> None:
+    assert "this machine" not in shell.fails(EXIT_UNREACHABLE, "status", "--datadir", "mine")
 
 
 def test_half_restored_default_directory_does_not_hide_the_devnet(shell: Shell) -> None:
     data_directory(None, "main").mkdir()
     (data_directory(None, "main") / RESTORE_MARKER).touch()
 
-    assert "a devnet runs" in shell.fails(EXIT_UNREACHABLE, "status")
+    assert "a running devnet" in shell.fails(EXIT_UNREACHABLE, "status")
 
 
 def test_another_chosen_network_gets_no_advice_about_the_devnet(shell: Shell) -> None:
     for line in ("logs", "backup b.tar", "chain export chain.dat", "chain reindex", "miner"):
-        assert "a devnet runs" not in shell(*line.split(), "--network", "test").err
+        assert "a running devnet" not in shell(*line.split(), "--network", "test").err

@@ -42,7 +42,6 @@ def test_network_is_found_by_name_and_by_data_directory(shell: Shell, office: Da
     assert json.loads(shell.ok("getmininginfo", "--network", "office").out)["load"] == 0.1
     for command in (["status"], ["getblockcount"]):
         assert "add --network office" in shell.fails(EXIT_UNREACHABLE, *command)
-    assert "office" not in shell.fails(EXIT_UNREACHABLE, "mine"), "the next line shows that this advice would fail"
     assert "--mine-load" in shell.fails(EXIT_USAGE, "mine", "--network", "office")
     assert "--mine-load" in shell.fails(EXIT_USAGE, "node", "--network", "office", "--mine-interval", "5")
 

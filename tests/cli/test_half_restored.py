@@ -129,7 +129,6 @@ def test_command_without_a_network_advises_the_restore_of_another(shell: Shell, 
     forgotten, chosen = shell(*line.split()), shell(*line.split(), "--network", "main")
 
     assert f"{ADVICE} --network office`" in forgotten.out + forgotten.err
-    assert "wallet create" not in forgotten.out + forgotten.err
     assert ADVICE not in chosen.out + chosen.err
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pychain.base.errors import ConfigError
-from pychain.system.networks import chosen_datadir, data_directory, known_networks, locate, other_networks
+from pychain.system.networks import chosen_datadir, data_directory, known_networks, locate
 
 
 @pytest.fixture(autouse=True)
@@ -53,12 +53,9 @@ def test_unknown_network_error_lists_the_known_networks(name: str) -> None:
         locate(name, environ={})
 
 
-def test_other_networks_are_suggested_only_if_none_was_chosen() -> None:
-    """The second argument of `other_networks` selects the data directories that may be suggested."""
-    office = make_datadir(data_directory(None, "office"), "office")
+def test_network_with_a_spec_in_its_default_directory_is_known() -> None:
+    make_datadir(data_directory(None, "office"), "office")
     assert known_networks()[-1] == "office"
-    assert other_networks(locate(environ={}), office.__eq__) == ["office"]
-    assert other_networks(locate(environ={"PYCHAIN_NETWORK": "main"}), office.__eq__) == []
 
 
 def test_chosen_directory_is_found_without_a_network(tmp_path: Path) -> None:
