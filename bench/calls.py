@@ -181,9 +181,8 @@ def measure(nodes: Sequence[Served], name: str, size: int, rounds: int) -> list[
     for number in range(rounds):
         for served, bodies, own in list(zip(nodes, requests, times, strict=True))[:: -1 if number % 2 else 1]:
             own.append(cpu_us(served.node, bodies) / size)
-    ratios = [median([ours / theirs for ours, theirs in zip(times[0], other, strict=True)]) for other in times[1:]]
-    shown = [f"{value:,.{1 if value < 10 else 0}f}" for value in map(median, times)]
-    return shown + [f"{ratio:.2f}" for ratio in ratios]
+    ours, *others = medians = [round(median(each), 1) for each in times]
+    return [f"{value:,.1f}" for value in medians] + [f"{ours / theirs:.2f}" for theirs in others]
 
 
 def print_table(sides: Sequence[PychainSide], nodes: Sequence[Served], only: Sequence[str], rounds: int) -> None:

@@ -17,7 +17,7 @@ class Named(Protocol):
 def compare[Side: Named](sides: Sequence[Side], measure: Callable[[Side, Path], Results], rounds: int) -> None:
     """Measure each side `rounds` times, each time in a new directory, and print the medians.
 
-    A ratio is the median of the ratios within the rounds, and refers to the first side.
+    A ratio is the quotient of a side's median and the first side's. Its range is that of the ratios within the rounds.
     """
     if rounds < 1:
         raise SystemExit(f"--rounds must be at least 1, not {rounds}")
@@ -30,12 +30,13 @@ def compare[Side: Named](sides: Sequence[Side], measure: Callable[[Side, Path], 
         print(name)
         for side, results in zip(sides, measured, strict=True):
             values = [result[name] for result in results]
-            line = f"  {side.name:<15}{_describe(values):<36}"
-            if results is not measured[0] and all(first[name] for first in measured[0]):
-                ratios = [value / first[name] for value, first in zip(values, measured[0], strict=True)]
-                line += f"{_describe(ratios)} of {sides[0].name}"
+            line = f"  {side.name:<15}{_describe(median(values), values):<36}"
+            firsts = [result[name] for result in measured[0]]
+            if results is not measured[0] and all(firsts):
+                ratios = [value / first for value, first in zip(values, firsts, strict=True)]
+                line += f"{_describe(median(values) / median(firsts), ratios)} of {sides[0].name}"
             print(line.rstrip(), flush=True)
 
 
-def _describe(values: Sequence[float]) -> str:
-    return f"{median(values):9,.2f} ({min(values):,.2f} to {max(values):,.2f})"
+def _describe(result: float, rounds: Sequence[float]) -> str:
+    return f"{result:9,.2f} ({min(rounds):,.2f} to {max(rounds):,.2f})"
