@@ -5,10 +5,12 @@ servers run this checkout with the command line and the variables of the page's 
 """
 
 import os
+import re
 import shlex
 import subprocess
 import sys
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
@@ -19,6 +21,13 @@ from tests.support.guide import Terminal
 from tests.support.nat import NatHost, internet
 from tests.support.output import Block, read_blocks
 from tests.support.waiting import wait_until
+
+pytestmark = [
+    pytest.mark.wide,
+    pytest.mark.timeout(600),
+    pytest.mark.linux("network namespaces"),
+    pytest.mark.needs("ip"),
+]
 
 SERVERS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 LAPTOP = "192.0.2.4"
@@ -72,13 +81,13 @@ def type_block(terminal: Terminal, block: Block) -> None:
     wait_until(matches, lambda: f"{block.text}{differences[-1]}", longest_pause_s=2)
 
 
-@pytest.mark.wide
-@pytest.mark.timeout(600)
-@pytest.mark.linux("network namespaces")
-@pytest.mark.needs("ip")
-def test_three_servers_are_looked_after_from_a_laptop(tmp_path: Path) -> None:
-    installation, *blocks = [block for block in read_blocks(STORY) if block.kind.startswith("sh")]
-    assert "pip install" in installation.text
+def read_commands(kind: str) -> list[Block]:
+    return [block for block in read_blocks(STORY) if block.comment == f"{kind} command"]
+
+
+@contextmanager
+def open_laptop(tmp_path: Path) -> Iterator[Terminal]:
+    """Provide a terminal on the laptop, in the folder `laptop`. Its transcript is the file `shown`."""
     write_programs(tmp_path / "bin")
     home = tmp_path / "laptop"
     home.mkdir()
@@ -96,14 +105,39 @@ def test_three_servers_are_looked_after_from_a_laptop(tmp_path: Path) -> None:
             (tmp_path / address / "namespace").write_text(server.name)
         add_address(laptop := network.public(), LAPTOP)
         transcript = stack.enter_context((tmp_path / "shown").open("w+b"))
-        terminal = stack.enter_context(laptop.call(Terminal, "bash", home, os.environ | variables, transcript))
+        yield stack.enter_context(laptop.call(Terminal, "bash", home, os.environ | variables, transcript))
 
-        for block in blocks:
+
+def test_story_has_only_its_installation_and_the_typed_commands() -> None:
+    installation, *others = [block for block in read_blocks(STORY) if block.kind.startswith("sh")]
+
+    assert "pip install" in installation.text
+    assert others == read_commands("laptop") + read_commands("rehearsal")
+
+
+def test_three_servers_are_looked_after_from_a_laptop(tmp_path: Path) -> None:
+    with open_laptop(tmp_path) as terminal:
+        for block in read_commands("laptop"):
             type_block(terminal, block)
 
         assert "203.0.113.7" in terminal.type("on 192.0.2.2 peers ban\n")
         assert terminal.type("on 192.0.2.1 peers ban\n") == "No bans.\n"
         wait_until(lambda: terminal.type("on 192.0.2.3 getconnectioncount\n") == "2\n", "the node has not returned")
 
-    assert (home / "admin.password").read_text().strip() not in (tmp_path / "shown").read_text()
+    assert (tmp_path / "laptop" / "admin.password").read_text().strip() not in (tmp_path / "shown").read_text()
     assert [path.relative_to(tmp_path).parts[0] for path in tmp_path.rglob("default.json")] == ["laptop"]
+
+
+def test_rehearsal_reaches_a_mined_payment(tmp_path: Path) -> None:
+    select_network, add_settings, pay, show_balance = read_commands("rehearsal")
+    create_wallet, write_settings, *later = read_commands("laptop")
+
+    with open_laptop(tmp_path) as terminal:
+        for block in (select_network, create_wallet, write_settings, add_settings, *later):
+            terminal.type(block.text)  # the output that the page shows is that of `main`
+        wait_until(lambda: re.search(r"(?m)^main +\S+ +[1-9]", terminal.type(show_balance.text)), "no reward")
+        type_block(terminal, pay)
+        type_block(terminal, show_balance)
+
+        for server in SERVERS:
+            type_block(terminal, show_balance._replace(text=f"on {server} wallet balance\n"))
