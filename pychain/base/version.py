@@ -3,4 +3,4 @@
 It is a constant, because asking the installation for it would double the start time.
 """
 
-__version__ = "0.20.0"
+__version__ = "0.21.0"
