@@ -22,36 +22,43 @@ from pychain.system.networks import (
 
 if TYPE_CHECKING:
     from pychain.cli.context import Context
+    from pychain.wallet.keystore import Keystore
 
 
 class OtherNode(NamedTuple):
-    """The default data directory of a network, or the directory of a running node of the default devnet."""
+    """The default data directory of a network, or the directory of a node of the running default devnet."""
 
     network: str
     datadir: Path
     is_running: bool
     is_in_devnet: bool = False
 
-    def list_wallets(self) -> list[str]:
+    @property
+    def keystore(self) -> Keystore:
         from pychain.wallet.keystore import Keystore  # imported late, because it loads the chain's code
 
-        return Keystore(self.datadir / WALLETS_DIRECTORY).names()
+        return Keystore(self.datadir / WALLETS_DIRECTORY)
 
     def describe(self) -> str:
         """Returns the option that selects this node, and what is there: "--network lab (running, wallets: ann)"."""
         if self.is_in_devnet:
             option, state = f"--datadir {shell_path(str(self.datadir))}", f"a running devnet on '{self.network}'"
+            if not self.is_running:
+                restart = f"pychain devnet restart {self.datadir.name.removeprefix('node')}"
+                state = f"the devnet's node has ended; `{restart}` starts it"
         else:
             option, state = f"--network {self.network}", "running" if self.is_running else "not running"
         if os.path.lexists(self.datadir / RESTORE_MARKER):
             return f"{option} (only half restored; run `pychain restore FILE {option}` again)"
-        names = self.list_wallets()
+        if self.keystore.describe_obstacle() is not None:
+            return f"{option} (its wallets cannot be read)"
+        names = self.keystore.names()
         wallets = f"wallets: {', '.join(names)}" if names else "no wallet"
         return f"{option} ({state}, {wallets})"
 
 
 def list_other_nodes(context: Context) -> list[OtherNode]:
-    """Returns the other networks that have a data directory, and then the running nodes of the default devnet."""
+    """Returns the other networks that have a data directory, and then the nodes of the default devnet if it runs."""
     options, location = context.options, context.location
     if "config" in options or os.environ.get("PYCHAIN_CONFIG") or chosen_datadir(options.get("datadir"), None):
         return []
@@ -60,18 +67,19 @@ def list_other_nodes(context: Context) -> list[OtherNode]:
         datadir = data_directory(None, name)
         if datadir != location.datadir and os.path.exists(datadir):
             nodes.append(OtherNode(name, datadir, is_in_use(datadir)))
-    for datadir in sorted(default_devnet_directory().glob("node*")):
-        if is_in_use(datadir) and (network := network_of(datadir)):
-            nodes.append(OtherNode(network, datadir, is_running=True, is_in_devnet=True))
+    in_devnet = sorted(default_devnet_directory().glob("node*"))
+    running = list(filter(is_in_use, in_devnet))
+    if network := next(filter(None, map(network_of, running)), None):
+        nodes += [OtherNode(network, datadir, datadir in running, is_in_devnet=True) for datadir in in_devnet]
     return [node for node in nodes if not location.is_chosen or node.network == location.name]
 
 
 def describe_other_nodes(context: Context) -> str | None:
     """Returns the list as text, or None if it is empty."""
     nodes = list_other_nodes(context)
-    # A devnet can have dozens of nodes, and those without a wallet are as good as the first.
-    later_in_devnet = [node for node in nodes if node.is_in_devnet][1:]
-    listed = [node.describe() for node in nodes if node not in later_in_devnet or node.list_wallets()]
+    # A devnet can have dozens of nodes, and those without a wallet are no better than the first that runs.
+    first = next((node for node in nodes if node.is_in_devnet and node.is_running), None)
+    listed = [node.describe() for node in nodes if not node.is_in_devnet or node == first or node.keystore.names()]
     if not listed:
         return None
     used = f"This command uses the data directory of '{context.location.name}'"

@@ -63,7 +63,7 @@ def _prefer_devnet(context: Context, is_suitable: Callable[[Context], bool]) -> 
     """Select the first running node of the default devnet, if there is one and it is suitable."""
     from pychain.cli.other_nodes import list_other_nodes
 
-    datadir = next((node.datadir for node in list_other_nodes(context) if node.is_in_devnet), None)
+    datadir = next((node.datadir for node in list_other_nodes(context) if node.is_in_devnet and node.is_running), None)
     if datadir is not None and is_suitable(context.inspect(datadir=str(datadir))):
         context.note(f"Using {datadir.name} of the devnet.")
         context.select(datadir=str(datadir))

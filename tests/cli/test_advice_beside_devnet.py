@@ -8,7 +8,7 @@ import pytest
 
 from pychain.system.layout import RESTORE_MARKER
 from pychain.system.networks import data_directory, default_devnet_directory
-from tests.cli.run import EXIT_UNREACHABLE, Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_UNREACHABLE, EXIT_USAGE, Shell
 from tests.cli.test_half_restored import ADDRESS, list_node_commands
 from tests.daemon.process import Daemon
 
@@ -63,6 +63,33 @@ def test_list_has_each_network_and_devnet_node_with_its_wallets(shell: Shell) ->
         f"--datadir {devnet / 'node0'} (a running devnet on 'dev', no wallet)",
         f"--datadir {devnet / 'node2'} (a running devnet on 'dev', wallets: default)",
     ]
+
+
+def test_list_says_how_to_restart_the_ended_node_that_has_the_wallet(shell: Shell) -> None:
+    ended = default_devnet_directory() / "node1"
+    shell("wallet", "watch", "rent", ADDRESS, "--wallet", "devnet", "--network", "dev", "--datadir", str(ended))
+
+    error = shell.fails(EXIT_FAILURE, "wallet", "balance", "--wallet", "devnet")
+
+    assert f"{ended} (the devnet's node has ended; `pychain devnet restart 1` starts it, wallets: devnet)" in error
+
+
+def test_missing_wallet_names_the_option_for_another_if_the_command_has_it(shell: Shell) -> None:
+    shell("wallet", "watch", "rent", ADDRESS, "--wallet", "shop", "--network", "dev")
+
+    assert "--wallet NAME" in shell.fails(EXIT_FAILURE, "wallet", "address", "--network", "dev")
+    assert "--wallet NAME" not in shell.fails(EXIT_FAILURE, "wallet", "password", "typo", "--network", "dev")
+
+
+def test_list_does_not_deny_wallets_that_it_cannot_read(shell: Shell) -> None:
+    data_directory(None, "test").mkdir()
+    (data_directory(None, "test") / "wallets").symlink_to("/an unmounted disk/wallets")
+
+    assert "--network test (its wallets cannot be read)" in shell.fails(EXIT_UNREACHABLE, "status")
+
+
+def test_exit_code_without_a_chain_does_not_depend_on_other_nodes(shell: Shell) -> None:
+    assert shell("chain", "export", "x").code == shell("chain", "export", "x", "--datadir", "mine").code == EXIT_USAGE
 
 
 def test_chosen_directory_gets_no_list(shell: Shell) -> None:

@@ -103,7 +103,12 @@ def test_commands_that_talk_to_a_node_work_by_url(
     # A right answer that seemed wrong would make a bug look like the node's fault.
     wrong_answers = []
     close = Context.close
-    monkeypatch.setattr(Context, "close", lambda self: (wrong_answers.append(self.find_wrong_answer()), close(self)))
+
+    def check_and_close(context: Context) -> None:
+        wrong_answers.append(context.remote.find_wrong_answer())
+        close(context)
+
+    monkeypatch.setattr(Context, "close", check_and_close)
 
     txid = ""
     with relay(server) as node:

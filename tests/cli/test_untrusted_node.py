@@ -341,12 +341,33 @@ def test_faucet_says_that_it_may_have_paid_if_the_answer_has_no_txid(laptop: She
     assert ("the node may have the payment" in error, "--idempotency-key" in error) == (True, True)
 
 
-@pytest.mark.parametrize("broken", ["query_chain", "print_facts"], ids=["before an answer", "after an answer"])
-def test_bug_keeps_its_traceback(laptop: Shell, server: Daemon, monkeypatch: pytest.MonkeyPatch, broken: str) -> None:
-    monkeypatch.setattr(f"pychain.cli.chain.{broken}", None)
+def test_bug_before_the_first_answer_keeps_its_traceback(
+    laptop: Shell, server: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pychain.cli.chain.query_chain", None)
 
     with pytest.raises(TypeError):
         laptop("chain", "block", "1", "--node-url", url_of(server))
+
+
+def test_bug_after_right_answers_is_reported_as_a_bug(
+    laptop: Shell, server: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pychain.cli.chain.print_facts", None)
+
+    result = laptop("chain", "block", "1", "--node-url", url_of(server))
+
+    assert (result.code, result.err.startswith("Traceback"), "TypeError" in result.err) == (EXIT_FAILURE, True, True)
+    assert "wrong form" not in result.err
+
+
+def test_traceback_that_quotes_an_answer_has_no_password(laptop: Shell, server: Daemon) -> None:
+    password = login_of(server).partition(":")[2]
+
+    with relay(server, getblockchaininfo=lambda info: info | {"chainwork": f"x{password}"}) as node:
+        result = laptop("chain", "info", "--node-url", node.url)
+
+    assert (result.code, "ValueError" in result.err, password in result.err) == (EXIT_FAILURE, True, False)
 
 
 def test_status_gives_the_full_path_of_a_page_that_a_warning_names(laptop: Shell, server: Daemon) -> None:

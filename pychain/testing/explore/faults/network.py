@@ -260,7 +260,7 @@ class FaultyNetwork(ExploredNetwork):
 
     def _describe_undone(self, kind: str, height: int) -> str:
         text = f"the block at height {height}, from {self._injection.step_text}, replaces another miner's block"
-        return f"{text} with {_UNDONE_TRANSFERS[kind]}, which the program has seen"
+        return f"{text} that the program has seen, and that has {_UNDONE_TRANSFERS[kind]}"
 
     def _mine_twice(self, node: int, address: str, hashes: list[str], kind: str) -> Script:
         """Mine a stranger's block, and replace it with a block that pays `address`. Adds that block to `hashes`."""
