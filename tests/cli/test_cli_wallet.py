@@ -215,7 +215,7 @@ def test_unlocked_wallet_signs_without_a_password(
 @pytest.mark.parametrize(
     ("args", "message"),
     [
-        (["wallet", "address"], "there is no wallet 'default' (there is none yet)"),
+        (["wallet", "address"], "wallets (there is none yet)"),
         (["wallet", "address", "--new", "rent"], "there is no wallet 'default'"),
         (["wallet", "balance", "--wallet", "../x"], "'../x' is not a wallet name"),
         (["wallet", "create", "a/b"], "'a/b' is not a wallet name"),
