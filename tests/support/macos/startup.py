@@ -6,6 +6,7 @@ Libraries still see Linux, because their code for macOS is not installed.
 import fcntl
 import os
 import sys
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import ModuleType
 
 NEED_THE_REAL_KERNEL = {
@@ -34,7 +35,23 @@ class System(ModuleType):
         vars(self)["platform"] = name
 
 
+class PsutilLoader(SourceFileLoader):
+    """Lets psutil read the hidden /proc, because on a real Mac it asks the kernel."""
+
+    @classmethod
+    def find_spec(cls, name: str, *_: object) -> ModuleSpec | None:
+        spec = PathFinder.find_spec(name) if name == "psutil" else None
+        if spec is not None:
+            spec.loader = cls(name, spec.origin)
+        return spec
+
+    def exec_module(self, module: ModuleType) -> None:
+        super().exec_module(module)
+        module.PROCFS_PATH = "//proc"
+
+
 sys.__class__ = System
+sys.meta_path.insert(0, PsutilLoader)
 fcntl.F_FULLFSYNC = 51  # Linux refuses this command, as some volumes of a Mac do
 del os.fdatasync, os.sched_getaffinity, os.sched_setaffinity
 os.process_cpu_count = os.cpu_count  # on Linux it calls `sched_getaffinity`
