@@ -150,9 +150,10 @@ def test_signed_payment_is_not_sent_to_a_card_that_was_revoked_meanwhile(anna: P
     anna.until(lambda: anna.link.faulted)
     assert teacher.shell("network", "revoke", "jan-meier").code == 0
 
+    # The link heals only afterwards, because an attempt from before the revocation may still be under way.
+    anna.until(lambda: anna.states != ["sending"])
     anna.link.heal()
 
-    anna.until(lambda: anna.states != ["sending"])
     assert ("Not sent: the card of jan-meier is revoked" in anna.text, anna.mine_payments()) == (True, 0)
 
 
