@@ -96,4 +96,4 @@ def is_only_another_node_running(context: Context) -> bool:
 def warn_of_default_network(context: Context) -> None:
     """Warn that a new wallet is made for the default network, if only another node runs."""
     if is_only_another_node_running(context):
-        context.warn(context.add_other_nodes("this wallet is for the default network, whose node does not run"))
+        context.warn(context.mention_other_nodes("this wallet is for the default network, whose node does not run"))

@@ -23,7 +23,7 @@ def prefer_running(context: Context, is_suitable: Callable[[Context], bool] = la
     if context.json or context.is_by_url or screen_width() is None:
         return
     with suppress(ConfigError):  # the command reports that itself, or works in spite of it
-        if context.location.is_chosen:
+        if context.location.is_chosen:  # the usual case, which saves the import below
             return
         from pychain.cli.other_nodes import is_only_another_node_running, list_other_nodes
 
@@ -31,7 +31,7 @@ def prefer_running(context: Context, is_suitable: Callable[[Context], bool] = la
             return
         networks = [node for node in list_other_nodes(context) if not node.is_in_devnet]
         running = [node.network for node in networks if node.is_running]
-        if len(running) == 1 and is_suitable(context.inspect(network=running[0])):
+        if len(running) == 1 and is_suitable(context.with_selection(network=running[0])):
             context.note(f"Using --network {running[0]}, because no node runs on '{context.location.name}'.")
             context.select(network=running[0])
         elif not networks and not context.location.datadir.exists():
@@ -54,8 +54,8 @@ def prefer_devnet_wallet(context: Context, name: str) -> None:
 def is_open_to_devnet(context: Context) -> bool:
     """Returns True if `--wallet devnet` has no other meaning: no network is chosen, and none has such a wallet."""
     with suppress(ConfigError):
-        wallets = (name for each in known_networks() for name in context.inspect(network=each).keystore.names())
-        return not context.location.is_chosen and DEVNET_WALLET not in wallets
+        keystores = (context.with_selection(network=name).keystore for name in known_networks())
+        return not context.location.is_chosen and not any(DEVNET_WALLET in each.names() for each in keystores)
     return False
 
 
@@ -64,7 +64,7 @@ def _prefer_devnet(context: Context, is_suitable: Callable[[Context], bool]) -> 
     from pychain.cli.other_nodes import list_other_nodes
 
     datadir = next((node.datadir for node in list_other_nodes(context) if node.is_in_devnet and node.is_running), None)
-    if datadir is not None and is_suitable(context.inspect(datadir=str(datadir))):
+    if datadir is not None and is_suitable(context.with_selection(datadir=str(datadir))):
         context.note(f"Using {datadir.name} of the devnet.")
         context.select(datadir=str(datadir))
 
