@@ -19,7 +19,7 @@ LOGIN_VARIABLE = "PYCHAIN_NODE_LOGIN"
 CERTIFICATE_VARIABLE = "PYCHAIN_NODE_CERTIFICATE"
 
 _SHORTEST_HIDDEN = 8
-"""A shorter password is not searched for in messages, because it would match parts of ordinary words."""
+"""A shorter password is searched for only after its user's name, because it would match parts of ordinary words."""
 
 
 class Use(Enum):
@@ -105,7 +105,9 @@ class NodeUrl:
     def hide_login(self, text: str) -> str:
         """Returns a message without the password. A server's answer can repeat what it was sent."""
         password = self.login.partition(":")[2]
-        for secret in (b2a_base64(os.fsencode(self.login), newline=False).decode(), password):
+        encoded = b2a_base64(os.fsencode(self.login), newline=False).decode()
+        escaped = repr(password)[1:-1]
+        for secret in (encoded, password, escaped, self.login):
             if len(secret) >= _SHORTEST_HIDDEN:
                 text = text.replace(secret, "(a password, not shown)")
         return text

@@ -2,6 +2,7 @@
 
 import json
 import threading
+from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
@@ -79,16 +80,18 @@ class RefusalError(Exception):
 
 
 @contextmanager
-def relay(node: Daemon, **lies: Callable[[Any], Any]) -> Iterator[Relay]:
-    """Yields a relay to a node. Each keyword is a method, and its function alters that method's results.
+def relay(node: Daemon, *, accepts_any_login: bool = False, **lies: Callable[[Any], Any]) -> Iterator[Relay]:
+    """Yields a relay to a node. Each further keyword is a method, and its function alters that method's results.
 
     A transfer is not passed on if its method has a lie, whose function then gets None.
     """
     calls: list[Call] = []
 
     def forward(request: BaseHTTPRequestHandler, body: bytes | None) -> tuple[int, bytes]:
+        own_login = f"Basic {b64encode(login_of(node).encode()).decode()}"
+        authorization = own_login if accepts_any_login else request.headers["Authorization"]
         with closing(HTTPConnection(url_of(node).removeprefix("http://"), timeout=TIMEOUT_S)) as link:
-            link.request(request.command, request.path, body, {"Authorization": request.headers["Authorization"]})
+            link.request(request.command, request.path, body, {"Authorization": authorization})
             response = link.getresponse()
             return response.status, response.read()
 

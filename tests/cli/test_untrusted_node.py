@@ -1,5 +1,6 @@
 """A wallet pays through the node at a URL without trusting its answers."""
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -368,6 +369,45 @@ def test_traceback_that_quotes_an_answer_has_no_password(laptop: Shell, server: 
         result = laptop("chain", "info", "--node-url", node.url)
 
     assert (result.code, "ValueError" in result.err, password in result.err) == (EXIT_FAILURE, True, False)
+
+
+@pytest.mark.parametrize(
+    "password", ["hunter2", "back\\slash-hunter2", "hunter2" * 40], ids=["short", "escaped", "cut"]
+)
+def test_traceback_has_no_form_of_the_password(
+    laptop: Shell, server: Daemon, monkeypatch: pytest.MonkeyPatch, password: str
+) -> None:
+    with relay(server, accepts_any_login=True, getblockchaininfo=lambda info: info | {"chainwork": password}) as node:
+        monkeypatch.setenv("PYCHAIN_NODE_LOGIN", f"ann:{password}")
+        result = laptop("chain", "info", "--node-url", node.url)
+
+    assert ("ValueError" in result.err, "hunter2" in result.err) == (True, False)
+
+
+@pytest.mark.parametrize("password", ["hunter2", "back\\slash-hunter2"], ids=["short", "escaped"])
+def test_error_that_quotes_the_login_has_no_password(
+    laptop: Shell, server: Daemon, monkeypatch: pytest.MonkeyPatch, password: str
+) -> None:
+    with relay(
+        server, accepts_any_login=True, getchaintips=lambda tips: [tips[0] | {"status": f"ann:{password}"}]
+    ) as node:
+        monkeypatch.setenv("PYCHAIN_NODE_LOGIN", f"ann:{password}")
+        error = laptop.fails(EXIT_FAILURE, "chain", "tips", "--node-url", node.url)
+
+    assert ("(a password, not shown)" in error, "hunter2" in error) == (True, False)
+
+
+def test_bug_after_a_payment_is_a_json_error_that_names_the_transfer(
+    laptop: Shell, server: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pychain.cli.sending.print_result", None)
+
+    with relay(server) as node:
+        result = laptop("wallet", "send", PAYEE, "1", "--yes", "--json", "--node-url", node.url)
+
+    error = json.loads(result.err)["error"]
+    assert (result.code, error["code"], len(node.transfers)) == (EXIT_FAILURE, EXIT_FAILURE, 1)
+    assert [part for part in ("a bug in pychain", "TypeError", "was sent") if part not in error["message"]] == []
 
 
 def test_status_gives_the_full_path_of_a_page_that_a_warning_names(laptop: Shell, server: Daemon) -> None:
