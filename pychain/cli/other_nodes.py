@@ -5,6 +5,7 @@ out: every entry if a data directory is chosen, and the other networks if a netw
 """
 
 import os
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -65,9 +66,9 @@ def list_other_nodes(context: Context) -> list[OtherNode]:
     nodes = []
     for name in dict.fromkeys([*known_networks(), *half_restored_networks()]):
         datadir = data_directory(None, name)
-        if datadir != location.datadir and os.path.exists(datadir):
+        if datadir != location.datadir and os.path.isdir(datadir):
             nodes.append(OtherNode(name, datadir, is_in_use(datadir)))
-    in_devnet = sorted(default_devnet_directory().glob("node*"))
+    in_devnet = sorted(path for path in default_devnet_directory().glob("node*") if re.fullmatch(r"node\d+", path.name))
     running = list(filter(is_in_use, in_devnet))
     if network := next(filter(None, map(network_of, running)), None):
         nodes += [OtherNode(network, datadir, datadir in running, is_in_devnet=True) for datadir in in_devnet]

@@ -11,7 +11,8 @@ from contextlib import suppress
 from pychain.base.errors import ConfigError
 from pychain.cli.context import Context
 from pychain.cli.output import screen_width
-from pychain.system.networks import DEVNET_WALLET, known_networks
+from pychain.system.layout import WALLETS_DIRECTORY
+from pychain.system.networks import DEVNET_WALLET, data_directory, known_networks
 
 
 def prefer_running(context: Context, is_suitable: Callable[[Context], bool] = lambda _: True) -> None:
@@ -53,8 +54,10 @@ def prefer_devnet_wallet(context: Context, name: str) -> None:
 
 def is_open_to_devnet(context: Context) -> bool:
     """Returns True if `--wallet devnet` has no other meaning: no network is chosen, and none has such a wallet."""
+    from pychain.wallet.keystore import Keystore  # imported late, because it loads the chain's code
+
     with suppress(ConfigError):
-        keystores = (context.with_selection(network=name).keystore for name in known_networks())
+        keystores = (Keystore(data_directory(None, name) / WALLETS_DIRECTORY) for name in known_networks())
         return not context.location.is_chosen and not any(DEVNET_WALLET in each.names() for each in keystores)
     return False
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pychain.system.layout import RESTORE_MARKER
+from pychain.system.layout import RESTORE_MARKER, SPEC_FILE
 from pychain.system.networks import data_directory, default_devnet_directory
 from tests.cli.run import EXIT_FAILURE, EXIT_UNREACHABLE, EXIT_USAGE, Shell
 from tests.cli.test_half_restored import ADDRESS, list_node_commands
@@ -72,6 +72,27 @@ def test_list_says_how_to_restart_the_ended_node_that_has_the_wallet(shell: Shel
     error = shell.fails(EXIT_FAILURE, "wallet", "balance", "--wallet", "devnet")
 
     assert f"{ended} (the devnet's node has ended; `pychain devnet restart 1` starts it, wallets: devnet)" in error
+
+
+def test_list_leaves_out_a_copy_of_a_devnet_node_and_a_plain_file(shell: Shell) -> None:
+    copy = default_devnet_directory() / "node0.bak"
+    shell("wallet", "watch", "rent", ADDRESS, "--network", "dev", "--datadir", str(copy))
+    data_directory(None, "dev").touch()
+
+    listed = shell.fails(EXIT_UNREACHABLE, "status").partition("on this machine, add ")[2].strip()
+
+    assert listed == f"--datadir {default_devnet_directory() / 'node0'} (a running devnet on 'dev', no wallet)"
+
+
+def test_wallet_of_the_devnet_is_found_beside_a_damaged_spec(shell: Shell) -> None:
+    node0 = default_devnet_directory() / "node0"
+    shell.ok("wallet", "watch", "rent", ADDRESS, "--wallet", "devnet", "--datadir", str(node0))
+    data_directory(None, "lab").mkdir()
+    (data_directory(None, "lab") / SPEC_FILE).write_text("no TOML")
+
+    result = shell("wallet", "balance", "--wallet", "devnet")
+
+    assert (result.code, result.err) == (0, "Using node0 of the devnet.\n")
 
 
 def test_missing_wallet_names_the_option_for_another_if_the_command_has_it(shell: Shell) -> None:

@@ -56,6 +56,7 @@ def test_unknown_network_error_lists_the_known_networks(name: str) -> None:
 def test_network_with_a_spec_in_its_default_directory_is_known() -> None:
     make_datadir(data_directory(None, "office"), "office")
     make_datadir(data_directory(None, "office.bak"), "office")
+    make_datadir(data_directory(None, "office-old"), "office")
     assert known_networks()[-1] == "office"
 
 
