@@ -25,6 +25,7 @@ def test_guarded_module_has_no_unknown_function(name):
     "source",
     [
         *(f"import uuid\nuuid.uuid{version}()" for version in (1, 4, 6, 7, 8)),
+        *(f"import uuid\nuuid.uuid8({blocks})" for blocks in ("1, 2", "b=2, c=3", "1, None, 3")),
         "import random\nrandom.Random(1).seed()",
         '__lazy_modules__ = ["datetime"]\nfrom datetime import datetime\ndatetime.now()',
         *(
@@ -37,3 +38,12 @@ def test_guarded_module_has_no_unknown_function(name):
 def test_clock_and_randomness_are_refused(source):
     with pytest.raises(ImpureError):
         exec(source, {"__builtins__": purity.builtins_of_plugins(), "__name__": "plugin"})
+
+
+@pytest.mark.parametrize("call", ["uuid.uuid8(0, 2, 3)", "uuid.uuid8(0, c=3, b=2)"])
+def test_uuid8_works_with_all_its_blocks(call):
+    names = {"__builtins__": purity.builtins_of_plugins(), "__name__": "plugin"}
+
+    exec(f"import uuid\nresult = {call}", names)
+
+    assert str(names["result"]) == "00000000-0000-8002-8000-000000000003"

@@ -52,7 +52,7 @@ _IMPURE = {
     ),
     "threading": {"Thread": "waiting", "Timer": "waiting"},
     "time": dict.fromkeys(("time", "time_ns", "monotonic", "monotonic_ns"), "clock") | {"sleep": "waiting"},
-    "uuid": dict.fromkeys(("uuid1", "uuid4", "uuid6", "uuid7", "uuid8"), "randomness"),
+    "uuid": dict.fromkeys(("uuid1", "uuid4", "uuid6", "uuid7"), "randomness"),
 }
 """The blocked names of each module, with their kind."""
 _TIMERS = ("perf_counter", "process_time", "thread_time", "clock_gettime")
@@ -156,9 +156,23 @@ def _call_with_time(function: Callable[..., Any], position: int, blocked: Callab
     return function(*arguments) if len(arguments) > position and arguments[position] is not None else blocked()
 
 
+def _pure_uuid(guards: Guards) -> ModuleType:
+    """Returns a copy of `uuid` that makes UUIDs only from given values."""
+    module = _restrict_module("uuid", guards)
+    original = module.uuid8
+
+    def uuid8(a: int | None = None, b: int | None = None, c: int | None = None) -> Any:
+        if None in (a, b, c):
+            _blocked_function("uuid.uuid8 without all three arguments", guards.explain("randomness"))()
+        return original(a, b, c)
+
+    return _copy_module(module, {"uuid8": uuid8})
+
+
 _PURE: dict[str, Callable[[Guards], ModuleType]] = {
     **{name: partial(_restrict_module, name) for name in _IMPURE},
     "random": _pure_random,
     "datetime": _pure_datetime,
     "time": _pure_time,
+    "uuid": _pure_uuid,
 }
