@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from pychain.testing.explore.faults.kinds import ALL, KINDS, Fault, parse_selection
+from tests.support.ports import reserve_port
 from tests.testing.runtimes import run_pytest
 
 PROGRAMS = Path(__file__).with_name("faulty")
@@ -18,7 +19,8 @@ wide = pytest.mark.wide
 
 
 @pytest.fixture
-def project(tmp_path: Path) -> Path:
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("RESERVED_PORT", str(reserve_port()))  # another test could take it while its server is down
     folder = shutil.copytree(PROGRAMS, tmp_path / "project", ignore=shutil.ignore_patterns("__pycache__"))
     (folder / "fixtures.py").rename(folder / "conftest.py")
     return folder

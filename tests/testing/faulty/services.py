@@ -2,7 +2,6 @@
 
 import json
 import os
-import socket
 import sys
 import time
 from contextlib import suppress
@@ -114,8 +113,7 @@ def test_payout_beside_a_watcher(node, buggy, tmp_path):
 
 
 def test_server(node, buggy, tmp_path):
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = int(os.environ["RESERVED_PORT"])
     node.start_program(command(serve_height, tmp_path / "busy", buggy, port), port=port)
     node.mine()
     answers = []
