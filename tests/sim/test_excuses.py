@@ -488,7 +488,7 @@ def test_replacement_needs_a_higher_fee_unless_the_transfer_may_have_left_the_me
     if has_rival:
         pair.pay(pair.miner, fee=4_000)
     own = pair.transfer(fee=5_000)
-    pair.inspector.payments.on_accepted(pair.follower, own.raw)
+    pair.inspector.payments.on_accepted(pair.follower, own.raw, pair.follower.started_ns)
 
     # The payments are not checked until the follower gives its reason.
     with pair.patch.context() as patch:

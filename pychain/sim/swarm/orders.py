@@ -165,6 +165,7 @@ class Program:
             yield STEP_NS
         attempts = self._sign(host, numbers)
         self._unanswered |= {each.transfer.txid: each.transfer.raw for each in attempts}
+        life_ns = host.started_ns
         call = _begin(host, attempts)
         self._on_call()
         yield STEP_NS
@@ -174,7 +175,7 @@ class Program:
         for attempt, txid in zip(attempts, txids, strict=False):
             self._inspector.orders.on_acknowledged(attempt, txid)
             if raw := self._unanswered.pop(txid, None):
-                self._inspector.payments.on_accepted(host, raw)
+                self._inspector.payments.on_accepted(host, raw, life_ns)
         ambiguity = None if refusal is None else AMBIGUOUS.match(refusal)
         if refusal is not None:
             for attempt in attempts[len(txids) :]:
