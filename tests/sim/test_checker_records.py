@@ -4,6 +4,7 @@ import pytest
 
 from pychain.node.requests import SubmitHeader
 from pychain.sim.checkers import oracle
+from pychain.sim.network import LinkModel
 from tests.sim.checked_pair import CheckedPair
 from tests.sim.test_excuses import reset_the_connection, tear_a_block
 from tests.sim.test_rules_fire import warn_of_a_payment
@@ -22,6 +23,15 @@ def test_honest_block_does_not_excuse_an_overlooked_payment(pair):
 
     warn_of_a_payment(pair)
     assert pair.broken_rules() == {"payment-overlooked"}
+
+
+@pytest.mark.parametrize(("backlog_s", "rules"), [(14, {"payment-overlooked"}), (16, set())])
+def test_only_a_backlog_on_a_narrow_link_excuses_an_overlooked_payment(pair, backlog_s, rules):
+    warn_of_a_payment(pair)
+    narrow = LinkModel(bytes_per_s=pair.queries.mempool.bytes // backlog_s)
+    pair.world.network.set_link("miner", "follower", narrow)
+
+    assert pair.broken_rules() == rules
 
 
 def test_node_may_lack_a_transfer_only_if_it_has_a_rival(pair):

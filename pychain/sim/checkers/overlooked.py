@@ -11,16 +11,22 @@ from pychain.node.events import Event, NewTip
 from pychain.sim.checkers.violation import CheckContext
 from pychain.sim.host import Host
 
+BACKLOG_S = 15
+"""If the narrowest link needs longer than this for a mempool, a few hops can take as long as the warning waits."""
+
 
 class OverlookedChecker:
-    """Reports the warning `transfers-waiting`, unless forged blocks explain it. They leave out pending transfers."""
+    """Reports the warning `transfers-waiting`, unless forged blocks or a backlog explain it.
+
+    Forged blocks leave out pending transfers. On a narrow link, blocks overtake a backlog of transfers.
+    """
 
     def __init__(self, case: CheckContext) -> None:
         self._case = case
         self._mined: set[bytes] = set()
         """The hashes of the blocks that miners have found. All other blocks are forged."""
         self._excused: set[str] = set()
-        """The hosts that have connected a forged block since their mempools were last seen empty."""
+        """The hosts that have connected a forged block, or had a backlog, since their mempools were last seen empty."""
 
     def found(self, block: Block) -> None:
         self._mined.add(block.hash)
@@ -31,10 +37,14 @@ class OverlookedChecker:
 
     def check(self, hosts: Iterable[Host]) -> None:
         """Report each of these running hosts that shows the warning without an excuse."""
+        network = self._case.world.network
+        lowest_bytes_per_s = min(link.bytes_per_s for link in (network.link, *network.links.values()))
         for host in hosts:
             queries = host.node.queries
             if not len(queries.mempool):
                 self._excused.discard(host.name)
+            elif queries.mempool.bytes > BACKLOG_S * lowest_bytes_per_s:
+                self._excused.add(host.name)
             for warning in queries.coded_warnings():
                 if warning.code is WarningCode.TRANSFERS_WAITING and host.name not in self._excused:
                     self._case.report("payment-overlooked", host, f"it warns that {warning.text}")
