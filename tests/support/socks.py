@@ -55,8 +55,10 @@ class SocksServer:
         login = "" if self.login is None else f"{self.login[0]}:{self.login[1]}@"
         return f"socks5://{login}127.0.0.1:{self.port}"
 
-    def _start(self, run: object, *arguments: object) -> None:
-        threading.Thread(target=run, args=arguments, daemon=True).start()  # type: ignore[arg-type]
+    def _start(self, run: object, *arguments: object) -> threading.Thread:
+        thread = threading.Thread(target=run, args=arguments, daemon=True)  # type: ignore[arg-type]
+        thread.start()
+        return thread
 
     def _accept(self) -> None:
         with suppress(OSError):
@@ -79,11 +81,13 @@ class SocksServer:
             if destination is None:
                 client.close()
                 return
-            upstream = socket.create_connection(destination, timeout=TIMEOUT_S)
-            upstream.settimeout(None)
-            self._streams.append(upstream)
-            self._start(_pump, client, upstream)
-            _pump(upstream, client)
+            # This thread closes the socket too, because the server may exit before the socket is in its list.
+            with socket.create_connection(destination, timeout=TIMEOUT_S) as upstream:
+                upstream.settimeout(None)
+                self._streams.append(upstream)
+                forwarding = self._start(_pump, client, upstream)
+                _pump(upstream, client)
+                forwarding.join()
 
     def _negotiate_method(self, client: socket.socket) -> None:
         version, count = _read(client, 2)
