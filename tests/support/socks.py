@@ -5,7 +5,7 @@ It records requests, and resolves names only from a table.
 
 import socket
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from ipaddress import ip_address
@@ -55,8 +55,8 @@ class SocksServer:
         login = "" if self.login is None else f"{self.login[0]}:{self.login[1]}@"
         return f"socks5://{login}127.0.0.1:{self.port}"
 
-    def _start(self, run: object, *arguments: object) -> threading.Thread:
-        thread = threading.Thread(target=run, args=arguments, daemon=True)  # type: ignore[arg-type]
+    def _start(self, run: Callable[..., None], *arguments: object) -> threading.Thread:
+        thread = threading.Thread(target=run, args=arguments, daemon=True)
         thread.start()
         return thread
 
