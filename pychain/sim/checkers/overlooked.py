@@ -11,8 +11,9 @@ from pychain.node.events import Event, NewTip
 from pychain.sim.checkers.violation import CheckContext
 from pychain.sim.host import Host
 
-BACKLOG_S = 15
-"""If the narrowest link needs longer than this for a mempool, a few hops can take as long as the warning waits."""
+MAX_SENDING_S = 15
+"""A mempool is a backlog if the narrowest link needs longer than this to send it. Four such hops take a minute, and a
+node may warn after that time."""
 
 
 class OverlookedChecker:
@@ -43,7 +44,7 @@ class OverlookedChecker:
             queries = host.node.queries
             if not len(queries.mempool):
                 self._excused.discard(host.name)
-            elif queries.mempool.bytes > BACKLOG_S * lowest_bytes_per_s:
+            elif queries.mempool.bytes > MAX_SENDING_S * lowest_bytes_per_s:
                 self._excused.add(host.name)
             for warning in queries.coded_warnings():
                 if warning.code is WarningCode.TRANSFERS_WAITING and host.name not in self._excused:
