@@ -107,7 +107,7 @@ class NodeUrl:
         password = self.login.partition(":")[2]
         encoded = b2a_base64(os.fsencode(self.login), newline=False).decode()
         escaped = repr(password)[1:-1]
-        for secret in (encoded, password, escaped, self.login):
+        for secret in dict.fromkeys((encoded, password, escaped, self.login)):
             if len(secret) >= _SHORTEST_HIDDEN:
                 text = text.replace(secret, "(a password, not shown)")
         return text

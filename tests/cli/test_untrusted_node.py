@@ -13,6 +13,7 @@ from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import packaged_text
 from pychain.chain.transaction import decode_transfer, new_transfer, transfer_body
 from pychain.cli.manual import find_manual
+from pychain.cli.node_url import NodeUrl
 from pychain.cli.sending import MAX_UNTRUSTED_SURCHARGE
 from pychain.ledger.store import RESYNC_ADVICE
 from pychain.system.layout import FAUCET_FILE
@@ -395,6 +396,12 @@ def test_error_that_quotes_the_login_has_no_password(
         error = laptop.fails(EXIT_FAILURE, "chain", "tips", "--node-url", node.url)
 
     assert ("(a password, not shown)" in error, "hunter2" in error) == (True, False)
+
+
+def test_password_is_hidden_once_if_the_placeholder_contains_it() -> None:
+    url = NodeUrl("http://127.0.0.1:1", "ann:password", "", is_typed=True)
+
+    assert url.hide_login("got password") == "got (a password, not shown)"
 
 
 def test_bug_after_a_payment_is_a_json_error_that_names_the_transfer(
