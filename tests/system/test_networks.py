@@ -3,6 +3,7 @@
 The first three fields of `locate`'s result are the network's name, its data directory and the path of its spec.
 """
 
+import os
 from pathlib import Path
 
 import pytest
@@ -58,6 +59,12 @@ def test_network_with_a_spec_in_its_default_directory_is_known() -> None:
     make_datadir(data_directory(None, "office.bak"), "office")
     make_datadir(data_directory(None, "office-old"), "office")
     assert known_networks()[-1] == "office"
+
+
+def test_known_networks_does_not_wait_for_a_spec_that_is_a_pipe() -> None:
+    data_directory(None, "lab").mkdir(parents=True)
+    os.mkfifo(data_directory(None, "lab") / "spec.toml")
+    assert "main" in known_networks()
 
 
 def test_chosen_directory_is_found_without_a_network(tmp_path: Path) -> None:
