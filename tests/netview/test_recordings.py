@@ -248,6 +248,22 @@ def test_devnet_blocks_wait_for_a_cut_link_and_for_a_stopped_node(tmp_path: Path
 
 
 @pytest.mark.wide
+def test_devnet_node_keeps_a_client_that_a_recorder_takes_during_close(tmp_path: Path) -> None:
+    async def take_during_close(devnet: Devnet) -> None:
+        node = devnet.nodes[0]
+        await node.client.call("getblockcount")
+        closing = asyncio.create_task(node.close())
+        await asyncio.sleep(0)
+
+        taken = node.client
+        await closing
+
+        assert node.client is taken  # otherwise nobody would close it
+
+    on_devnet(tmp_path, 1, take_during_close)
+
+
+@pytest.mark.wide
 def test_devnet_view_shows_stopped_nodes_as_down_and_follows_the_next_devnet(tmp_path: Path) -> None:
     def read_events(url: str, kind: str) -> list[Any]:
         """Returns the fields after the time of each event of a kind."""
