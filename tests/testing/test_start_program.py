@@ -155,7 +155,7 @@ def test_error_exit_ends_a_wait_at_once_and_is_reported_once(node):
 
 def test_kill_does_not_hide_an_earlier_error_exit(node):
     program = node.start_program(["false"])
-    wait_until(lambda: not program._is_running)
+    wait_until(lambda: not program._supervisor.is_running)
 
     with pytest.raises(AssertionError, match="has exited with code 1"):
         program.kill()
@@ -192,7 +192,7 @@ import sys, time, psutil, pytest
 
 def test_exits(pychain_node):
     program = pychain_node.start_program(["sh", "-c", "echo the last words; exit 4"])
-    while program._is_running:
+    while program._supervisor.is_running:
         time.sleep(0.01)
 
 def test_fails(pychain_node, tmp_path):
@@ -209,7 +209,7 @@ def shared(pychain_shared_network):
 @pytest.mark.parametrize("attempt", range(2))
 def test_shares(shared, attempt):
     node, lasting = shared
-    assert lasting._is_running
+    assert lasting._supervisor.is_running
     assert [each.cmdline() for each in psutil.Process().children()].count(["sleep", "601"]) == 0
     node.start_program(["sleep", "601"])
 """

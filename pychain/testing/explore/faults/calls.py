@@ -32,7 +32,7 @@ from pychain.testing.sim_server.hosts import EVENTS, LONG_POLLS, HostSite
 from pychain.testing.virtual import VirtualNetwork
 
 if TYPE_CHECKING:
-    from pychain.testing.programs import Program
+    from pychain.testing.supervisor import Supervisor
 
 MOST_PER_STEP = 3
 """How many calls of one method after each step can get a fault."""
@@ -65,9 +65,9 @@ class CallFaults:
     def __init__(self, injection: Injection, network: VirtualNetwork) -> None:
         self._injection = injection
         self._network = network
-        self._counted: dict[tuple[int, str, Program | None], list[Key]] = defaultdict(list)
+        self._counted: dict[tuple[int, str, Supervisor | None], list[Key]] = defaultdict(list)
         """The requests that can get a fault, by step and method. Those for a crash are also counted by program."""
-        self._callers: WeakKeyDictionary[Connection, Program | None] = WeakKeyDictionary()
+        self._callers: WeakKeyDictionary[Connection, Supervisor | None] = WeakKeyDictionary()
         self.nodes: set[int] = set()
         """The nodes that the program has called."""
         self.writes = 0
@@ -112,7 +112,7 @@ class CallFaults:
         node: int,
         request: Request,
         serve: Callable[[], Awaitable[Outcome]],
-        caller: Program | None,
+        caller: Supervisor | None,
         call: str,
         description: str,
     ) -> Outcome:
@@ -129,7 +129,7 @@ class CallFaults:
             await asyncio.to_thread(injection.crashes.crash, restart)
         return outcome
 
-    async def _find_caller(self, request: Request) -> Program | None:
+    async def _find_caller(self, request: Request) -> Supervisor | None:
         """Returns the program of `Node.start_program` that has sent a request, if the run needs to know that."""
         injection, programs = self._injection, self._network.programs
         injection.programs.update(programs)
@@ -143,7 +143,7 @@ class CallFaults:
         return caller
 
     def _choose_fault(
-        self, node: int, name: str, request: Request, key: Key, caller: Program | None
+        self, node: int, name: str, request: Request, key: Key, caller: Supervisor | None
     ) -> _DueFault | None:
         """Offer a request's faults, and return the one that is due."""
         if name == f"GET {EVENTS}":  # streams have faults of their own
@@ -153,7 +153,7 @@ class CallFaults:
         is_write = request.method == b"POST" and not all(method.startswith(READS) for method in methods)
         self.writes += is_write
 
-        def offer(kinds: list[str], word: str, program: Program | None = None) -> _DueFault | None:
+        def offer(kinds: list[str], word: str, program: Supervisor | None = None) -> _DueFault | None:
             counted = self._counted[injection.pacer.step, name, program]
             # A poller repeats its reads, so only the first of equal reads counts.
             if len(counted) == MOST_PER_STEP or (key in counted and not is_write):
@@ -179,7 +179,7 @@ class CallFaults:
             return False
         return bool(self.writes or self._injection.pacer.step or network._hosts[node].node.queries.tip.height)
 
-    def _describe(self, due: _DueFault, call: str, request: Request, caller: Program | None) -> str:
+    def _describe(self, due: _DueFault, call: str, request: Request, caller: Supervisor | None) -> str:
         try:
             params = bytes(msgspec.json.decode(request.body, type=_Call).params)
         except msgspec.MsgspecError:  # a batch, or a request without a body
@@ -187,6 +187,6 @@ class CallFaults:
         shown = " ".join(params.decode("ascii", "replace").split())
         shown = shown if len(shown) <= SHOWN_PARAMS else f"{shown[:SHOWN_PARAMS]}..."
         details = "" if shown in ("", "[]", "{}") else f" with {shown}"
-        effect = _EFFECTS[due.kind].format(program=caller and caller._name)
+        effect = _EFFECTS[due.kind].format(program=caller and caller.name)
         place = f"call {due.nth} of that method after {self._injection.step_text}"
         return f"the program's call of {call}{details} {effect} ({place})"

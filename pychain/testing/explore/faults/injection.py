@@ -17,7 +17,7 @@ from pychain.testing.explore.timing import line_in_test
 from pychain.testing.loop import steady_s
 
 if TYPE_CHECKING:
-    from pychain.testing.programs import Program
+    from pychain.testing.supervisor import Supervisor
 
 PROMPT_S = 1.0
 """A statement that fails within this time of a call's error has passed that error on. A later failure is a timeout."""
@@ -66,7 +66,7 @@ class Injection:
         self.crashes = Crashes(self.pacer, self.exposure)
         self.needs_callers = pace is not None and (fault is None or fault.kind in CRASHES)
         """Whether the run must know which program makes each call, which takes some milliseconds to find out."""
-        self.programs: set[Program] = set()
+        self.programs: set[Supervisor] = set()
         """The programs of `Node.start_program`, on all networks that were called."""
         self.statements = Statements(self._on_statement_end)
         self.after_statement: list[Callable[[], object]] = []

@@ -443,13 +443,13 @@ class FaultyNetwork(ExploredNetwork):
     def _program_down(self) -> Iterator[None]:
         """Keep a program's process down during a step, if that is the fault."""
         injection = self._injection
-        running = [(number, each) for number, each in enumerate(self.programs, 1) if each._is_running]
+        running = [(number, each) for number, each in enumerate(self.programs, 1) if each.is_running]
         program = next((each for number, each in running if injection.is_due(kinds.PROGRAM_DOWN, number)), None)
         if program is None:
             yield
             return
         step = injection.step_text
-        injection.description = f"the program {program._name} is killed before {step}, and started again after it"
+        injection.description = f"the program {program.name} is killed before {step}, and started again after it"
         self._exposure.is_seen = True
         with self._no_outage() if injection.is_control else injection.crashes.keep_down(program):
             yield

@@ -174,7 +174,7 @@ def _has_passed_error_on(run: Run, injection: Injection) -> bool:
     if any(isinstance(error, AssertionError) for error in errors):
         return False
     # pychain has waited for the port after `program-down`, and nobody can pass an error on after dying of it.
-    if injection.fault.kind == PROGRAM_DOWN or any(program._has_failed for program in injection.programs):
+    if injection.fault.kind == PROGRAM_DOWN or any(program.has_failed for program in injection.programs):
         return False
     if injection.fault.kind in (CUT_STREAM, RESTART, *CRASHES):
         has_task_ended = any(isinstance(error, BaseExceptionGroup) for error in errors)  # from a task group
