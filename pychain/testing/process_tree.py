@@ -1,8 +1,8 @@
-"""Runs a command, and ends it with all processes that it has started, even if this process is killed.
+"""Runs a command, and ends it with the processes that it has started, even if this process is killed.
 
 The command gets a session of its own and a marking variable in its environment. A process belongs to it if it has
-either, or descends from one that does. A guard waits for the end of this process, and then runs this module to kill
-them all.
+either, or descends from one that belongs to it. `_find_processes` is the only place that decides this. A guard waits
+for the end of this process, and then runs this module to kill them all.
 """
 
 import os
@@ -10,42 +10,51 @@ import secrets
 import signal
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from tempfile import TemporaryFile
 
 import psutil
 
 from pychain.system.processes import isolated_python, parent_pipe
+from pychain.system.program_variables import MARK_PREFIX
 from pychain.system.sleeping import sleep_blocking
 
 POLL_S = 0.002
-MOST_KILL_ROUNDS = 1_000
+MOST_KILL_ROUNDS = 10_000
 """A process that waits for a broken disk or network does not end, even after SIGKILL."""
-OUTPUT_BYTES = 16_384
 _GUARD = ("/bin/sh", "-c", 'read -r _; exec "$@"', "pychain-guard")
 _SESSION_BYTES = 20
 
 
-class ProcessTree:
-    """A command that can be started and killed many times. Its methods are not thread-safe."""
+class SurvivorError(Exception):
+    """Raised if a process cannot be killed. The text names it."""
 
-    def __init__(self, command: Sequence[str], directory: str, environment: Mapping[str, str]) -> None:
+
+class ProcessTree:
+    """A command that can be started and killed many times. Only `has_connection` is thread-safe."""
+
+    def __init__(self, command: Sequence[str], directory: str, environment: Mapping[str, str], output: int) -> None:
+        """output: the descriptor for the command's standard output and error."""
         self._command = command
         self._directory = directory
-        self._mark = f"STARTED_BY_PYCHAIN_{secrets.token_hex(8)}"
+        self._mark = f"{MARK_PREFIX}{secrets.token_hex(8)}"
         self._environment = {**environment, self._mark: "1"}
+        self._output = output
         self._process: subprocess.Popen[bytes] | None = None
+        self._known: list[psutil.Process] = []
+        """The processes that were found last. One that has lost its parent since then still belongs to the command."""
+        self._terminated: set[psutil.Process] = set()
         with ExitStack() as resources:
-            self._output = resources.enter_context(TemporaryFile("a+b", buffering=0))
-            self._session = resources.enter_context(TemporaryFile(buffering=0))
+            self._session_file = resources.enter_context(TemporaryFile(buffering=0))
             """Has the id of the running session, for the guard."""
             guard = subprocess.Popen(
-                [*_GUARD, *isolated_python(__name__), self._mark, str(self._session.fileno())],
+                [*_GUARD, *isolated_python(__name__), self._mark, str(self._session_file.fileno())],
                 stdin=parent_pipe(),
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
-                pass_fds=[self._session.fileno()],
+                pass_fds=[self._session_file.fileno()],
                 start_new_session=True,
             )
             resources.callback(guard.wait)
@@ -53,7 +62,7 @@ class ProcessTree:
             self._resources = resources.pop_all()
 
     def start(self) -> None:
-        """Kill what still runs, and start the command. Raises OSError if it cannot start."""
+        """Kill what still runs, and start the command. Raises OSError if it cannot start, and as `kill` does."""
         if self._process is not None:
             self.kill()
         self._process = subprocess.Popen(
@@ -65,10 +74,16 @@ class ProcessTree:
             env=self._environment,
             start_new_session=True,
         )
-        self._publish_session(self._process.pid)
+        self._publish_session()
 
-    def _publish_session(self, session: int) -> None:
-        os.pwrite(self._session.fileno(), b"%*d" % (_SESSION_BYTES, session), 0)
+    @property
+    def _session(self) -> int:
+        """The id of the command's session, or 0 if it has not been started since the last `kill`."""
+        process = self._process
+        return 0 if process is None else process.pid
+
+    def _publish_session(self) -> None:
+        os.pwrite(self._session_file.fileno(), b"%*d" % (_SESSION_BYTES, self._session), 0)
 
     def poll(self) -> int | None:
         """Returns the exit code of the started command as `subprocess` would, or None while it runs."""
@@ -82,10 +97,12 @@ class ProcessTree:
         return status.si_status if status.si_code == os.CLD_EXITED else -status.si_status
 
     def list_processes(self) -> list[psutil.Process]:
-        return _find_processes(self._mark, self._process.pid if self._process else 0)
+        """Returns the living processes that belong to the command."""
+        self._known = found = _find_processes(self._mark, self._session, self._known)
+        return found
 
     def has_connection(self, local_port: int, remote_port: int) -> bool:
-        """Returns True if the command or one of its descendants has the TCP connection between these ports."""
+        """Returns True if one of the processes has the TCP connection between these ports."""
 
         def is_owner(process: psutil.Process) -> bool:
             with suppress(psutil.Error):
@@ -93,45 +110,68 @@ class ProcessTree:
                 return ((local_port,), (remote_port,)) in ends
             return False
 
-        if (started := self._process) is not None:
-            with suppress(psutil.Error):
-                leader = psutil.Process(started.pid)
-                return is_owner(leader) or any(map(is_owner, leader.children(recursive=True)))
-        return False
+        # A program may connect for each call, so the known processes come first, which saves reading all others.
+        known = self._known
+        return any(map(is_owner, known)) or any(map(is_owner, {*self.list_processes()}.difference(known)))
 
-    def terminate(self) -> None:
-        """Send SIGTERM to all processes, as systemd does, because a shell would not pass it on."""
-        for process in self.list_processes():
+    def terminate(self) -> bool:
+        """Send SIGTERM to each process that has not had it, and whose parent is not among the processes.
+
+        Call this until it returns True, which means that all have ended. The children get no signal while their parent
+        lives, because wrappers such as `uv run` and `make` pass it on, and a second one interrupts a clean-up. A shell
+        passes nothing on, but exits at once.
+        """
+        processes = self.list_processes()
+        pids = {process.pid for process in processes}
+        for process in processes:
             with suppress(psutil.Error):
-                process.terminate()
+                if process not in self._terminated and process.ppid() not in pids:
+                    self._terminated.add(process)
+                    process.terminate()
+        return not processes
 
     def kill(self) -> None:
-        """Kill all processes, and wait until they have released their ports and locks."""
-        _kill_processes(self._mark, self._process.pid if self._process else 0)
-        self._publish_session(0)
-        if self._process is not None:
-            self._process.wait()
-            self._process = None
+        """Kill all processes, and wait until they have released their ports and locks.
 
-    def read_output(self) -> str:
-        """Returns the end of what all starts of the command have printed."""
-        size = os.fstat(self._output.fileno()).st_size
-        return os.pread(self._output.fileno(), OUTPUT_BYTES, max(0, size - OUTPUT_BYTES)).decode(errors="replace")
+        Raises SurvivorError if one cannot be killed. The others have ended then.
+        """
+        survivors = _kill_processes(self._mark, self._session, self._known)
+        process, self._process = self._process, None
+        self._known, self._terminated = [], set()
+        self._publish_session()
+        if process is not None and process.pid in [each.pid for each in survivors]:
+            process.returncode = 0  # the error reports it, so `subprocess` need not warn too
+        elif process is not None:
+            process.wait()
+        if survivors:
+            raise SurvivorError(", ".join(map(_describe_process, survivors)))
 
     def close(self) -> None:
-        """Kill all processes, and end the guard. If an interrupt comes first, the guard stays to do the rest."""
-        self.kill()
+        """End the guard. Call `kill` first, because the guard is there to do the rest if that is interrupted."""
         self._resources.close()
 
 
-def _find_processes(mark: str, session: int) -> list[psutil.Process]:
-    """Returns the living processes of a command. `session` is 0 if it is not known."""
-    found: list[psutil.Process] = []
+def _find_processes(mark: str, session: int, known: Collection[psutil.Process]) -> list[psutil.Process]:
+    """Returns the living processes of a command, and reads each process of the machine once.
+
+    session: the command's session, or 0 if it is not known.
+    known: processes that were found earlier.
+    """
+    earlier = set(known)
+    found: dict[psutil.Process, None] = {}
+    children: defaultdict[int, list[psutil.Process]] = defaultdict(list)
     for pid in psutil.pids():
-        with suppress(psutil.Error, OSError):  # it has ended, or belongs to another user
+        # The process has ended, or belongs to another user. On macOS, psutil 7.2 can raise SystemError for that.
+        with suppress(psutil.Error, OSError, SystemError):
             process = psutil.Process(pid)
-            if (session and os.getsid(pid) == session) or mark in process.environ():
-                found += [each for each in (process, *process.children(recursive=True)) if each not in found]
+            children[process.ppid()].append(process)
+            if process in earlier or (session and os.getsid(pid) == session) or mark in process.environ():
+                found[process] = None
+    parents = [*found]
+    while parents:
+        descendants = children.pop(parents.pop().pid, [])
+        found |= dict.fromkeys(descendants)
+        parents += descendants
     return [*filter(_is_alive, found)]
 
 
@@ -141,21 +181,35 @@ def _is_alive(process: psutil.Process) -> bool:
     return False
 
 
-def _kill_processes(mark: str, session: int) -> None:
-    """Kill until none is left, because a process can start another one at any moment."""
+def _kill_processes(mark: str, session: int, known: Collection[psutil.Process] = ()) -> list[psutil.Process]:
+    """Kill until none is left, because a process can start another one at any moment. Returns the survivors."""
+    protected: set[psutil.Process] = set()
     doomed: list[psutil.Process] = []
     for _ in range(MOST_KILL_ROUNDS):
         # A dying process loses its environment and its parent before it closes its files.
-        doomed = [*filter(_is_alive, doomed)] or _find_processes(mark, session)
+        doomed = [each for each in doomed if each not in protected and _is_alive(each)]
         if not doomed:
-            return
+            doomed = _find_processes(mark, session, [*known, *protected])
+            if protected.issuperset(doomed):
+                break
         if session:  # all at once, so that a shell does not go on after its child's death
             with suppress(OSError):
                 os.killpg(session, signal.SIGKILL)
         for process in doomed:
-            with suppress(psutil.Error):
+            try:
                 process.kill()
+            except psutil.AccessDenied:
+                protected.add(process)
+            except psutil.NoSuchProcess:
+                continue
         sleep_blocking(POLL_S)
+    return doomed
+
+
+def _describe_process(process: psutil.Process) -> str:
+    with suppress(psutil.Error):
+        return f"process {process.pid} ({process.name()}) of the user {process.username()}"
+    return f"process {process.pid}"
 
 
 if __name__ == "__main__":

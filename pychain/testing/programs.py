@@ -10,15 +10,31 @@ class Program:
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
 
+    @property
+    def output(self) -> str:
+        """All that the program has written to its standard output and error so far, in all its starts."""
+        return self._supervisor.output.read()
+
+    def wait_output(self, text: str, timeout: float = WAIT_S) -> str:
+        """Returns the next line of `output` that contains `text`, after the line that it returned last.
+
+        Raises WaitError if there is none within `timeout` seconds. The test fails at once if the program ends without
+        such a line.
+        """
+        return self._supervisor.wait_output(text, timeout)
+
     def kill(self) -> None:
         """Kill the program and its children with SIGKILL. Does nothing if it is not running. Its files stay."""
         self._supervisor.report_exit()
         self._supervisor.kill()
 
     def stop(self, timeout: float = WAIT_S) -> int:
-        """Send SIGTERM to the program and its children, and wait until all have ended.
+        """Send SIGTERM to the program, and wait until all its processes have ended.
 
-        Returns the exit code, which is -15 if the program does not handle the signal. No code fails the test, so assert
+        A child gets the signal only if its parent exits before it, because a parent such as `uv run` passes it on.
+
+        Returns the command's exit code, which is -15 if the command does not handle the signal. Wrappers such as
+        `go run` and `npm start` give that code even if their child has ended cleanly. No code fails the test, so assert
         it. If the program has not ended after `timeout` seconds, it is killed, and the test fails. The test also fails
         if the program was stopped or killed before.
         """

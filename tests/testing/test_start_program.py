@@ -13,7 +13,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from pychain.testing import network
+from pychain.testing import network, supervisor
 from tests.support.ports import reserve_port
 from tests.support.waiting import TIMEOUT_S, wait_until
 from tests.testing.runtimes import environment, in_virtual_and_wide_real, run_pytest
@@ -98,6 +98,117 @@ time.sleep(600)
         program.stop()
 
 
+SAVES_AT_SIGTERM = """
+import signal, sys, time
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+try:
+    print("ready")
+    time.sleep(600)
+finally:
+    time.sleep(0.5)
+    open("saved", "w").close()
+"""
+WRAPPER = """
+import signal, subprocess, sys, time
+signal.signal(signal.SIGTERM, lambda *_: (time.sleep(0.2), child.terminate()))
+child = subprocess.Popen(sys.argv[1:])
+sys.exit(child.wait())
+"""
+"""Passes SIGTERM on, as `uv run` does. Its pause keeps the kernel from merging two signals."""
+SHELL = ["sh", "-c", '"$@"; exit', "sh"]
+
+
+@pytest.mark.parametrize(
+    "wrappers",
+    [
+        python(WRAPPER),
+        pytest.param([*SHELL, *python(WRAPPER)], marks=pytest.mark.wide),
+        pytest.param([*python(WRAPPER), *SHELL], marks=pytest.mark.wide),
+    ],
+    ids=["wrapper", "wrapper in a shell", "shell in a wrapper"],
+)
+def test_stop_signals_a_wrapped_program_once(node, tmp_path, wrappers):
+    program = node.start_program([*wrappers, *python(SAVES_AT_SIGTERM)], cwd=tmp_path)
+    program.wait_output("ready")
+
+    program.stop()
+
+    assert (tmp_path / "saved").exists()
+
+
+def test_end_of_the_network_lets_the_program_clean_up(tmp_path):
+    with network(1, world="virtual") as net:
+        net[0].start_program(python(SAVES_AT_SIGTERM), cwd=tmp_path).wait_output("ready")
+
+    assert (tmp_path / "saved").exists()
+
+
+def test_end_of_the_network_kills_a_program_that_ignores_sigterm(tmp_path, monkeypatch):
+    monkeypatch.setattr(supervisor, "CLEAN_UP_S", 0.05)
+    with network(1, world="virtual") as net:
+        program = net[0].start_program(["sh", "-c", "trap '' TERM; echo $$; exec sleep 600"])
+        process = psutil.Process(int(program.wait_output("")))
+
+    assert not is_alive(process)
+
+
+def test_stop_reaches_a_child_that_only_its_parent_tied_to_the_program(node):
+    source = """
+import subprocess, time
+print(subprocess.Popen(["/bin/sh", "-c", "exec sleep 600"], start_new_session=True, env={}).pid)
+time.sleep(600)
+"""
+    program = node.start_program(python(source))
+    child = psutil.Process(int(program.wait_output("")))
+
+    program.stop()
+
+    assert not is_alive(child)
+
+
+def test_process_that_cannot_be_signalled_gives_an_error(monkeypatch):
+    def refuse(pid, number, send=os.kill):
+        if pid == process.pid:
+            raise PermissionError
+        send(pid, number)
+
+    monkeypatch.setattr(supervisor, "CLEAN_UP_S", 0.05)
+    with network(1, world="virtual") as net:
+        process = psutil.Process(int(net[0].start_program(["sh", "-c", "echo $$; exec sleep 600"]).wait_output("")))
+        try:
+            with monkeypatch.context() as as_under_sudo:
+                as_under_sudo.setattr(os, "kill", refuse)
+                as_under_sudo.setattr(os, "killpg", refuse)
+                with pytest.raises(AssertionError, match=f"cannot be killed, so process {process.pid} "):
+                    net.close()
+        finally:
+            process.kill()
+            process.wait()
+
+
+def test_ending_many_children_reads_the_processes_only_a_few_times(node, monkeypatch):
+    program = node.start_program(["sh", "-c", "for i in $(seq 60); do sleep 600 & done; echo ready; wait"])
+    program.wait_output("ready")
+    listings = []
+    pids = psutil._psplatform.pids
+    monkeypatch.setattr(psutil._psplatform, "pids", lambda: listings.append(1) or pids())
+
+    program.kill()
+
+    assert 0 < len(listings) < 10
+
+
+def test_connection_of_a_shells_background_child_belongs_to_the_program(node):
+    source = "import socket, sys, time; s = socket.create_connection(('127.0.0.1', int(sys.argv[1]))); time.sleep(600)"
+    with closing(socket.create_server(("127.0.0.1", 0))) as server:
+        port = server.getsockname()[1]
+        program = node.start_program(["sh", "-c", '("$@" &); sleep 600', "sh", *python(source, port)])
+        connection, (_, caller_port) = server.accept()
+        with connection:
+            assert program._supervisor.has_connection(caller_port, port)
+            assert not program._supervisor.has_connection(port, caller_port)
+
+
 def test_program_that_ignores_sigterm_is_killed_and_fails_the_test(node, tmp_path):
     program = node.start_program(
         ["sh", "-c", "trap '' TERM; echo $$ > pids.new; mv pids.new pids; sleep 600"], cwd=tmp_path
@@ -116,6 +227,19 @@ def test_each_start_waits_for_the_port(node):
     socket.create_connection(("127.0.0.1", port)).close()
     program.restart()
     socket.create_connection(("127.0.0.1", port)).close()
+
+
+def test_port_of_a_server_with_only_ipv6_is_found(node):
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        pytest.skip("this machine has no IPv6 loopback")
+    source = "import socket, sys, time; s = socket.create_server(('::1', int(sys.argv[1])), family=socket.AF_INET6)\n"
+    port = reserve_port()
+
+    node.start_program(python(source + "time.sleep(600)", port), port=port)
+
+    socket.create_connection(("::1", port)).close()
 
 
 def test_port_that_is_taken_or_never_opened_gets_a_message(node):
@@ -168,6 +292,7 @@ def test_asynchronous_kit_awaits_the_program(tmp_path):
             await program.wait()
             await program.restart()
             await program.wait()
+            assert await program.output == ""
 
     asyncio.run(main())
     assert (tmp_path / "runs").read_text() == "run\nrun\n"
