@@ -5,7 +5,6 @@ refused if the user may mean a local node, and it changes nothing on a network t
 """
 
 import os
-from binascii import b2a_base64
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from enum import Enum, auto
@@ -17,9 +16,6 @@ OPTION = "--node-url"
 URL_VARIABLE = "PYCHAIN_NODE_URL"
 LOGIN_VARIABLE = "PYCHAIN_NODE_LOGIN"
 CERTIFICATE_VARIABLE = "PYCHAIN_NODE_CERTIFICATE"
-
-_SHORTEST_HIDDEN = 8
-"""A shorter password is searched for only after its user's name, because it would match parts of ordinary words."""
 
 
 class Use(Enum):
@@ -101,16 +97,6 @@ class NodeUrl:
             f"`{command}` works only on a node's own machine, and not by {self.source}. Run it there, or {remedy} if "
             f"you mean this machine{other}"
         )
-
-    def hide_login(self, text: str) -> str:
-        """Returns a message without the password. A server's answer can repeat what it was sent."""
-        password = self.login.partition(":")[2]
-        encoded = b2a_base64(os.fsencode(self.login), newline=False).decode()
-        escaped = repr(password)[1:-1]
-        for secret in dict.fromkeys((encoded, password, escaped, self.login)):
-            if len(secret) >= _SHORTEST_HIDDEN:
-                text = text.replace(secret, "(a password, not shown)")
-        return text
 
 
 @contextmanager

@@ -19,7 +19,7 @@ from msgspec import Raw, Struct
 from pychain.base.errors import METHOD_NOT_FOUND, ConfigError, DecodeError, PychainError
 from pychain.base.networks import packaged_network_of
 from pychain.cli.node_url import CERTIFICATE_VARIABLE, LOGIN_VARIABLE, OPTION, URL_VARIABLE, NodeUrl, Use
-from pychain.client.answers import Call, decode_answers, decode_result, encode_calls
+from pychain.client.answers import Call, decode_answers, decode_result, encode_calls, quote_body
 from pychain.client.client import CALL_TIMEOUT_S, LooplessClient
 from pychain.client.connection import Response
 from pychain.client.endpoint import RPC_PATH, Endpoint
@@ -195,9 +195,9 @@ def _advise_on_scheme(endpoint: Endpoint, error: ClientError) -> str:
 
 
 def _describe_foreign_answer(endpoint: Endpoint, response: Response) -> str:
-    """Returns the error for a server that is no node. Its page is not quoted, because it may repeat the request."""
+    """Returns the error for a server that is no node."""
     if response.status == HTTPStatus.FORBIDDEN and len(response.body) <= _MAX_REFUSAL_BYTES:
-        return f"the server at {endpoint.url} refuses the request: {response.body.decode(errors='replace').strip()}"
+        return f"the server at {endpoint.url} refuses the request: {quote_body(response)}"
     return f"no pychain node answers at {endpoint.url} (HTTP status {response.status}){response.path_advice}"
 
 

@@ -3,6 +3,7 @@
 The difference matters, because only the node's own error proves that it has not executed a call.
 """
 
+import re
 from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any, NamedTuple
@@ -12,9 +13,16 @@ from msgspec import UNSET, UnsetType
 
 from pychain.client.connection import Response
 from pychain.client.errors import INTERNAL_ERROR, ClientError, RefusedError, UnknownFormError, WrongTypeError
+from pychain.client.login import NOT_SHOWN
 
 MAX_ERROR_CHARACTERS = 300
 """How much of a response that is not JSON-RPC is quoted in the error message."""
+_SEARCHED_BYTES = 64 * 1024
+"""How much of such a response is searched for the login. It covers any login that begins in the quoted part."""
+_REASON = re.compile("[a-z]+(-[a-z]+)+(?=: )")
+"""Matches the code that begins a node's refusal of a transfer."""
+_WRONG_VALUE = re.compile(r"^(Invalid (?:enum )?value) .*?(?=(?: - at `\$[^`]*`)?\Z)", re.DOTALL)
+"""Matches a message of msgspec that quotes the decoded value, up to the value's position."""
 _REQUEST_ERRORS = {
     (HTTPStatus.BAD_REQUEST, -32600),
     (HTTPStatus.INTERNAL_SERVER_ERROR, -32700),
@@ -51,7 +59,7 @@ class Answers:
         try:
             return msgspec.convert(result, kind)
         except msgspec.ValidationError as error:
-            raise UnknownFormError(f"the node's answer has the wrong form: {error}") from None
+            raise _wrong_form(error) from None
 
 
 class _Request(msgspec.Struct):
@@ -116,7 +124,7 @@ def decode_answers(response: Response, count: int) -> list[msgspec.Raw | Refused
         by_id = {answer.id: answer for answer in decoded}
         answers = [by_id.get(number, _Answer()) for number in range(count)]
     elif decoded.id is None and decoded.error is not None and (response.status, decoded.error.code) in _REQUEST_ERRORS:
-        refusal = RefusedError(decoded.error.code, decoded.error.message)
+        refusal = _refusal(response, decoded.error)
         if count > 1:
             raise refusal
         return [refusal]
@@ -130,9 +138,7 @@ def decode_answers(response: Response, count: int) -> list[msgspec.Raw | Refused
         or not all(map(_is_from_node, answers))
     ):
         raise _foreign_answer(response)
-    return [
-        each.result if each.error is None else RefusedError(each.error.code, each.error.message) for each in answers
-    ]
+    return [each.result if each.error is None else _refusal(response, each.error) for each in answers]
 
 
 def decode_result(answer: msgspec.Raw | bytes | RefusedError, result: Any) -> Any:
@@ -145,7 +151,7 @@ def decode_result(answer: msgspec.Raw | bytes | RefusedError, result: Any) -> An
     try:
         return msgspec.json.decode(answer, type=result)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise UnknownFormError(f"the node's answer has the wrong form: {error}") from None
+        raise _wrong_form(error) from None
 
 
 def rest_error(path: str, response: Response, advice: str = "") -> ClientError:
@@ -158,8 +164,8 @@ def rest_error(path: str, response: Response, advice: str = "") -> ClientError:
     except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         error = None
     if error is not None and _is_node_code(error.code):
-        return RefusedError(error.code, error.message + advice)
-    return ClientError(f"the node refuses {path} with the status {response.status}: {_quote(response.body)}{advice}")
+        return _refusal(response, error, advice)
+    return ClientError(f"the node refuses {path} with the status {response.status}: {quote_body(response)}{advice}")
 
 
 def _is_from_node(answer: _Answer) -> bool:
@@ -175,10 +181,24 @@ def _is_node_code(code: int) -> bool:
 
 
 def _foreign_answer(response: Response) -> ClientError:
-    text = f"the answer is not JSON-RPC: {_quote(response.body)} (HTTP status {response.status})"
+    text = f"the answer is not JSON-RPC: {quote_body(response)} (HTTP status {response.status})"
     return ClientError(text + response.path_advice)
 
 
-def _quote(text: bytes) -> str:
-    """Returns the beginning of a response body, for an error message."""
-    return text[:MAX_ERROR_CHARACTERS].decode("utf-8", "replace").strip()
+def _wrong_form(error: Exception) -> UnknownFormError:
+    """Returns the error for a result that cannot be decoded. It names the place, and quotes no value."""
+    return UnknownFormError(f"the node's answer has the wrong form: {_WRONG_VALUE.sub(r'\1', str(error))}")
+
+
+def _refusal(response: Response, error: _Error, advice: str = "") -> RefusedError:
+    """Returns the exception for a JSON-RPC error. If its message is left out, it keeps the `reason`."""
+    message = response.login.hide_in_text(error.message)
+    if message == NOT_SHOWN and (reason := _REASON.match(error.message)):
+        message = f"{response.login.hide_in_text(reason[0])}: {NOT_SHOWN}"
+    return RefusedError(error.code, message + advice)
+
+
+def quote_body(response: Response) -> str:
+    """Returns the beginning of a response's body, for an error message."""
+    text = response.body[:_SEARCHED_BYTES].decode("utf-8", "replace")
+    return response.login.hide_in_text(text, MAX_ERROR_CHARACTERS).strip()

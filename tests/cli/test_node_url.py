@@ -260,7 +260,7 @@ def test_console_does_not_show_a_password_that_the_node_repeats(
     with relay(far, getbestblockhash=repeat) as node:
         error = shell("console", "--node-url", node.url).err
 
-    assert "this is not for" in error
+    assert "RefusedError: (text with the login, not shown)" in error
     assert login_of(far).partition(":")[2] not in error
 
 

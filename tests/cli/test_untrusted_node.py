@@ -1,6 +1,7 @@
 """A wallet pays through the node at a URL without trusting its answers."""
 
 import json
+from base64 import b64encode
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,7 +14,6 @@ from pychain.chain.hashes import hash_hex
 from pychain.chain.spec import packaged_text
 from pychain.chain.transaction import decode_transfer, new_transfer, transfer_body
 from pychain.cli.manual import find_manual
-from pychain.cli.node_url import NodeUrl
 from pychain.cli.sending import MAX_UNTRUSTED_SURCHARGE
 from pychain.ledger.store import RESYNC_ADVICE
 from pychain.system.layout import FAUCET_FILE
@@ -310,7 +310,7 @@ def test_nodes_text_cannot_control_the_terminal(
             result = laptop(*line.split(), *output, "--node-url", node.url)
 
         printed = result.out + result.err
-        assert "title" in printed
+        assert "title" in printed or "Invalid enum value" in printed  # that error quotes no value
         assert not {"\x1b", "\x07", "\x9b"} & set(printed)
 
 
@@ -395,13 +395,32 @@ def test_error_that_quotes_the_login_has_no_password(
         monkeypatch.setenv("PYCHAIN_NODE_LOGIN", f"ann:{password}")
         error = laptop.fails(EXIT_FAILURE, "chain", "tips", "--node-url", node.url)
 
-    assert ("(a password, not shown)" in error, "hunter2" in error) == (True, False)
+    assert ("$[0].status" in error, "hunter2" in error) == (True, False)
 
 
-def test_password_is_hidden_once_if_the_placeholder_contains_it() -> None:
-    url = NodeUrl("http://127.0.0.1:1", "ann:password", "", is_typed=True)
+@pytest.mark.parametrize("output", [[], ["--json"]])
+@pytest.mark.parametrize("length", [None, 30], ids=["whole", "cut"])
+def test_refusal_that_repeats_the_header_shows_no_part_of_it(
+    laptop: Shell, server: Daemon, length: int | None, output: list[str]
+) -> None:
+    encoded = b64encode(login_of(server).encode()).decode()
 
-    assert url.hide_login("got password") == "got (a password, not shown)"
+    def refuse(_: Any) -> None:
+        raise RefusalError(f"not allowed with Authorization: Basic {encoded[:length]}")
+
+    with relay(server, getchaintips=refuse) as node:
+        error = laptop("chain", "tips", *output, "--node-url", node.url).err
+
+    assert ("not shown" in error, encoded[:12] in error) == (True, False)
+
+
+def test_commands_own_error_does_not_quote_the_header_from_a_result(laptop: Shell, server: Daemon) -> None:
+    encoded = b64encode(login_of(server).encode()).decode()
+
+    with relay(server, getblockchaininfo=lambda info: info | {"genesis": encoded}) as node:
+        error = laptop.fails(EXIT_USAGE, "wallet", "balance", "--node-url", node.url)
+
+    assert ("not shown" in error, encoded[:12] in error) == (True, False)
 
 
 def test_bug_after_a_payment_is_a_json_error_that_names_the_transfer(
