@@ -199,6 +199,7 @@ def test_import_refuses_to_skip_a_row_whose_value_was_changed_since(shell: Shell
         for _ in range(2):  # The second run cannot vouch for the row either.
             error = refuse("tea,100\ncake,250")
             assert (": line 2." in error, "--again" in error, "--skip-sent" in error) == (True, True, True)
+            assert error.index("--skip-sent") < error.index("--again")
         assert "Sent: 1." in load("tea,100\ncake,250", "--skip-sent")
         assert dict(client.app("land").rows("notes")) == {"tea": "120", "cake": "250"}
         load("tea,100\ncake,250", "--again")
@@ -207,7 +208,9 @@ def test_import_refuses_to_skip_a_row_whose_value_was_changed_since(shell: Shell
 
         land = client.app("land")
         land.wait(land.send(dev_key(1), "note", key="tea", value="90"))
-        assert "Other accounts have made calls" in refuse("tea,100\ncake,250")
+        error = refuse("tea,100\ncake,250")
+        assert "Other accounts have made calls" in error
+        assert error.index("--skip-sent") < error.index("--again")  # the second would execute each row twice
         assert "Other accounts have made 1 call" in load("tea,100\ncake,250", "--skip-sent")
         # These calls could be those of an interrupted import, but this machine knows that they came from another file.
         assert ": lines 2-3." in refuse("tea,100\ncake,250\nmilk,80")
@@ -315,6 +318,24 @@ def test_resumed_import_does_not_take_the_sequences_of_skipped_rows_that_are_dro
     assert len(client.account_pending(dev_key(0))) == 1
 
     assert import_visits(shell, text, "--dev-key=0") == (0, {"rows": 4, "skipped": 1, "sent": 3, "unsuccessful": []})
+
+
+def test_import_that_meets_another_payment_advises_a_pause(
+    shell: Shell, client: BlockingClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send, text = Payer.send, "name\npaused"
+
+    async def pay_and_send(*arguments, **options):
+        monkeypatch.setattr(Payer, "send", send)
+        client.pay(dev_key(0), dev_key(1), 5)
+        return await send(*arguments, **options)
+
+    monkeypatch.setattr(Payer, "send", pay_and_send)
+    Path("visits.csv").write_text(text)
+    result = shell("app", "import", "land", "visit", "visits.csv", "--dev-key=0")
+
+    assert (result.code, "again, while the account pays nothing else" in result.err) == (EXIT_FAILURE, True)
+    assert import_visits(shell, text, "--dev-key=0") == (0, {"rows": 1, "skipped": 0, "sent": 1, "unsuccessful": []})
 
 
 def test_import_waits_for_the_rows_after_a_dropped_one(
