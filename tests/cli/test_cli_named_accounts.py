@@ -18,8 +18,10 @@ from pychain.cli.main import run
 from pychain.cli.network.sheet import CERTIFICATE_ADVICE
 from pychain.extras.closed.directory.files import read_manifest, read_network_key
 from pychain.extras.closed.signing import MAX_BODY_WITH_LISTS, Change, sign_change
+from pychain.system.layout import FAUCET_FILE
 from pychain.wallet.derivation import account_key
 from pychain.wallet.keys import dev_key
+from pychain.wallet.keystore.faucet import encode_faucet_key
 from pychain.wallet.mnemonic import mnemonic_of, seed_of
 from tests.cli.run import Shell
 from tests.daemon.process import Daemon
@@ -114,6 +116,26 @@ def test_revoke_fails_if_all_names_are_revoked_already(shell: Shell, node: Daemo
 
     assert shell("network", "revoke", "kim", "kim2").code == 0
     assert "kim2" not in named_addresses(node)
+
+
+@pytest.mark.parametrize("has_faucet_key", [False, True])
+def test_faucet_refuses_a_revoked_card_by_its_address(shell: Shell, node: Daemon, has_faucet_key: bool) -> None:
+    name = f"lost{has_faucet_key:d}"
+    card = shell("network", "link", name, *URL, "--json").json["links"][0]["address"]
+    assert shell("network", "revoke", name).code == 0
+
+    try:
+        if has_faucet_key:
+            (node.datadir / FAUCET_FILE).write_bytes(encode_faucet_key(dev_key(3)))
+        assert f"{name} (revoked)" in shell.fails(2, "faucet", card.upper(), "1", "--yes")
+        assert node.rpc("getaccounthistory", card, 10, None, True) == []
+
+        # The card was found, and the administrator has given its key a new name.
+        assert shell("network", "name", f"found{has_faucet_key:d}", card).code == 0
+        assert shell("faucet", card, "1").code == 0
+    finally:
+        (node.datadir / FAUCET_FILE).unlink(missing_ok=True)
+        node.rpc("generatetoaddress", 1, address(0))
 
 
 def test_revoke_needs_all_names_of_a_key(shell: Shell, node: Daemon) -> None:

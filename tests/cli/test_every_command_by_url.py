@@ -12,6 +12,7 @@ import pytest
 
 from pychain.chain.address import encode_address
 from pychain.chain.spec import packaged_text
+from pychain.chain.transaction import decode_transfer
 from pychain.cli.context import Context
 from pychain.cli.main import cli, run
 from pychain.wallet.keys import dev_key
@@ -164,9 +165,10 @@ def test_name_of_a_stopped_local_node_is_refused_once_the_network_has_revoked_it
     with relay(server) as node:
         laptop = Shell(capsys, "--datadir", "laptop", "--node-url", node.url)
         assert "'ben' is revoked" in laptop.fails(2, "faucet", "ben")
+        assert "ben (revoked)" in laptop.fails(2, "faucet", ben)
         laptop.ok("faucet", "anna")
 
-    assert [call["params"][0] for call in node.calls if call["method"] == "dev_fund"] == [anna]
+    assert [decode_transfer(bytes.fromhex(raw)).recipient for raw in node.transfers] == [dev_key(1).public_key]
 
 
 def test_contact_of_another_network_does_not_hide_the_nodes_name(

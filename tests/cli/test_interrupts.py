@@ -20,7 +20,7 @@ import click
 import pytest
 
 from pychain.cli import confirming, secret, sending, stamp
-from pychain.client import UnauthorizedError
+from pychain.client import UnreachableError
 from pychain.client.client import LooplessClient
 from pychain.client.outages import OutageWait
 from pychain.client.waiting import BlockingScheduler
@@ -30,7 +30,7 @@ from pychain.wallet.keystore import locks
 from pychain.wallet.keystore.faucet import encode_faucet_key
 from tests.cli.members import Member
 from tests.cli.payer import MINER, PASSWORD, PAYEE, fund, mine
-from tests.cli.run import EXIT_FAILURE, Shell
+from tests.cli.run import EXIT_FAILURE, EXIT_UNREACHABLE, Shell
 from tests.daemon.process import Daemon
 from tests.extras.apps.chain import FILES
 from tests.support.ports import reserve_port
@@ -178,8 +178,8 @@ def test_ctrl_c_at_each_wait_stops_the_command_and_names_what_was_sent(
         message = json.loads(result.err.splitlines()[-1])["error"]["message"]
         assert message.startswith("interrupted")
         assert set(re.findall(r"the transfer (\w+) was sent", message)) <= sent
-        # Until the node has answered, an import only counts its calls, and the dev faucet knows no txid.
-        if not re.search(f"At least 0 of 1 calls|may have the payment to {PAYEE}", result.err):
+        # Until the node has answered, an import only counts its calls.
+        if "At least 0 of 1 calls" not in result.err:
             assert all(txid in message for txid in sent), result
         has_sent.add(bool(sent))
 
@@ -242,14 +242,17 @@ def test_faucet_says_that_it_may_have_paid_if_its_answer_is_lost(
 
     async def lose_answer(client: LooplessClient, method: str, *args: Any, **options: Any) -> Any:
         result = await call(client, method, *args, **options)
-        if method == "dev_fund":
-            raise UnauthorizedError("the node has restarted")
+        if method == "sendnewtransaction":
+            raise UnreachableError("the node has restarted")
         return result
 
     monkeypatch.setattr(LooplessClient, "call", lose_answer)
-    monkeypatch.setattr("pychain.cli.faucet.RETRY_S", 0)
+    monkeypatch.setattr("pychain.cli.faucet.WAIT_S", 0)
 
-    assert f"may have the payment to {PAYEE}" in online.fails(EXIT_FAILURE, "faucet", PAYEE, "1")
+    result = online("faucet", PAYEE, "1")
+
+    assert result.code == EXIT_UNREACHABLE
+    assert re.search("may have the transfer [0-9a-f]{64}, so repeat the command with --idempotency-key", result.err)
 
 
 @pytest.mark.wide

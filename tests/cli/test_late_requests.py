@@ -45,7 +45,6 @@ PAYING_MODULES = {
     *("sending.py", "faucet.py", "stamp.py", "app/call.py", "app/importing.py"),
     *("wallet/paying.py", "wallet/bumping.py", "wallet/transfers.py", "wallet/shared.py"),
 }
-SUBMISSIONS = ("send", "dev_fund")
 
 
 def test_every_paying_command_is_known():
@@ -104,7 +103,7 @@ class Link:
 
     def _intercept(self, request):
         async def call(client, method, *arguments, **options):
-            if self.is_down and str(method).startswith(SUBMISSIONS):
+            if self.is_down and str(method).startswith("send"):
                 self._held = self._held or (method, *arguments)
                 raise self._error
             self._pass_moment()

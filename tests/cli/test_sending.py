@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 from collections.abc import Callable, Iterator
 from contextlib import chdir
 from pathlib import Path
@@ -148,11 +149,36 @@ def test_dev_faucet_pays_once_after_a_lost_response(run: Run, node: Daemon, monk
         if faults:
             raise faults.pop()
 
-    intercept_call(monkeypatch, lambda: None, lose_first_response, "dev_fund")
+    intercept_call(monkeypatch, lambda: None, lose_first_response, "sendnewtransaction")
     mine(node)
     before = node.rpc("getaccount", PAYEE)["balance"]
     assert (run("faucet", PAYEE, 1).code, faults) == (0, [])
     assert node.rpc("getaccount", PAYEE)["balance"] - before == 10**8
+
+
+def test_dev_faucet_refuses_an_automatic_key_that_the_node_may_have_forgotten(run: Run, node: Daemon) -> None:
+    mine(node)
+    before = node.rpc("getaccount", PAYEE)["balance"]
+    advised_key = f"pychain-{int(time.time()) - 2 * 3600}-{'ab' * 16}"
+
+    result = run("faucet", PAYEE, 1, "--idempotency-key", advised_key)
+
+    assert "idempotency-key-forgotten" in result.err
+    assert (node.rpc("getaccount", PAYEE)["balance"], node.rpc("getrawmempool")) == (before, [])
+
+
+def test_dev_faucet_finds_its_key_whichever_development_key_has_paid(run: Run, node: Daemon) -> None:
+    mine(node)
+    before = node.rpc("getaccount", PAYEE)["balance"]
+    # Each payment is larger than a block's reward, so another key is the richest afterwards.
+    first = [run("faucet", PAYEE, 500, "--idempotency-key", f"welcome-{number}").json for number in range(3)]
+    by_the_node = node.rpc("dev_fund", PAYEE, 500 * 10**8, "welcome-3")["txid"]
+
+    again = [run("faucet", PAYEE, 500, "--idempotency-key", f"welcome-{number}").json for number in range(4)]
+
+    assert again == [*first, {"txid": by_the_node, "amount": 500 * 10**8, "mined": True}]
+    assert "idempotency-key-mismatch" in run("faucet", PAYEE, 1, "--idempotency-key", "welcome-0").err
+    assert node.rpc("getaccount", PAYEE)["balance"] - before == 2_000 * 10**8
 
 
 def test_repeated_stamp_writes_the_proof_of_the_first_transfer(run: Run, node: Daemon) -> None:

@@ -296,7 +296,6 @@ def poison(value: Any) -> Any:
         ("getbestblockhash", "getbestblockhash"),
         ("app list", "listapps"),
         ("wallet history", "getaccounthistory"),
-        (f"faucet {PAYEE} 1", "dev_fund"),
     ],
 )
 def test_nodes_text_cannot_control_the_terminal(
@@ -335,12 +334,16 @@ def test_answer_in_the_wrong_form_gives_one_message(
         assert "wrong form" in laptop.fails(EXIT_FAILURE, *line.split(), "--node-url", node.url)
 
 
-def test_faucet_says_that_it_may_have_paid_if_the_answer_has_no_txid(laptop: Shell, server: Daemon) -> None:
-    with relay(server, dev_fund=lambda _: {}) as node:
-        error = laptop.fails(EXIT_FAILURE, "faucet", PAYEE, "1", "--node-url", node.url)
+def test_faucet_says_that_it_may_have_paid_if_the_answer_has_no_txid(
+    laptop: Shell, server: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pychain.cli.faucet.WAIT_S", 0)
+
+    with relay(server, sendnewtransaction=lambda _: {}) as node:
+        error = laptop.fails(EXIT_UNREACHABLE, "faucet", PAYEE, "1", "--node-url", node.url)
 
     assert "wrong form" in error
-    assert ("the node may have the payment" in error, "--idempotency-key" in error) == (True, True)
+    assert ("the node may have the transfer" in error, "--idempotency-key" in error) == (True, True)
 
 
 def test_bug_before_the_first_answer_keeps_its_traceback(

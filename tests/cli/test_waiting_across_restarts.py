@@ -69,9 +69,10 @@ def test_wait_survives_a_restart(run_with_restart, line, prefix):
 @pytest.mark.wide
 def test_payment_does_not_follow_a_restart(run_with_restart, monkeypatch):
     """The directory may have been replaced, and its new node would pay a second time."""
-    monkeypatch.setattr("pychain.cli.faucet.RETRY_S", 5)
+    monkeypatch.setattr("pychain.cli.faucet.WAIT_S", 5)
 
-    result = run_with_restart(f"faucet {PAYEE} 5", "dev_fund")
+    result = run_with_restart(f"faucet {PAYEE} 5", "sendnewtransaction")
 
     assert result.code == EXIT_UNREACHABLE
-    assert DaemonApi(Path("node")).height == 0, "the faucet mines a block for each payment"
+    api = DaemonApi(Path("node"))
+    assert (api.height, api.rpc("getrawmempool")) == (0, [])
