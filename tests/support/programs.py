@@ -36,6 +36,7 @@ PROGRAMS = {
     "chromium": ("Debian's chromium", _BROWSER),
     "curl": ("Debian's curl", "the commands of the page about HTTP"),
     "dash": ("Debian's dash", "Ctrl-C in the scripts of a POSIX shell"),
+    "debootstrap": ("Debian's debootstrap", "the build of the Docker image"),
     "docker-compose": ("Debian's docker-compose", "Compose's own check of the example"),
     "dpkg-deb": _DEBIAN,
     "faketime": ("Debian's faketime", "test networks at another date"),
