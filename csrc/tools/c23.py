@@ -30,10 +30,9 @@ def is_supported(command: Sequence[str]) -> bool:
 
 
 def refuse_old_compiler(command: Sequence[str]) -> None:
-    """Raises SystemExit if the command compiles C, but not C23. A command that compiles nothing passes.
+    """Raises SystemExit if the command compiles C, but not C23. Its own errors would not name that cause.
 
-    The C core is optional and pip hides the output of a successful build. So without this error, the user of an old
-    compiler would get the slow Python fallback, and no message.
+    A command that compiles nothing passes, so that the build shows why.
     """
     if is_supported(command) or not _can_compile(command, "int is_c;\n"):
         return

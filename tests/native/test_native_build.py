@@ -225,6 +225,50 @@ def test_build_fails_if_the_module_cannot_be_loaded(tmp_path: Path, build_comman
 
 @pytest.mark.wide
 @pytest.mark.skipif(not has_compiler(), reason="no C compiler here: nothing was built")
+@pytest.mark.parametrize(
+    ("source", "variables", "expected"),
+    [
+        ("#error a mistake", {}, "a mistake"),
+        ("#include <absent.h>", {}, "absent.h"),
+        ("", {"CFLAGS": "--no-such-flag"}, "--no-such-flag"),
+        ("", {"LDFLAGS": "-labsent"}, "absent"),
+    ],
+)
+def test_first_build_fails_with_the_compilers_error(
+    tmp_path: Path, build_command: list[str], source: str, variables: dict[str, str], expected: str
+) -> None:
+    (tmp_path / "part1.c").write_text(f"{source}\n")
+    env = os.environ | variables
+
+    done = subprocess.run(build_command, cwd=tmp_path, env=env, capture_output=True, text=True, check=False)
+
+    *errors, last = done.stderr.splitlines()
+    assert (done.returncode, "CC=false" in last) == (1, True), done.stderr
+    assert expected in "".join(errors)
+
+
+@pytest.mark.wide
+@pytest.mark.skipif(not COMPILER, reason="no C compiler here: nothing was built")
+@pytest.mark.parametrize("options", [(), ("-e",)], ids=["wheel", "editable"])
+def test_pip_shows_why_the_core_does_not_compile(tmp_path: Path, options: tuple[str, ...]) -> None:
+    (tmp_path / "broken.h").write_text("#error a mistake\n")
+
+    done = install_copy(tmp_path, f"{COMPILER} -include {tmp_path / 'broken.h'}", *options)
+
+    assert done.returncode == 1
+    assert "#error a mistake" in done.stdout + done.stderr
+
+
+@pytest.mark.wide
+@pytest.mark.skipif(not has_compiler(), reason="no C compiler here: nothing was built")
+def test_build_needs_no_ctypes(tmp_path: Path, build_command: list[str]) -> None:
+    (tmp_path / "setup.py").write_text(f"import sys; sys.modules['_ctypes'] = None\n{SETUP}")
+    run_checked(build_command, tmp_path)
+    assert run_python("import small", cwd=tmp_path).returncode == 0
+
+
+@pytest.mark.wide
+@pytest.mark.skipif(not has_compiler(), reason="no C compiler here: nothing was built")
 def test_concurrent_builds_wait_for_each_other(tmp_path: Path, build_command: list[str]) -> None:
     builds = [subprocess.Popen(build_command, cwd=tmp_path, stdout=subprocess.DEVNULL) for _ in range(4)]
     assert [build.wait(TIMEOUT_S) for build in builds] == [0] * 4
@@ -266,16 +310,16 @@ def test_rebuild_compiles_exactly_what_an_edit_affects(tmp_path: Path, build_com
     upgraded.chmod(0o755)
     assert [len(compiled(CC=str(upgraded), RELEASE=release)) for release in "112"] == [7, 0, 7]
 
-    # The module is optional, but an edit that does not compile must not pass for a successful rebuild.
+    # An edit that does not compile or link must not pass for a successful rebuild.
     write_header("#define ANSWER }\n")
     failed = build()
     assert failed.returncode == 1
-    assert "part1.c does not compile" in failed.stderr
+    assert re.search("inner.inc:1:.* error", failed.stderr)
     write_header("#define ANSWER 1\n")
     shutil.copy(tmp_path / "part1.c", tmp_path / "part2.c")  # a second definition of the function
     failed = build()
     assert failed.returncode == 1
-    assert "does not link" in failed.stderr
+    assert re.search("multiple definition|duplicate symbol", failed.stderr)
 
 
 UNIVERSAL_COMPILER = f"""#!/bin/sh
