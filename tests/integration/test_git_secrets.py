@@ -12,7 +12,9 @@ import pytest
 from pychain.daemon.datadir import DataDirectory
 from tests.cli.run import EXIT_FAILURE, Shell
 from tests.daemon.threaded import threaded_node
+from tests.support.applications import BALLOT
 from tests.support.users import require_other_users
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.needs("git")
 
@@ -323,6 +325,66 @@ def test_directory_that_pychain_has_created_is_ignored_as_a_whole_but_not_its_su
     assert unignored() == {"data/notes.txt"}
 
 
+def read_exclude() -> bytes:
+    file = Path(git("rev-parse", "--git-path", "info/exclude").strip())
+    return file.read_bytes() if file.exists() else b""
+
+
+def test_directory_that_ignores_itself_leaves_no_line_in_the_repository(shell: Shell) -> None:
+    before = read_exclude()
+
+    create_network(shell, "data")
+    assert shell("wallet", "create", "--datadir", "data").code == 0
+    for output in ("data", "data/out"):
+        options = ("--output-dir", output, "--host", "127.0.0.1:9", "--datadir", "data")
+        shell.ok("network", "invite", Path(output).name, *options)
+    shell.ok("backup", "../data.tar", "--datadir", "data")
+    shell.ok("restore", "../data.tar", "--datadir", "restored")
+
+    assert (read_exclude(), unignored()) == (before, set())
+
+
+@pytest.mark.wide
+def test_deleted_devnet_with_an_application_hides_no_later_file_of_the_user(shell: Shell) -> None:
+    before = read_exclude()
+    options = ("--network", "dev", "--app", BALLOT, "--no-mine", "--detach", "--dir", "lab")
+    assert shell("devnet", "up", "-n", "1", *options).code == 0
+    try:
+        wait_until(Path("lab/node0/apps/ballot").exists)
+    finally:
+        shell("devnet", "down", "--dir", "lab")
+    shutil.rmtree("lab", ignore_errors=True)
+
+    own = {"lab/pychain.toml", "lab/node0/spec.toml"}
+    Path("lab/node0").mkdir(parents=True)
+    for name in own:
+        Path(name).touch()
+
+    assert (stage_all(), read_exclude()) == (own, before)
+
+
+def test_secrets_stay_ignored_if_the_user_has_made_the_gitignore_visible(shell: Shell) -> None:
+    create_network(shell, "data")
+    with Path("data/.gitignore").open("a") as file:
+        file.write("!.gitignore\n")
+    DataDirectory(Path("data")).close()
+
+    git("clean", "-qfd")
+
+    assert not Path("data/.gitignore").exists()
+    assert staged_secrets() == []
+
+
+def test_linked_work_tree_hides_no_settings_of_a_later_directory(shell: Shell) -> None:
+    enter_checkout("worktree")
+    create_network(shell, "data")
+    shutil.rmtree("data")
+    Path("data").mkdir()
+    Path("data/pychain.toml").touch()
+
+    assert stage_all() == {"data/pychain.toml"}
+
+
 def test_removal_of_a_linked_work_tree_with_a_wallet_is_refused(shell: Shell) -> None:
     enter_checkout("worktree")
     assert shell("wallet", "create", "--network", "dev", "--datadir", "data").code == 0
@@ -388,6 +450,26 @@ def test_earlier_backup_is_not_kept_under_a_name_that_git_would_stage(shell: She
     assert "a.tar.kept-1" in shell.fails(EXIT_FAILURE, "backup", "a.tar", *OFFICE)
 
     assert (Path("a.tar").read_bytes(), unignored()) == (earlier, {".gitignore"})
+
+
+@pytest.mark.wide
+@pytest.mark.linux("a mount namespace")
+@pytest.mark.needs("unshare")
+@pytest.mark.usefixtures("office")
+@pytest.mark.parametrize("is_ignored", [True, False])
+@pytest.mark.parametrize("command", BACKUPS)
+def test_backup_to_a_mounted_volume_follows_the_users_rules(command: str, is_ignored: bool) -> None:
+    Path("volume").mkdir()
+    Path(".gitignore").write_text("/volume/\n" if is_ignored else OWN_RULES)
+    mounted = ["unshare", "--map-root-user", "--mount", "sh", "-ec", 'mount -t tmpfs disk volume; "$@"', "sh"]
+    if subprocess.run([*mounted, "true"], capture_output=True, check=False).returncode:
+        pytest.skip("this process may not mount a file system")
+    words = [sys.executable, "-m", "pychain", *command.format("volume/saved").split(), *OFFICE]
+
+    done = subprocess.run([*mounted, *words], capture_output=True, text=True, check=False)
+
+    assert done.returncode == (0 if is_ignored else EXIT_FAILURE), done.stderr
+    assert is_ignored or "a rule in your own .gitignore" in done.stderr
 
 
 def test_wallet_in_a_linked_folder_is_ignored(shell: Shell) -> None:
