@@ -7,9 +7,10 @@ holds the GIL, and the event loop would wait with it.
 import gc
 import sys
 import threading
-from contextlib import suppress
 
 from msgspec import Struct
+
+from pychain.system.libc import find_c_function
 
 GC_THRESHOLDS = (5_000, 20, 20)
 """The arguments of `gc.set_threshold`.
@@ -51,10 +52,8 @@ def _share_one_heap() -> None:
     Each such heap also reserves 64 MiB of address space. Threads hardly wait for the one heap, because Python allocates
     under the GIL, and a verifying thread of the C core allocates only once for a whole batch of signatures.
     """
-    import ctypes  # most commands never need it
-
-    with suppress(AttributeError):  # other C libraries have neither the function nor these heaps
-        ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)
+    if mallopt := find_c_function("mallopt", "c_int", "c_int"):  # other C libraries have no such heaps
+        mallopt(_M_ARENA_MAX, 1)
 
 
 DAEMON_TUNING = ThreadTuning(switch_interval_s=0.0005)

@@ -5,12 +5,13 @@ order, which causes many TLB misses with 4 KB pages. Linux can collapse those in
 seventh of the run time with a thousand nodes.
 """
 
-import ctypes
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
+
+from pychain.system.libc import find_c_function
 
 THRESHOLDS = (50_000, 20, 20)
 """The arguments of `gc.set_threshold`. 50,000 new objects are about 10 MB."""
@@ -47,10 +48,9 @@ def _on_collection(phase: str, info: dict[str, Any]) -> None:
 
 def join_pages() -> None:
     """Ask Linux to back this process's heap with huge pages. Does nothing on systems that do not support it."""
-    if not _MAPS.exists():
+    madvise = find_c_function("madvise", "c_void_p", "c_size_t", "c_int")
+    if madvise is None or not _MAPS.exists():
         return
-    madvise = ctypes.CDLL(None).madvise
-    madvise.argtypes = [ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int]
     for line in _MAPS.read_text("utf-8", "replace").splitlines():
         span, access, _, _, _, *name = line.split(maxsplit=5)
         start, end = (int(number, 16) for number in span.split("-"))

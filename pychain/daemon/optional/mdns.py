@@ -40,11 +40,13 @@ def find_local_peers(
     """Announce this node by mDNS and feed the addresses of other local nodes, until `stack` closes.
 
     mDNS starts again whenever this host's addresses change, because its sockets and its announcement depend on them.
-    Raises ConfigError if the `discovery` extra is not installed.
+    Raises ConfigError if the `discovery` extra is not installed, or cannot be imported.
     """
     try:
         from pychain.daemon.discovery.mdns import EVERY_HOST, LocalPeers, local_ipv4_hosts
-    except ImportError:
+    except ImportError as error:
+        if error.name == "_ctypes":
+            raise ConfigError("mdns needs a Python with ctypes; turn it off, or build Python with libffi") from None
         raise ConfigError("mdns needs another package: install pychain-node[discovery]") from None
 
     def found(multiaddrs: list[str]) -> None:
