@@ -211,10 +211,13 @@ def test_schemas_keep_a_declared_format_and_example() -> None:
 
 
 @pytest.mark.parametrize("root", ["https://example.org/", "https://example.org/chain/"])
-def test_server_urls_stay_below_the_path_of_a_proxy(openapi: Any, openrpc: Any, root: str) -> None:
+def test_server_url_stays_below_the_path_of_a_proxy(openapi: Any, root: str) -> None:
     assert urljoin(f"{root}openapi.json", openapi["servers"][0]["url"]) == root
-    for source in ("openrpc.json", "rpc"):
-        assert urljoin(root + source, openrpc["servers"][0]["url"]) == f"{root}rpc"
+
+
+def test_openrpc_document_names_no_server(openrpc: Any) -> None:
+    """OpenRPC's tools refuse a relative URL, and a whole one would be wrong behind a proxy."""
+    assert "servers" not in openrpc
 
 
 def test_openapi_describes_raw_bodies_as_binary(openapi: Any) -> None:
