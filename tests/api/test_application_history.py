@@ -21,7 +21,7 @@ DISCARDED_HEADS = [Head(height, b"block %d" % height, b"digest %d" % height) for
 def test_digests_are_compared_at_the_newest_common_block(digests: dict[bytes, bytes], has_changed: bool) -> None:
     """`digests` maps the blocks of the active chain to their digests after the rebuild."""
     warnings: list[str] = []
-    history = History(digests.get, warnings.append)
+    history = History(digests.get, warnings.append, "the upgrade has changed them")
     history.on_opened(Discarded(DISCARDED_HEADS, has_new_files=True), None)
     history.on_moved(2, first_known_height=0)
     assert history.change is None

@@ -1,6 +1,9 @@
-"""A new Python must not give applications and plugins a clock or randomness that nobody has looked at."""
+"""The guards against clocks and randomness. Neither a new Python nor a change of ours may alter them unnoticed."""
 
+import ast
+import hashlib
 import importlib
+import random
 import sys
 import tomllib
 from pathlib import Path
@@ -8,9 +11,33 @@ from pathlib import Path
 import pytest
 
 from pychain.base.errors import ImpureError
-from pychain.system.plugins import purity
+from pychain.extras.apps import faults, loader
+from pychain.extras.apps.sqlite_storage import RULES_VERSION
+from pychain.system.plugins import purity, settings
 
 KNOWN = tomllib.loads(Path(__file__).with_name("guarded_names.toml").read_text())
+GUARDS = (purity, settings, loader, faults)
+"""The modules that decide what an application's code may do, and in which settings."""
+GUARDS_OF_RULES = {3: "ca568a9be5b5ac1c"}
+"""The digest of those modules' code under today's RULES_VERSION."""
+
+
+def read_code(module):
+    """Returns the code of a module without its comments, docstrings and layout."""
+
+    class RemoveDocstrings(ast.NodeTransformer):
+        def visit_Expr(self, node):
+            return None if isinstance(node.value, ast.Constant) else node
+
+    return ast.unparse(RemoveDocstrings().visit(ast.parse(Path(module.__file__).read_text("utf-8"))))
+
+
+def test_changed_guard_has_a_new_rules_version():
+    digest = hashlib.sha256("\n".join(map(read_code, GUARDS)).encode()).hexdigest()[:16]
+    assert {RULES_VERSION: digest} == GUARDS_OF_RULES, (
+        "a guard's code has changed. Increase RULES_VERSION, unless no call can get another result or the number is "
+        "not released yet. Then record the number and the digest here. See docs/internals/releases.md"
+    )
 
 
 @pytest.mark.linux("the functions of os and time that the list has")
@@ -47,3 +74,19 @@ def test_uuid8_works_with_all_its_blocks(call):
     exec(f"import uuid\nresult = {call}", names)
 
     assert str(names["result"]) == "00000000-0000-8002-8000-000000000003"
+
+
+def test_subclass_of_random_may_seed_itself_after_its_base_class_is_initialised():
+    names = {"__builtins__": purity.builtins_of_plugins(), "__name__": "plugin"}
+    source = """
+import random
+class Dice(random.Random):
+    def __init__(self, seed):
+        super().__init__()
+        self.seed(seed)
+result = Dice(7).random()
+"""
+
+    exec(source, names)
+
+    assert names["result"] == random.Random(7).random()

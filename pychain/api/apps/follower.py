@@ -27,7 +27,7 @@ from pychain.api.views.applications import AppState
 from pychain.base.rolling import drop_oldest
 from pychain.chain.header import HEADER_BYTES
 from pychain.extras.apps.digest_log import DigestLog
-from pychain.extras.apps.history import History
+from pychain.extras.apps.history import History, explain_upgrade
 from pychain.extras.apps.jobs import (
     Connect,
     EmptyBlocks,
@@ -117,7 +117,8 @@ class Follower:
         self._stop()
         self.host = host
         self.head = host.description.genesis
-        self.history = History(self.digest_at, partial(self._log, "warning"))
+        upgrade_warning = explain_upgrade(host.description.name, is_published=host.is_published)
+        self.history = History(self.digest_at, partial(self._log, "warning"), upgrade_warning)
         self.history.on_opened(None, host.previous)
         self._digests = DigestLog(self.head)
         self._answers: dict[SharedRead | MakeRead, Found] = {}

@@ -16,9 +16,23 @@ _OTHER_FILES = (
     "its changed file gives other results for old blocks; to keep them, keep the old file and add the new one as a "
     "version from a later height"
 )
-_OTHER_RUNTIME = (
-    "old blocks have other results since Python or pychain was upgraded; compare the digest with those of other nodes"
-)
+
+
+def explain_upgrade(name: str, *, is_published: bool) -> str:
+    """Returns the warning for an application whose old blocks have other results, although its files are the same."""
+    if is_published:
+        remedy = (
+            f"the administrator runs `pychain app export {name} DIR`, and corrects those lines in every version. While "
+            "nobody uses the application, the administrator then publishes every version again, the oldest first, with "
+            f"`pychain app publish DIR/{name}@HEIGHT.py --height HEIGHT --rewrite`"
+        )
+    else:
+        remedy = "correct those lines in the old files themselves, on every node, and restart the nodes"
+    return (
+        "old blocks have other results since Python or pychain was upgraded, so rows may be missing. "
+        f"`pychain app receipts {name} --status failed` shows the lines that fail now. To get the rows back, {remedy}. "
+        "The nodes then warn that changed files give other results, which is intended"
+    )
 
 
 def explain_previous(path: str) -> str:
@@ -40,11 +54,15 @@ class History:
 
     digest_at: returns the present digest after a block, or None if the application has not executed that block.
     warn: writes a warning to the node's log.
+    upgrade_warning: the result of `explain_upgrade` for the application.
     """
 
-    def __init__(self, digest_at: Callable[[bytes], bytes | None], warn: Callable[[str], None]) -> None:
+    def __init__(
+        self, digest_at: Callable[[bytes], bytes | None], warn: Callable[[str], None], upgrade_warning: str
+    ) -> None:
         self._digest_at = digest_at
         self._warn = warn
+        self._upgrade_warning = upgrade_warning
         self._discarded: Discarded | None = None
         self._previous: PreviousList | None = None
         self.is_previous_settled = False
@@ -66,7 +84,7 @@ class History:
         if discarded is not None and (is_equal := self._compare(discarded.heads, height)) is not None:
             self._discarded = None
             if not is_equal:
-                self.change = _OTHER_FILES if discarded.has_new_files else _OTHER_RUNTIME
+                self.change = _OTHER_FILES if discarded.has_new_files else self._upgrade_warning
                 self._warn(self.change)
         if previous is not None and not self.is_previous_settled and height >= previous.heads[0].height:
             self.is_previous_settled = True

@@ -116,7 +116,7 @@ class Discarded(Struct, frozen=True):
     """Tables that were discarded, and whose results have not been compared with those of the rebuild yet.
 
     heads: the last blocks that they had executed, newest first.
-    has_new_files: True if the list has changed, and False if only Python or pychain has.
+    has_new_files: False if Python or pychain has changed, while the versions that apply to these blocks have not.
     """
 
     heads: list[Head]

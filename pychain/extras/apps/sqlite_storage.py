@@ -43,8 +43,10 @@ MAX_UNCOMMITTED_BLOCKS: Final = 360
 """Empty blocks share a commit, since one writes a hundred times the size of a head. After a kill, the application
 passes up to this many again, which takes milliseconds.
 """
-RULES_VERSION: Final = 2
-"""Increase it when the same files and blocks can give other rows or receipts than before."""
+RULES_VERSION: Final = 3
+"""Increase it when the same files and blocks can give other rows or receipts than before, as after a change of a guard.
+Every node then rebuilds its tables at its first start, and warns if old blocks get other results.
+"""
 MAX_LOG_BYTES: Final = 8_000_000
 """A larger write-ahead log is cut back, because it would otherwise keep the size of the largest transaction."""
 CACHE_KB: Final = 32_000
@@ -289,29 +291,46 @@ def open_storage(
     Raises OSError or sqlite3.Error if the disk fails, and FileExistsError if a user's file is in the way.
     """
     _prepare_directory(path)
-    files = "/".join(f"{each.height} {each.file_sha256} {each.file_name}" for each in versions)
-    origin = f"rules {RULES_VERSION}, Python {sys.version_info.major}.{sys.version_info.minor}/{files}"
+    origin = _describe_origin(versions)
     stored, discarded = _read_origin(path), None
     if stored == (genesis_hash, origin):
         return SqliteStorage(_connect(path))
     if stored is None and path.exists():
         print(f"{path} is damaged or has another format, so it is rebuilt", file=sys.stderr)
     elif stored is not None and stored[0] == genesis_hash:
-        has_new_files = stored[1].partition("/")[2] != files and [stored[1]] != [each.file_sha256 for each in versions]
-        discarded = _describe_discarded(path, has_new_files=has_new_files)
+        discarded = _describe_discarded(path, stored[1], versions)
     if discarded is not None:
         before_discard(discarded)
     _create(path, genesis_hash, origin, discarded)
     return SqliteStorage(_connect(path))
 
 
-def _describe_discarded(path: Path, *, has_new_files: bool) -> Discarded | None:
+def _describe_origin(versions: Sequence[Version]) -> str:
+    """Returns the runtime and each version, separated by slashes."""
+    runtime = f"rules {RULES_VERSION}, Python {sys.version_info.major}.{sys.version_info.minor}"
+    return "/".join([runtime, *(f"{each.height} {each.file_sha256} {each.file_name}" for each in versions)])
+
+
+def _describe_discarded(path: Path, old_origin: str, versions: Sequence[Version]) -> Discarded | None:
     """Returns what a rebuild must be compared with, or None if the stored tables have executed no block."""
     with closing(SqliteStorage(_connect(path))) as old:
-        if old.discarded is not None:  # these tables are an unfinished rebuild themselves
-            return Discarded(old.discarded.heads, has_new_files or old.discarded.has_new_files)
-        heads = last_heads(old)
-    return Discarded(heads, has_new_files) if heads else None
+        unfinished, heads = old.discarded, last_heads(old)
+    if unfinished is not None:  # these tables are a rebuild themselves
+        has_new_files = _has_other_versions(old_origin, versions, unfinished.heads[0].height)
+        return Discarded(unfinished.heads, unfinished.has_new_files or has_new_files)
+    if not heads:
+        return None
+    is_same_runtime = old_origin.partition("/")[0] == _describe_origin([])
+    return Discarded(heads, is_same_runtime or _has_other_versions(old_origin, versions, heads[0].height))
+
+
+def _has_other_versions(old_origin: str, versions: Sequence[Version], height: int) -> bool:
+    """Returns True if the versions up to a height have changed. A later one cannot give old blocks other results."""
+    applied = [each for each in versions if each.height <= height]
+    if "/" not in old_origin:  # release 0.4
+        return [old_origin] != [each.file_sha256 for each in applied]
+    old = [each for each in old_origin.split("/")[1:] if int(each.partition(" ")[0]) <= height]
+    return old != _describe_origin(applied).split("/")[1:]
 
 
 def _create(path: Path, genesis_hash: bytes, origin: str, discarded: Discarded | None) -> None:

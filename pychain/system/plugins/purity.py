@@ -3,6 +3,8 @@
 With these, two simulations of one seed would differ, and two nodes could disagree about a block. So a plug-in's imports
 return copies of the standard modules in which those functions raise ImpureError. `time.perf_counter` and seeded
 generators such as `random.Random(7)` still work. This catches mistakes, and is not a sandbox.
+
+A guard decides the results of an application's mined calls, so a change of one needs a new `RULES_VERSION`.
 """
 
 import builtins
@@ -114,6 +116,10 @@ def _pure_random(guards: Guards) -> ModuleType:
             if not seed or seed[0] is None:
                 _blocked_function("random.Random without a seed", why)()
             return super().__new__(cls, *seed)
+
+        def __init__(self, x: Any = None) -> None:
+            # Only a subclass gets here without a seed, and it calls `seed` afterwards.
+            super().__init__(0 if x is None else x)
 
         def seed(self, a: Any = None, version: int = 2) -> None:
             if a is None:

@@ -119,6 +119,22 @@ def test_discarded_heads_are_stored_until_the_rebuild_reaches_them(tmp_path: Pat
         assert (last_heads(storage)[0].height, storage.discarded) == (heads[0].height, None)
 
 
+@pytest.mark.parametrize("is_rebuilding", [False, True])
+@pytest.mark.parametrize("is_later", [False, True])
+def test_new_version_is_blamed_after_an_upgrade_only_if_it_applies_to_old_blocks(
+    tmp_path: Path, is_later: bool, is_rebuilding: bool
+) -> None:
+    heads = last_heads(fill_randomly(tmp_path / "app"))
+    with closing(sqlite3.connect(tmp_path / "app", isolation_level=None)) as database:
+        database.execute("UPDATE origin SET file_sha256 = replace(file_sha256, 'rules ', 'rules 0')")
+    if is_rebuilding:
+        open_storage(tmp_path / "app", GENESIS, FIRST).close()
+    added = Version(heads[0].height + is_later, "added.py", SECOND[0].file_sha256)
+
+    with closing(open_storage(tmp_path / "app", GENESIS, [*FIRST, added])) as storage:
+        assert storage.discarded == Discarded(heads, has_new_files=not is_later)
+
+
 @pytest.mark.parametrize(
     "script",
     [
