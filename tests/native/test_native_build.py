@@ -230,8 +230,8 @@ def test_build_fails_if_the_module_cannot_be_loaded(tmp_path: Path, build_comman
     [
         ("#error a mistake", {}, "a mistake"),
         ("#include <absent.h>", {}, "absent.h"),
-        ("", {"CFLAGS": "--no-such-flag"}, "--no-such-flag"),
-        ("", {"LDFLAGS": "-labsent"}, "absent"),
+        ("", {"CFLAGS": "--no-such-flag"}, "error: un.*--no-such-flag"),
+        ("", {"LDFLAGS": "-labsent"}, "cannot find -labsent|not found"),
     ],
 )
 def test_first_build_fails_with_the_compilers_error(
@@ -244,7 +244,7 @@ def test_first_build_fails_with_the_compilers_error(
 
     *errors, last = done.stderr.splitlines()
     assert (done.returncode, "CC=false" in last) == (1, True), done.stderr
-    assert expected in "".join(errors)
+    assert any(re.search(expected, line) for line in errors), done.stderr
 
 
 @pytest.mark.wide
