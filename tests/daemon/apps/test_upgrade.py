@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from pychain.extras.apps.history import explain_upgrade
 from tests.cli.run import Shell
 from tests.cli.test_app_publish import app_status, item_keys, mine
 from tests.daemon.process import Daemon, DaemonProcess, daemon_command
@@ -155,6 +156,26 @@ def test_nodes_agree_at_their_first_start_and_the_advice_brings_the_rows_back(of
     office.follow(office.run("status"))
 
     office.wait_for_rows(ROWS)
+
+
+def test_rows_that_both_nodes_have_lost_on_release_0_21_return_by_the_same_steps(office: Office) -> None:
+    office.stop()
+    for member in ("admin", "anna"):
+        shutil.rmtree(f"{member}/apps")
+    office.restart("0.21")
+    office.wait_for_rows([])
+    office.restart()
+    office.wait_for_rows([])
+
+    # No node has the old digest any more, so only the manual gives the steps.
+    office.follow(explain_upgrade("registry", is_published=office.is_published))
+
+    office.wait_for_rows(ROWS)
+    for previous in Path().glob("*/previous-apps/registry"):
+        shutil.rmtree(previous)
+    office.restart()
+    office.wait_for_rows(ROWS)
+    assert [office.read_warnings(node) for node in office.nodes] == [[], []]
 
 
 def test_upgrade_is_blamed_although_a_later_version_arrives_with_it(office: Office) -> None:
