@@ -5,38 +5,58 @@ raises the question of which transfer has that sequence: this one, the same paym
 payment.
 """
 
+from dataclasses import replace
+
 from pychain.base.errors import DecodeError
 from pychain.chain.address import encode_address
 from pychain.chain.hashes import hash_hex
-from pychain.chain.signing import fee_for
-from pychain.chain.transaction import TRANSFER_BYTES, Transfer, decode_transfer
+from pychain.chain.signing import Signer, fee_for
+from pychain.chain.transaction import Transfer, decode_transfer
 from pychain.client.answers import Call
 from pychain.client.arguments import check_type
+from pychain.client.blocked_sequences import advise_on_refusal
 from pychain.client.confirmations import TransferStatus, fetch_status
 from pychain.client.delivery import NO_ROOM, is_sequence_taken
 from pychain.client.errors import ALREADY_MINED, ClientError, DroppedError, InvalidPaymentError, RefusedError
-from pychain.client.orders import ChainIdentity, Order, Sender, Terms, check_order
+from pychain.client.orders import ChainIdentity, Order, check_order
 from pychain.client.outages import ChainState
 from pychain.client.payments import FEE_TARGET, describe_sync, fee_rate_of
-from pychain.client.results import Account, HistoryEntry, PendingPayment, SignedPayment
+from pychain.client.results import Account, HistoryEntry, MempoolInfo, PendingPayment, SignedPayment
 from pychain.client.waiting import Deadline, unless_not_found
+from pychain.wallet.errors import WalletError
+from pychain.wallet.payment import MAX_FEE_RATE, Payment, check_relay_fee, check_sequence, has_high_fee, sign_transfer
 
 HISTORY_PAGE = 500
 """The entries of a history that are read in one call, which are about 200 kB."""
-_SEQUENCE_USED = "bad-tx-sequence-used"
+_FEE_TOO_HIGH = "max-fee-exceeded"
 
 
-async def sign_payment(deadline: Deadline, chain: ChainIdentity, sender: Sender, order: Order) -> SignedPayment:
-    """Sign an order that has a sequence. The node only estimates the fee."""
+async def sign_payment(deadline: Deadline, chain: ChainIdentity, signer: Signer, order: Order) -> SignedPayment:
+    """Sign an order that has a sequence. Raises InvalidPaymentError if `send_payment` could never send it.
+
+    The balance is not checked, because an account may be funded after it has signed.
+    """
     recipient = check_order(chain.hrp, order)
     if order.sequence is None:
-        raise InvalidPaymentError("the sequence must be a whole number, 0 to 2^64 - 1, not None")
-    fee = order.fee
-    if fee is None:
-        answers = await deadline.call_all([Call("getmempoolinfo"), Call("estimatesmartfee", [FEE_TARGET])])
-        fee = fee_for(TRANSFER_BYTES + len(order.memo), fee_rate_of(answers))
-    transfer = sender.sign(Terms(chain.genesis_hash, order.sequence, recipient, order.amount, fee, order.memo))
-    return SignedPayment(hash_hex(transfer.txid), transfer.raw, order.sequence, fee)
+        raise InvalidPaymentError("the sequence must be a whole number, 0 to 2^64 - 2, not None")
+    try:
+        check_sequence(order.sequence)
+        payment = Payment(recipient, order.amount, order.fee or 0, bytes(order.memo))
+        estimate = [Call("estimatesmartfee", [FEE_TARGET])] if order.fee is None else []
+        answers = await deadline.call_all([Call("getmempoolinfo"), *estimate])
+        if order.fee is None:
+            payment = replace(payment, fee=fee_for(payment.size, fee_rate_of(answers)))
+        check_relay_fee(payment, answers.get("getmempoolinfo", MempoolInfo).minrelaytxfee)
+        if has_high_fee(payment):
+            raise WalletError(
+                f"a node refuses a fee of {payment.fee} base units as a likely mistake; give a `fee` of at most "
+                f"{fee_for(payment.size, MAX_FEE_RATE)}"
+            )
+    except WalletError as error:
+        raise InvalidPaymentError(str(error)) from None
+    # A signer's failure stays a WalletError, because a caller may give up an order after InvalidPaymentError.
+    transfer = sign_transfer(signer, chain.genesis_hash, order.sequence, payment)
+    return SignedPayment(hash_hex(transfer.txid), transfer.raw, order.sequence, payment.fee)
 
 
 def decode_payment(raw: bytes) -> Transfer:
@@ -62,7 +82,9 @@ async def send_payment(deadline: Deadline, hrp: str, transfer: Transfer) -> str:
                 await deadline.allow_for_block()
             # If the sequence is taken, the node is still checking the other transfer, or has just dropped it.
             may_pass = refusal.reason in NO_ROOM or is_sequence_taken(refusal)
-            if not may_pass or not await deadline.pause():
+            if not may_pass:
+                raise advise_on_refusal(refusal, transfer.sequence) from None
+            if not await deadline.pause():
                 raise
 
 
@@ -89,14 +111,15 @@ async def _submit(deadline: Deadline, hrp: str, transfer: Transfer) -> str:
         return status.conflict_txid
     if status.has_conflict:
         raise _not_sent(transfer, status.reason or "conflict", status.conflict_txid, status.describe_sequence())
+    # A node checks the fee before the sequence, so any refusal can hide that the payment is mined with another fee.
     # A reorganisation may undo the transfers that are being read. The caller then tries again.
-    if refusal.reason == _SEQUENCE_USED and (mined := await unless_not_found(_resolve_mined(deadline, hrp, transfer))):
+    if mined := await unless_not_found(_resolve_mined(deadline, hrp, transfer)):
         return mined
     raise refusal
 
 
 async def _resolve_mined(deadline: Deadline, hrp: str, transfer: Transfer) -> str | None:
-    """Returns the txid that makes a payment whose sequence was mined, or None if the chain does not have it now.
+    """Returns the txid of the mined transfer that makes a payment, or None if the chain lacks its sequence now.
 
     Raises DroppedError if the mined transfer is another payment, or is pruned.
     """
@@ -105,11 +128,12 @@ async def _resolve_mined(deadline: Deadline, hrp: str, transfer: Transfer) -> st
     async def is_mined() -> bool:
         return (await deadline.call("getaccount", address, result=Account)).next_sequence > transfer.sequence
 
-    was_mined = await is_mined()
+    if not await is_mined():
+        return None
     mined = await _find_mined(deadline, address, transfer.sequence)
     if mined is None:
         # A missing transfer is pruned only if the chain had its sequence throughout the search.
-        if not (was_mined and await is_mined()):
+        if not await is_mined():
             return None
         cause = (
             "another transfer with its sequence is mined, and the node lacks its block. That may be the same payment "
@@ -157,9 +181,11 @@ async def _resolve_pending(deadline: Deadline, hrp: str, transfer: Transfer, hol
     try:
         return await deadline.call("sendrawtransaction", transfer.raw.hex(), result=str)
     except RefusedError as error:
-        if error.code != ALREADY_MINED:
-            raise
-        return txid
+        if error.code == ALREADY_MINED:
+            return txid
+        if error.reason == _FEE_TOO_HIGH:  # the caller has signed the payment again with a fee that a node accepts
+            return holder.txid
+        raise
 
 
 def _is_same_payment(hrp: str, transfer: Transfer, recipient: str, other: PendingPayment | HistoryEntry) -> bool:

@@ -120,6 +120,8 @@ class Draft:
     sender: the paying account's public key.
     signature: the signature of a single-key account.
     spend: the spending path and signatures of a multisig account, or None for a single-key account.
+
+    Raises WalletError if the sequence is out of range.
     """
 
     sender: bytes
@@ -127,6 +129,9 @@ class Draft:
     payment: Payment
     signature: bytes | None = None
     spend: Spend | None = None
+
+    def __post_init__(self) -> None:
+        check_sequence(self.sequence)
 
     @property
     def is_signed(self) -> bool:
@@ -233,7 +238,8 @@ def sign_shared_transfer(
     way: the index of the spending path in `condition`, from 0.
     secret: the preimage of the path's hash lock, if it has one.
 
-    Raises WalletError if the signers or the secret do not satisfy the path. Timelocks are not checked here.
+    Raises WalletError if the sequence is out of range, or if the signers or the secret do not satisfy the path.
+    Timelocks are not checked here.
     """
     draft = Draft(condition.account, sequence, payment, spend=Spend(condition, way, preimage=secret))
     for signer in signers:
@@ -274,7 +280,6 @@ def decode_draft(spec: ChainSpec, data: bytes) -> Draft:
     except DecodeError as error:
         raise WalletError(f"not a transfer file: {error}") from None
     payment = Payment(recipient, document.amount, document.fee, bytes.fromhex(document.memo))
-    check_sequence(document.sequence)
     if isinstance(document, _SharedDocument):
         assert spend is not None
         return Draft(sender, document.sequence, replace(payment, frame_bytes=spend.frame_bytes), spend=spend)

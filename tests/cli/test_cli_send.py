@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pychain.chain.address import encode_address
+from pychain.chain.address import decode_address, encode_address
 from pychain.wallet.document import Draft, encode_draft
 from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.payment import Payment
@@ -259,6 +259,41 @@ def sign_with_foreign_sender(shell: Shell, file: Path) -> str:
     other = file.with_name("other.json")
     other.write_text(json.dumps({**document, "sender": PAYEE}))
     return shell.fails(EXIT_FAILURE, "wallet", "sign", str(other), "--yes")
+
+
+def test_file_whose_fee_the_node_refuses_is_not_signed(online: Shell, node: Daemon, tmp_path: Path) -> None:
+    sender = decode_address(SPEC.hrp, create_funded_wallet(online, node, "thrifty"))
+    file, wallet = tmp_path / "payment.json", ("--wallet", "thrifty", "--yes")
+
+    line = "wallet", "send", PAYEE, "1", "--offline", "--sequence", "0", "--fee", "0.00000154", "--output", str(file)
+    assert "155 base units" in online.fails(EXIT_FAILURE, *line, *wallet)
+    assert not file.exists()
+
+    file.write_bytes(encode_draft(SPEC, Draft(sender, 0, Payment(dev_key(1).public_key, 1, 154))))
+    assert "155 base units" in online.fails(EXIT_FAILURE, "wallet", "sign", str(file), *wallet)
+    assert json.loads(file.read_text())["signature"] is None
+
+
+def test_advice_for_a_refused_file_frees_its_sequence(online: Shell, offline: Shell, node: Daemon) -> None:
+    cold = offline.ok("wallet", "create", "--kdf", "interactive", "--json").json["address"]
+    payee = encode_address(SPEC.hrp, PrivateKey(b"f" * 32).public_key)
+    fund(node, cold, 10)
+
+    def sign(file: str, to: str, coins: str, sequence: str, *more: str) -> None:
+        fixed = "--offline", "--sequence", sequence, "--fee", "0.0001", "--output", file
+        assert offline("wallet", "send", to, coins, *fixed, *more).code == 0
+
+    sign("large.json", payee, "20", "0")
+    sign("later.json", payee, "1", "1")
+    assert "itself with the sequence 0" in online.fails(EXIT_FAILURE, "wallet", "broadcast", "large.json")
+    assert "earlier payments first" in online.fails(EXIT_FAILURE, "wallet", "broadcast", "later.json")
+
+    sign("cancel.json", cold, "0", "0", "--memo", "cancel")
+    assert [online("wallet", "broadcast", file).code for file in ("cancel.json", "later.json")] == [0, 0]
+    fund(node, cold, 100)
+
+    assert "bad-tx-sequence-used" in online.fails(EXIT_FAILURE, "wallet", "broadcast", "large.json")
+    assert node.rpc("getaccount", payee)["balance"] == 10**8
 
 
 def test_sign_needs_a_confirmation(offline: Shell, tmp_path: Path) -> None:

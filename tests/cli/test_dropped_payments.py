@@ -420,8 +420,8 @@ def test_calls_and_publications_warn_of_a_dropped_payment(payer: Payer) -> None:
 def test_error_of_json_is_one_object_that_names_the_dropped_payment(payer: Payer) -> None:
     fee = ("--fee", "0.00001")
     txids = [payer.pay_rent(account, *fee).out.strip() for account in ACCOUNTS]
-    payer.restart(min_relay_fee=50_000, apps=[str(FILES / "land.py")])
     payer.pay_rent("main", *fee, "--offline", "--sequence", "0", "--output", "again.json")
+    payer.restart(min_relay_fee=50_000, apps=[str(FILES / "land.py")])
     Path("visits.csv").write_text("name\nben\n")
 
     for words in (

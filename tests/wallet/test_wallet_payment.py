@@ -1,5 +1,7 @@
 """Payments: signed transfers are valid by consensus, and payments that would be lost are refused before signing."""
 
+from types import SimpleNamespace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -8,12 +10,15 @@ from pychain import native
 from pychain.base.codec import U64_MAX
 from pychain.base.errors import DecodeError
 from pychain.base.units import COIN, format_coins, parse_coins
+from pychain.chain.condition import Way
 from pychain.chain.transaction import MAX_MEMO_BYTES, decode_transfer, signed_message
 from pychain.consensus.semantic import check_bounds
 from pychain.consensus.structure import parse_transfer
+from pychain.wallet.document import sign_shared_transfer
 from pychain.wallet.errors import WalletError
 from pychain.wallet.keys import dev_key
 from pychain.wallet.payment import Payment, check_recipient, fee_for, sign_transfer
+from pychain.wallet.shared import new_condition
 
 GENESIS = bytes(range(32))
 ALICE, BOB = dev_key(0), dev_key(1)
@@ -39,6 +44,21 @@ NOT_ON_CURVE = ["020000000000000000000000000000000000000000000000000000000000000
 def test_keys_that_anybody_or_nobody_could_spend_from_are_refused(key: str) -> None:
     with pytest.raises(WalletError, match="no safe public key"):
         Payment(bytes.fromhex(key), 1)
+
+
+def test_signer_that_uses_another_key_is_refused() -> None:
+    signer = SimpleNamespace(public_key=ALICE.public_key, sign=BOB.sign)
+
+    with pytest.raises(WalletError, match="signature"):
+        sign_transfer(signer, GENESIS, 0, Payment(BOB.public_key, 1))
+
+
+@pytest.mark.parametrize("sequence", [-1, U64_MAX, U64_MAX + 1])
+def test_multisig_payment_with_an_invalid_sequence_is_not_signed(sequence: int) -> None:
+    condition = new_condition([Way(1, (ALICE.public_key,))])
+
+    with pytest.raises(WalletError, match=f"sequence {sequence}"):
+        sign_shared_transfer([ALICE], GENESIS, sequence, Payment(BOB.public_key, 1), condition)
 
 
 @pytest.mark.parametrize("length", [0, 31, 33])

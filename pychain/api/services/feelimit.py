@@ -10,6 +10,7 @@ from pychain.base.errors import DecodeError
 from pychain.base.units import COIN, format_coins, parse_coins
 from pychain.chain.transaction import Transfer
 from pychain.ledger.mempool.pending import fee_rate
+from pychain.wallet.payment import MAX_FEE_RATE
 
 MaxFeeRate = Annotated[
     float | str | bool | None,
@@ -18,7 +19,7 @@ MaxFeeRate = Annotated[
         "limit. For old clients that send `allowhighfees` here, true means no limit and false means the default"
     ),
 ]
-DEFAULT_MAX_FEE_RATE = 0.1
+DEFAULT_MAX_FEE_RATE = MAX_FEE_RATE / COIN
 """In coins per kilobyte, as in Bitcoin Core. It is thousands of times the rate of an ordinary transfer."""
 EXCEEDED = "max-fee-exceeded"
 

@@ -4,11 +4,13 @@ import json
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
 
-from pychain.chain.address import decode_address
+from pychain import native
+from pychain.chain.address import decode_address, encode_address
 from pychain.chain.signing import fee_for
 from pychain.chain.transaction import TRANSFER_BYTES
 from pychain.consensus.structure import parse_transfer
@@ -29,6 +31,7 @@ from tests.integration.explorer.client_page import (
     run_script,
     script_errors,
 )
+from tests.wallet.test_wallet_payment import NOT_CANONICAL, NOT_ON_CURVE, SMALL_ORDER
 
 RELAY_FEE = 1_234
 GUESTBOOK = str(Path(__file__).with_name("guestbook.py"))
@@ -323,6 +326,72 @@ def test_stored_payment_succeeds_on_a_node_that_has_seen_only_its_bump(
     run_script(page, "return (await connect({ key: await devKey(4) })).pay(args[0], 1)", payee)
     assert mine_and_get_balance(node, payee) == 8
     assert run_script(page, send, first) == {"result": txid}
+
+
+def test_stored_payment_with_a_refused_fee_succeeds_once_it_is_mined_with_another(
+    page: Browser, node: ApiNode, payee: str
+) -> None:
+    node.generate(1)
+    refused, mended = [sign_with_fee(node, payee, 7, fee) for fee in (1, 1_000)]
+    send = "return failure((await connect()).sendPayment(args[0]))"
+    assert "later payments wait" in run_script(page, send, refused)["message"]
+
+    txid = node.call("sendrawtransaction", mended)
+    node.generate(1)
+
+    assert run_script(page, send, refused) == {"result": txid}
+
+
+def test_payment_is_signed_for_exactly_the_keys_that_a_node_accepts(page: Browser, run_seed: int) -> None:
+    random = Random(run_seed)
+    keys = [*map(bytes.fromhex, SMALL_ORDER + NOT_CANONICAL + NOT_ON_CURVE), *[random.randbytes(32) for _ in range(60)]]
+    keys += [
+        (y + sign).to_bytes(32, "little") for y in (*range(20), *range(2**255 - 40, 2**255)) for sign in (0, 2**255)
+    ]
+    script = """const node = await connect({ key: await devKey(4) });
+        const names = [];
+        for (const to of args[0])
+          names.push((await failure(node.signPayment(to, 1, { sequence: 0 }))).name ?? "signed");
+        return names;"""
+
+    outcomes = run_script(page, script, [encode_address(SPEC.hrp, key) for key in keys])
+
+    assert outcomes == ["signed" if native.is_canonical_large_order(key) else "TypeError" for key in keys]
+
+
+def test_numbers_that_no_node_accepts_are_not_signed(page: Browser, payee: str) -> None:
+    script = """const node = await connect({ key: await devKey(4) }), most = 2n ** 64n - 1n;
+        const sign = (amount, sequence) => node.signPayment(args[0], amount, { sequence });
+        const signed = [sign(1, most), sign(most, 0)];
+        return (await Promise.all(signed.map(failure))).map(({ name }) => name ?? "signed");"""
+
+    assert run_script(page, script, payee) == ["TypeError", "TypeError"]
+
+
+def test_payment_is_not_signed_while_the_node_needs_a_fee_above_its_own_limit(page: Browser, payee: str) -> None:
+    script = """const node = await connect({ key: await devKey(4) }), send = fetch;
+        window.fetch = async (url, options) => {
+          const text = await (await send(url, options)).text();
+          return new Response(text.replace(/"mempoolminfee":\\d+/, '"mempoolminfee":10000001'));
+        };
+        return (await failure(node.signPayment(args[0], 1, { sequence: 0 }))).message ?? "signed";"""
+
+    assert run_script(page, script, payee).startswith("max-fee-exceeded")
+
+
+def test_advice_for_a_refused_payment_frees_its_sequence(page: Browser, node: ApiNode, payee: str) -> None:
+    node.generate(1)
+    script = """const node = await connect({ key: await devKey(4) });
+        const N = (await node.get(`account/${node.address}`)).pending_sequence;
+        const large = await node.signPayment(args[0], 2n ** 63n, { sequence: N });
+        const later = await node.signPayment(args[0], 7, { sequence: N + 1 });
+        const { message } = await failure(node.sendPayment(large.hex));
+        await node.sendPayment((await node.signPayment(node.address, 0, { sequence: N, memo: "cancel" })).hex);
+        await node.sendPayment(later.hex);
+        return message.includes(`itself with the sequence ${N}`);"""
+
+    assert run_script(page, script, payee)
+    assert mine_and_get_balance(node, payee) == 7
 
 
 def test_call_is_found_by_its_fee_bump(page: Browser, node: ApiNode) -> None:

@@ -32,11 +32,34 @@ const SEQUENCE_TAKEN = ["sequence-pending", "bad-tx-sequence-used"];
 const SEQUENCE_GAP = "bad-tx-sequence-gap";
 const DROPPED = "txn-dropped";
 const NO_ROOM = ["too-many-pending", "mempool-full"];
+const BAD_FEE = ["min-relay-fee-not-met", "max-fee-exceeded"];
 const HISTORY_PAGE = 100;
+/** In base units per kilobyte. A node refuses a higher rate as a likely mistake. */
+const MAX_FEE_RATE = 10_000_000n;
+/** What helps against each refusal that does not end by itself, by its reason. */
+const REMEDIES = new Map([
+  ["bad-tx-balance", "Fund the account, and send the payment again"],
+  ["min-relay-fee-not-met", "Sign the same payment again with that sequence"],
+  ["max-fee-exceeded", "Sign the same payment again with that sequence"],
+  ["bad-tx-signature", "Check that the node is on the payment's network, and sign it again with that sequence"],
+  ["unsafe-recipient", "No node accepts the payment"],
+  ["bad-tx-amount-overflow", "No node accepts the payment"],
+]);
 
 /** Returns the fee in base units, as a BigInt, for a memo of this length at the rate in the node's status. */
 export function feeFor(memoBytes, status) {
   return (BigInt(TRANSFER_BYTES + memoBytes) * BigInt(status.mempool.mempoolminfee) + 999n) / 1_000n;
+}
+
+/** Returns the error of a stored payment, with advice if the refusal holds up the account's later payments. */
+export function adviseOnRefusal(error, hex) {
+  if (!REMEDIES.has(error.reason)) return error;
+  const sequence = new DataView(fromHex(hex).buffer).getBigUint64(33, true);
+  const advice =
+    `The account's later payments wait for the sequence ${sequence}. ${REMEDIES.get(error.reason)}. To give it up, ` +
+    `pay 0 to the account itself with the sequence ${sequence}, and pay the order anew only after that transfer is ` +
+    "confirmed";
+  return new NodeError(error.code, `${error.message}. ${advice}`, { status: error.status });
 }
 
 /** Returns the txid of a pending or mined transfer that differs from a signed one only in its fee, or null. */
@@ -142,8 +165,8 @@ export class Payer {
         }
         const known = await deadline.repeat(() => fetchStatus(this.#session, txid));
         if (known.status === "pending" || known.status === "mined") return txid;
-        // The node compares two transfers only if it has seen both.
-        const mustSearch = known.status === "unknown" && isSequenceTaken(error);
+        // The node compares two transfers only if it has seen both. It checks the fee before the sequence.
+        const mustSearch = known.status === "unknown" && (isSequenceTaken(error) || BAD_FEE.includes(error.reason));
         const other = mustSearch
           ? await deadline.repeat(() => findSamePayment(this.#session, hrp, hex))
           : bumpOf(known);
@@ -225,6 +248,12 @@ export class Payer {
   }
 
   async #sign({ recipient, amount, memo }, sequence, fee, genesis) {
+    if (amount + fee > MAX_AMOUNT) throw new TypeError("amount and fee together are more than an account can hold");
+    if ((fee * 1_000n) / BigInt(TRANSFER_BYTES + memo.length) > MAX_FEE_RATE)
+      throw new NodeError(
+        VERIFY_REJECTED,
+        `max-fee-exceeded: the node needs a fee of ${fee} base units now, which is a likely mistake; try again later`,
+      );
     const { key } = this.#session;
     const numbers = concat(littleEndian(amount, 8), littleEndian(fee, 8), littleEndian(memo.length, 2));
     const body = concat([TRANSFER_TYPE], key.publicKey, littleEndian(sequence, 8), recipient, numbers, memo);

@@ -13,6 +13,10 @@ const ED25519_SPKI_PREFIX = fromHex("302a300506032b6570032100");
 const X25519_BASE_POINT = concat(fromHex("302a300506032b656e032100"), littleEndian(9, 32));
 const PRIME = 2n ** 255n - 19n;
 const SIGN_BIT = 2n ** 255n;
+const CURVE_D = ((PRIME - 121665n) * inverse(121666n)) % PRIME;
+const ORDER_8_Y = 0x05fc536d880238b13933c6d305acdfd5f098eff289f4c345b027b2c28f95e826n;
+/** The y coordinates of the eight points of order 1, 2, 4 and 8. */
+const SMALL_ORDER_YS = [1n, PRIME - 1n, 0n, ORDER_8_Y, PRIME - ORDER_8_Y];
 /** No transfer and no login begins like this, and its signature never leaves this module. */
 const PROBE = utf8("pychain/public-key-probe");
 
@@ -50,7 +54,22 @@ async function deriveWithX25519(key, seed) {
   return null;
 }
 
+/**
+ * Returns true if 32 bytes are the canonical encoding of a point of large order, as a node requires of a recipient.
+ * Anyone, or no one, could spend the coins of any other key. WebCrypto has no such check.
+ */
+export function isSafeKey(publicKey) {
+  const y = BigInt(`0x${toHex(publicKey.slice().reverse())}`) % SIGN_BIT;
+  if (y >= PRIME || SMALL_ORDER_YS.includes(y)) return false;
+  // The curve has a point with this y if x^2 = (y^2 - 1) / (d y^2 + 1) is a square (RFC 8032, 5.1.3).
+  return power((y * y - 1n) * (CURVE_D * y * y + 1n), (PRIME - 1n) / 2n) === 1n;
+}
+
 /** Returns 1 / value modulo the prime, by Fermat's little theorem. */
 function inverse(value) {
-  return [...(PRIME - 2n).toString(2)].reduce((power, bit) => (power * power * (bit === "1" ? value : 1n)) % PRIME, 1n);
+  return power(value, PRIME - 2n);
+}
+
+function power(base, exponent) {
+  return [...exponent.toString(2)].reduce((result, bit) => (result * result * (bit === "1" ? base : 1n)) % PRIME, 1n);
 }

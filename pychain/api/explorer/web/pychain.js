@@ -15,7 +15,8 @@ import { utf8 } from "./bytes.js";
 import { Changes } from "./changes.js";
 import { toInteger, wellFormed } from "./json.js";
 import { keyFromPhrase, storedPhrase } from "./keys.js";
-import { MAX_AMOUNT, MAX_MEMO_BYTES, Payer, feeFor } from "./payments.js";
+import { MAX_AMOUNT, MAX_MEMO_BYTES, Payer, adviseOnRefusal, feeFor } from "./payments.js";
+import { isSafeKey } from "./public_key.js";
 import { Session } from "./session.js";
 
 export { CallError, NodeError } from "./errors.js";
@@ -86,7 +87,7 @@ class Node {
   /** Signs a payment with this sequence, and returns its `txid`, `hex`, `sequence` and `fee`. Nothing is sent. */
   async signPayment(to, amount, { sequence, memo = "" } = {}) {
     const number = toInteger(sequence, "the sequence");
-    if (number < 0n || number > MAX_AMOUNT) throw new TypeError(`the sequence must be 0 to 2^64 - 1, not ${number}`);
+    if (number < 0n || number >= MAX_AMOUNT) throw new TypeError(`the sequence must be 0 to 2^64 - 2, not ${number}`);
     return this.#payer.signPayment(this.#payment(to, amount, memo), number);
   }
 
@@ -99,7 +100,7 @@ class Node {
   async sendPayment(hex) {
     if (typeof hex !== "string" || !/^([0-9a-f]{2})+$/i.test(hex))
       throw new TypeError("sendPayment takes the `hex` of a signed payment");
-    return this.#payer.sendPayment(hex);
+    return this.#payer.sendPayment(hex).catch((error) => Promise.reject(adviseOnRefusal(error, hex)));
   }
 
   /**
@@ -120,7 +121,10 @@ class Node {
     const units = toInteger(amount, "the amount in base units");
     if (units < 0n || units > MAX_AMOUNT)
       throw new TypeError(`the amount must be 0 to 2^64 - 1 base units, not ${units}`);
-    return { recipient: decodeAddress(this.#session.hrp, to), amount: units, memo: memoBytes(memo) };
+    const recipient = decodeAddress(this.#session.hrp, to);
+    if (!isSafeKey(recipient))
+      throw new TypeError("the address holds no safe public key: anyone, or no one, could spend what is paid there");
+    return { recipient, amount: units, memo: memoBytes(memo) };
   }
 
   /** Returns the fee in base units, as a BigInt, that a payment with this memo would have now. */
