@@ -61,7 +61,8 @@ def test_wrong_clock_of_a_member_is_reported_on_both_nodes(
         assert "done" not in anna_shell.ok("status").out
         assert anna_shell.ok("status", "--json").json["synced"] is False
         assert "WRONG  peers' clocks" in anna_shell("doctor").out
-        assert shell.ok("faucet", PAYEE).err == ""
+        paid = shell("faucet", PAYEE)
+        assert (paid.code, "clock" in paid.err, "no peer has received" in paid.err) == (0, True, False)
     admin.wait_until(lambda: admin.rpc("getconnectioncount") == 0)
     assert "last seen" in shell.ok("network", "members").out
     paid = shell("faucet", PAYEE)
