@@ -123,6 +123,27 @@ def test_each_advice_of_the_report_works(project: Path) -> None:
     assert "pychain explore" not in run_tests(project, leave_out + PAYMENT)
 
 
+@wide
+def test_single_fault_is_left_out_by_the_name_in_its_report(project: Path) -> None:
+    test = """
+def test_needs_its_first_call(node, rpc):
+    try:
+        is_up = rpc("getblockhash", 0)
+    except FAILURES:
+        is_up = False
+    assert is_up
+    node.mine()
+    node.wait(lambda: rpc("getblockcount"))
+"""
+    report = run_tests(project, test, "--pychain-faults=failed-call")
+    (option,) = re.findall(r"^if the test need not survive it, leave it out: (.*)$", report, re.M)
+
+    output = run_tests(project, test, *shlex.split(option))
+
+    assert "pychain explore: 1 passed with faults\n" in output, output
+    assert re.search(r"survived [^;]*1 failed-call.*; left out: failed-call@0\.1\.getblockhash;", output), output
+
+
 def test_marker_needs_no_option_and_leaves_other_tests_alone(project: Path) -> None:
     unmarked = """
 runs = []
@@ -284,9 +305,13 @@ def test_selection_combines_kinds_single_faults_and_exceptions() -> None:
     assert selection.wanted_faults == [single]
     assert parse_selection("all").wanted_kinds == [*ALL]
     assert parse_selection(f"{single},fee-bump-later", "-all").is_empty
+    assert parse_selection(f"{single}", f"-{single}").is_empty
+    assert parse_selection(f"failed-call,-{single}").wanted_kinds == ["failed-call"]
 
 
-@pytest.mark.parametrize("text", ["", "all,", "restart@", "restart@1", "all@1.1", "-restart@1.1", True, ["all"]])
+@pytest.mark.parametrize(
+    "text", ["", "all,", "restart@", "restart@1", "all@1.1", "-all@1.1", "-restart@1", True, ["all"]]
+)
 def test_invalid_selection_is_refused(text: object) -> None:
     with pytest.raises(ValueError, match=r"no kind of fault|not a single fault|write a text"):
         parse_selection(text)

@@ -41,7 +41,7 @@ KINDS = (*ALL, FEE_BUMP_LATER, LAGGING_CALL)
 """The last two must be named. Many correct tests use the txid that `send` has returned, or rely on having one node."""
 CRASHES = (CRASH_AFTER_CALL, PROGRAM_DOWN, CRASH_BEFORE_CALL)
 """The kinds that end the program's own process."""
-_PLACE = re.compile(r"(\d{1,9})\.(\d{1,9})(?:\.(.+))?")
+_FAULT = re.compile(r"-?([^@]+)@(\d{1,9})\.(\d{1,9})(?:\.(.+))?")
 
 
 class Fault(NamedTuple):
@@ -64,19 +64,19 @@ class Fault(NamedTuple):
 
 
 class Selection(NamedTuple):
-    """The faults that a test is to get: those of some kinds, and some single ones, except for the kinds left out."""
+    """The faults that a test is to get: those of some kinds, and some single ones, except for those left out."""
 
     kinds: frozenset[str] = frozenset()
     faults: tuple[Fault, ...] = ()
-    left_out: frozenset[str] = frozenset()
+    left_out: frozenset[str | Fault] = frozenset()
 
     @property
     def wanted_kinds(self) -> list[str]:
-        return [kind for kind in KINDS if kind in self.kinds - self.left_out]
+        return [kind for kind in KINDS if kind in self.kinds and kind not in self.left_out]
 
     @property
     def wanted_faults(self) -> list[Fault]:
-        return [fault for fault in self.faults if fault.kind not in self.left_out]
+        return [fault for fault in self.faults if self.left_out.isdisjoint((fault, fault.kind))]
 
     @property
     def is_empty(self) -> bool:
@@ -89,26 +89,30 @@ def parse_selection(*texts: object) -> Selection:
         if not isinstance(text, str):
             raise ValueError(f'write a text such as "all" or "undone-block,failed-call", not {text!r}')
     kinds: set[str] = set()
-    left_out: set[str] = set()
+    left_out: set[str | Fault] = set()
     faults: list[Fault] = []
     for item in [part.strip() for text in texts for part in str(text).split(",")]:
-        name, has_place, place = item.partition("@")
+        name, has_place, _ = item.partition("@")
         kind = name.removeprefix("-")
         if kind not in ("all", *KINDS):
             raise ValueError(
                 f"there is no kind of fault '{kind}'{did_you_mean(kind, KINDS)}. "
                 f"The kinds are {', '.join(KINDS)}. Put commas between them, or write all"
             )
-        if not has_place:
-            (kinds if name == kind else left_out).update(_expand(kind, is_left_out=name != kind))
-        elif name in KINDS and (found := _PLACE.fullmatch(place)):
-            faults.append(Fault(name, int(found[1]), int(found[2]), found[3] or ""))
+        is_left_out = name != kind
+        if has_place and is_left_out:
+            left_out.add(_parse_fault(item))
+        elif has_place:
+            faults.append(_parse_fault(item))
+        elif is_left_out:
+            left_out.update(KINDS if kind == "all" else [kind])
         else:
-            raise ValueError(f"'{item}' is not a single fault such as failed-call@3.2.getblock: copy it from a report")
+            kinds.update(ALL if kind == "all" else [kind])
     return Selection(frozenset(kinds), tuple(faults), frozenset(left_out))
 
 
-def _expand(kind: str, is_left_out: bool) -> tuple[str, ...]:
-    if kind != "all":
-        return (kind,)
-    return KINDS if is_left_out else ALL
+def _parse_fault(item: str) -> Fault:
+    found = _FAULT.fullmatch(item)
+    if found is None or found[1] not in KINDS:
+        raise ValueError(f"'{item}' is not a single fault such as failed-call@3.2.getblock: copy it from a report")
+    return Fault(found[1], int(found[2]), int(found[3]), found[4] or "")

@@ -7,6 +7,7 @@ A verdict is about the test as it was written. A failed assertion is never an er
 a pass that has needed a repeated statement after an error is not judged.
 """
 
+import shlex
 from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterator
 from enum import Enum
@@ -57,7 +58,7 @@ def search_faults(selection: Selection, command: Callable[[Fault], str]) -> Sear
         note = f"the second run had only pauses, and failed with `{paused.error}`"
         return Verdict(usual, Obstacle.FAILED_WITH_PAUSES, notes=(note,))
 
-    plan, left_out = _plan(selection, listing.fitting)
+    plan, repeats = _plan(selection, listing.fitting)
     results: dict[Fault, _Result] = {}
     accident = None
     for number, fault in enumerate(plan, 1):
@@ -69,7 +70,7 @@ def search_faults(selection: Selection, command: Callable[[Fault], str]) -> Sear
             return result
         else:
             accident = accident or result  # a later fault may show the same bug every time
-    notes = ("; ".join(_describe_coverage(selection, results, left_out, listing)),)
+    notes = ("; ".join(_describe_coverage(selection, results, repeats, listing)),)
     if _Result.SURVIVED in results.values():
         return accident or Verdict(usual, Outcome.PASSED, notes=notes, has_survived_faults=True)
     return accident or Verdict(usual, Obstacle.NO_FAULT_JUDGED if plan else Obstacle.NO_FAULT_FITS, notes=notes)
@@ -90,13 +91,13 @@ def _list_faults(usual: Timing, first: Injection) -> Search[tuple[Run, Injection
 
 
 def _plan(selection: Selection, fitting: dict[Fault, Place]) -> tuple[list[Fault], int]:
-    """Returns the faults to try in order, and the number of those that are left out because they repeat others."""
+    """Returns the faults to try in order, and the number of those that are not tried because they repeat others."""
     rounds: dict[object, list[Fault]] = defaultdict(list)
     for fault, place in fitting.items():
         if fault.kind in selection.wanted_kinds:
             rounds[fault._replace(step=0), place].append(fault)
     chosen = {fault for faults in rounds.values() for fault in (*faults[:FIRST_ROUNDS], faults[-1])}
-    ordered = sorted(chosen, key=lambda fault: (KINDS.index(fault.kind), fault))
+    ordered = sorted(chosen - selection.left_out, key=lambda fault: (KINDS.index(fault.kind), fault))
     return [*dict.fromkeys([*selection.wanted_faults, *ordered])], sum(map(len, rounds.values())) - len(chosen)
 
 
@@ -160,8 +161,9 @@ class _Trial:
         yield f"repeat it: {self._command}"
         # The kind stays valid when the test or the program changes, which the fault's place does not.
         yield f'keep it as a test: @pytest.mark.pychain(faults="{kind}")'
+        yield f"if the test need not survive it, leave it out: {shlex.quote(f'--pychain-faults=all,-{self._fault}')}"
         yield (
-            f"if the test need not survive it, leave it out: --pychain-faults=all,-{kind}, "
+            f"or leave out its kind: --pychain-faults=all,-{kind}, "
             f'or for this test @pytest.mark.pychain(faults="-{kind}")'
         )
 
@@ -188,7 +190,7 @@ def _has_passed_error_on(run: Run, injection: Injection) -> bool:
 
 
 def _describe_coverage(
-    selection: Selection, results: dict[Fault, _Result], left_out: int, listing: Injection
+    selection: Selection, results: dict[Fault, _Result], repeats: int, listing: Injection
 ) -> Iterator[str]:
     """Yields which faults a test has survived, and which it has not had."""
     survived = Counter(fault.kind for fault, result in results.items() if result is _Result.SURVIVED)
@@ -200,14 +202,17 @@ def _describe_coverage(
             unjudged[result].append(_label(fault.kind))
     if parts := [f"{len(kinds)} {why.value} ({', '.join(dict.fromkeys(kinds))})" for why, kinds in unjudged.items()]:
         yield f"not judged: {', '.join(parts)}"
-    tried = {fault.kind for fault in results}
-    untried = [kind for kind in selection.wanted_kinds if kind not in tried]
+    left_out = [fault for fault in listing.fitting if fault in selection.left_out]
+    if left_out:
+        yield f"left out: {', '.join(map(str, left_out))}"
+    placed = {fault.kind for fault in (*results, *left_out)}
+    untried = [kind for kind in selection.wanted_kinds if kind not in placed]
     if unfit := [kind for kind in untried if listing.crashes.callers or kind not in CRASHES]:
         yield f"no place for {', '.join(map(_label, unfit))}"
     if len(unfit) < len(untried):
         yield "no crash of the program was tried, because node.start_program has not started it"
-    if left_out:
-        yield f"not tried: {left_out} in the middle rounds of loops"
+    if repeats:
+        yield f"not tried: {repeats} in the middle rounds of loops"
     if steps := listing.unfit_steps:
         yield f"no fault of the chain at {counted(steps, 'step')}, because a node was down, cut off or behind"
 
