@@ -124,6 +124,18 @@ def test_each_advice_of_the_report_works(project: Path) -> None:
 
 
 @wide
+def test_report_names_the_line_of_the_test_beside_that_of_its_helper(project: Path) -> None:
+    helper = "\n\ndef confirm(node):\n    node.mine()\n"
+    output = run_tests(
+        project, PAYMENT.replace("node.mine()", "confirm(node)") + helper, "--pychain-faults=undone-block"
+    )
+
+    lines = ["", *(project / "test_it.py").read_text().splitlines()]
+    in_test, in_helper = lines.index("    confirm(node)"), lines.index("    node.mine()")
+    assert f"from test_it.py:{in_test} via test_it.py:{in_helper} (mine)" in output, output
+
+
+@wide
 def test_single_fault_is_left_out_by_the_name_in_its_report(project: Path) -> None:
     test = """
 def test_needs_its_first_call(node, rpc):

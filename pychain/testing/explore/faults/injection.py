@@ -23,7 +23,7 @@ PROMPT_S = 1.0
 """A statement that fails within this time of a call's error has passed that error on. A later failure is a timeout."""
 
 type Place = tuple[int, str]
-"""Where a step is made: the line of the test or fixture, and the innermost line, which may be in a helper."""
+"""Where a step is made: the current statement of the test or fixture, and the step's own line, as in a report."""
 
 
 class _Mark(NamedTuple):

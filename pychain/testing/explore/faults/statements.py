@@ -6,7 +6,6 @@ program runs again, by the jump that debuggers use.
 """
 
 import ast
-import inspect
 import linecache
 import sys
 import warnings
@@ -61,11 +60,10 @@ class Statements:
             if ended is not None:
                 self._on_end(ended._replace(is_repeatable=False))
 
-    def follow(self, function: Callable[..., object]) -> None:
+    def follow(self, code: CodeType) -> None:
         """Follow the statements of a function, but not of those that it calls."""
-        if code := getattr(inspect.unwrap(function), "__code__", None):
-            self._followed.append(code)
-            sys.monitoring.set_local_events(self._tool, code, sys.monitoring.events.LINE)
+        self._followed.append(code)
+        sys.monitoring.set_local_events(self._tool, code, sys.monitoring.events.LINE)
 
     def _on_raise(self, code: CodeType, offset: int, error: BaseException) -> None:
         if self.current is not None and code is self.current.code and not isinstance(error, _ENDS_OF_ITERATION):
