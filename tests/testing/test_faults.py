@@ -3,6 +3,8 @@
 import re
 import shlex
 import shutil
+import subprocess
+import sys
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -10,7 +12,7 @@ import pytest
 
 from pychain.testing.explore.faults.kinds import ALL, KINDS, Fault, parse_selection
 from tests.support.ports import reserve_port
-from tests.testing.runtimes import run_pytest
+from tests.testing.runtimes import TIMEOUT_S, environment, run_pytest
 
 PROGRAMS = Path(__file__).with_name("faulty")
 ASYNCIO = ("-p", "pytest_asyncio.plugin") if find_spec("pytest_asyncio") else ()
@@ -176,6 +178,33 @@ def test_xdist_shows_the_report_and_the_summary(project: Path, option: list[str]
     output = run_tests(project, marker + PAYMENT, "-p", "xdist.plugin", "-n", "1", *option)
     assert "pychain explore: 1 failed with a fault\n" in output, output
     assert "--pychain-faults=undone-block@2.1" in output
+
+
+@wide
+@pytest.mark.parametrize("workers", ["0", "1"])
+def test_terminal_shows_how_many_faults_are_done(project: Path, workers: str) -> None:
+    (project / "test_it.py").write_text('def test_it(node, rpc):\n    node.mine(2)\n    rpc("getblockcount")\n')
+    plugins = ["-p", "pychain.testing.plugin", "-p", "xdist.plugin", "-n", workers]
+    pytest_command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        *plugins,
+        "--pychain-faults=undone-block,failed-call",
+        "test_it.py",
+    ]
+
+    output = subprocess.check_output(
+        [sys.executable, "-c", "import pty, sys; pty.spawn(sys.argv[1:])", *pytest_command],
+        cwd=project,
+        env={**environment(), "TERM": "xterm"},
+        stdin=subprocess.DEVNULL,
+        text=True,
+        timeout=TIMEOUT_S,
+    )
+
+    assert "exploring: fault 1 of 2 in test_it" in output, output
+    assert "exploring: fault 2 of 2 in test_it" in output
 
 
 @wide
