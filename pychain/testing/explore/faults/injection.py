@@ -6,6 +6,7 @@ The test pauses before each step until the fault has begun, so that the program 
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from pychain.testing.explore.faults.crashes import Crashes
@@ -33,6 +34,26 @@ class _Mark(NamedTuple):
     step: int
     requests: int
     news: int
+
+
+@dataclass
+class CallError:
+    """The error that one of the program's calls has got.
+
+    statement: the statement of the test during which the error came, or None if the test was waiting.
+    is_in_check: the error came during the current check of a wait's condition, and has excused no exception yet.
+    is_prompt: `statement` has ended within `PROMPT_S` of the error.
+    has_statement_raised: `statement` has raised an exception.
+    is_awaited: the test has paused for the program to repeat the call.
+    """
+
+    call: str
+    time_s: float
+    statement: Statement | None
+    is_in_check: bool
+    is_prompt: bool = False
+    has_statement_raised: bool = False
+    is_awaited: bool = False
 
 
 class Injection:
@@ -77,15 +98,8 @@ class Injection:
         self.step_text = "the start of the test"
         self.description = ""
         """What the fault is, in the user's terms. It is empty until the fault has begun."""
-        self.error_statement: Statement | None = None
-        """The statement of the test during which a call has got an error."""
-        self.was_error_prompt = False
-        self._has_error_statement_raised = False
+        self.error: CallError | None = None
         self.can_repeat_call = False
-        self._failed_call = ""
-        """The call that has got an error, until the test has paused for the program to repeat it."""
-        self._has_error_in_check = False
-        self._error_s = 0.0
         self._place: Place = 0, ""
         self._places: set[Place] = set()
         self._may_pause = pace is not None
@@ -159,36 +173,38 @@ class Injection:
         """Record that a call gets an error now, or would get one if this were no control run."""
         self.description = description
         self.exposure.is_seen = True
-        self._failed_call = call
-        self._error_s = steady_s()
-        self._has_error_in_check = bool(self.pacer.checks)
-        if not self.pacer.waits:
-            self.error_statement = self.statements.current
+        statement = None if self.pacer.waits else self.statements.current
+        self.error = CallError(call, steady_s(), statement, is_in_check=bool(self.pacer.checks))
 
     @property
     def lacks_turn(self) -> bool:
         """Whether a bare call of the test has hidden the error, and the program has had no turn to handle it."""
-        is_bare = self.error_statement is not None and self.error_statement.is_repeatable
-        has_had_turn = self.pacer.is_in_background or self.traffic.repeated_s > self._error_s
+        error = self.error
+        if error is None or error.statement is None or not error.statement.is_repeatable:
+            return False
+        has_had_turn = self.pacer.is_in_background or self.traffic.repeated_s > error.time_s
         # A call that raises, such as `assertEqual`, has judged a result.
-        return is_bare and self.was_error_prompt and not (has_had_turn or self._has_error_statement_raised)
+        return error.is_prompt and not (has_had_turn or error.has_statement_raised)
 
     def pause_after_error(self) -> bool:
         """Let a program in the background handle its call's error or its crash, if it has just had one.
 
         Returns True if so.
         """
-        call, self._failed_call = self._failed_call, ""
+        error = self.error
         self.crashes.await_restart()
-        if not (call and self.pacer.is_in_background):
+        if error is None or error.is_awaited or not self.pacer.is_in_background:
             return False
-        self.pacer.pause(until=lambda: self.traffic.called_s[call] > self._error_s)
+        error.is_awaited = True
+        self.pacer.pause(until=lambda: self.traffic.called_s[error.call] > error.time_s)
         return True
 
-    def excuses_exception(self, error: Exception) -> bool:
+    def excuses_exception(self, exception: Exception) -> bool:
         """Returns True if a wait's condition has just passed the injected error on. The wait then checks it again."""
-        has_error, self._has_error_in_check = self._has_error_in_check, False
-        return has_error and not isinstance(error, AssertionError)  # an assertion has judged a result
+        if self.error is None or not self.error.is_in_check:
+            return False
+        self.error.is_in_check = False
+        return not isinstance(exception, AssertionError)  # an assertion has judged a result
 
     # --- the turns of a program that the test calls
 
@@ -196,7 +212,8 @@ class Injection:
         """Check a wait's condition. It does not count as met while the program has not seen all of a script."""
         self.crashes.await_port()
         began = self._mark()
-        self._has_error_in_check = False
+        if self.error is not None:
+            self.error.is_in_check = False
         self.pacer.checks += 1
         try:
             is_met = condition()
@@ -220,9 +237,9 @@ class Injection:
         began, now = self._statement_began, self._mark()
         self._statement_began = now
         is_repeatable = statement.is_repeatable and now.step == began.step
-        if self.error_statement is not None and began.time_s < self._error_s:
-            self.was_error_prompt = now.time_s < self._error_s + PROMPT_S
-            self._has_error_statement_raised = self.statements.has_raised
+        if (error := self.error) and error.statement and began.time_s < error.time_s:
+            error.is_prompt = now.time_s < error.time_s + PROMPT_S
+            error.has_statement_raised = self.statements.has_raised
             # A program in the background has its own turns.
             self.can_repeat_call = is_repeatable and not self.pacer.is_in_background
             if self.repeats_call and self.can_repeat_call:

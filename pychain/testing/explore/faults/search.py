@@ -135,12 +135,12 @@ class _Trial:
                 return _Result.NO_TURN if self._fault.call else _Result.SURVIVED
             if repeated.failure != run.failure:
                 return _Result.PASSED_ON if self._fault.call else _Result.NO_CONTROL
-            if statement := retry.error_statement:
+            if retry.error and (statement := retry.error.statement):
                 line = statement.lines.start
                 details.append(f"It also fails if the test runs its line {line} again after the error.")
         elif injection.lacks_turn:
             return _Result.NO_TURN
-        elif injection.error_statement and not injection.pacer.is_in_background:
+        elif injection.error and injection.error.statement and not injection.pacer.is_in_background:
             details.append("If the program may report this error in its result, call it inside node.wait.")
         control, _ = yield from self._run(is_control=True)
         if control.failure is not None:
@@ -182,8 +182,7 @@ def _has_passed_error_on(run: Run, injection: Injection) -> bool:
         has_task_ended = any(isinstance(error, BaseExceptionGroup) for error in errors)  # from a task group
         if not has_task_ended and any(isinstance(error, _CONNECTION_ERRORS) for error in errors):
             return True
-    statement = injection.error_statement
-    if statement is None or not injection.was_error_prompt:
+    if injection.error is None or not injection.error.is_prompt or not (statement := injection.error.statement):
         return False
     frames = [each for error in errors for each in walk_tb(error.__traceback__)]
     return any(frame.f_code is statement.code and line in statement.lines for frame, line in frames)
