@@ -11,31 +11,13 @@ from pathlib import Path
 import pytest
 
 from pychain.testing.explore.faults.kinds import ALL, KINDS, Fault, parse_selection
-from tests.support.ports import reserve_port
-from tests.testing.runtimes import TIMEOUT_S, environment, run_pytest
+from tests.testing.faulty_project import project as project
+from tests.testing.faulty_project import pytest_output, run_tests
+from tests.testing.runtimes import TIMEOUT_S, environment
 
-PROGRAMS = Path(__file__).with_name("faulty")
 ASYNCIO = ("-p", "pytest_asyncio.plugin") if find_spec("pytest_asyncio") else ()
 """Only wide cases need this plugin, which the extra `test-basic` lacks."""
 wide = pytest.mark.wide
-
-
-@pytest.fixture
-def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    monkeypatch.setenv("RESERVED_PORT", str(reserve_port()))  # another test could take it while its server is down
-    folder = shutil.copytree(PROGRAMS, tmp_path / "project", ignore=shutil.ignore_patterns("__pycache__"))
-    (folder / "fixtures.py").rename(folder / "conftest.py")
-    return folder
-
-
-def pytest_output(folder: Path, *arguments: str) -> str:
-    done = run_pytest(folder, "-q", "-W", "ignore::pytest.PytestUnknownMarkWarning", *arguments, timeout_s=280)
-    return done.stdout + done.stderr
-
-
-def run_tests(folder: Path, tests: str, *arguments: str) -> str:
-    (folder / "test_it.py").write_text(f"import pytest\nfrom json_rpc import *\nfrom shapes import Ledger\n{tests}")
-    return pytest_output(folder, "test_it.py", *arguments)
 
 
 @pytest.mark.parametrize(
@@ -386,7 +368,8 @@ def test_sends_once(node, rpc, in_background):
     assert node.wallet("ann").balance() == 500
 """
     output = run_tests(project, test, "--pychain-faults=dropped-transfer")
-    assert "pychain explore: 1 passed with faults\n" in output, output
+    assert re.search(r"test_sends_once: not judged: \d whose transfer the program did not send again", output), output
+    assert "1 passed in" in output
 
 
 @wide

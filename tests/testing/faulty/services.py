@@ -46,6 +46,19 @@ def index_deposits(rpc, file, buggy, address):
     forever(step)
 
 
+def read_once(rpc, file, buggy, address):
+    """Always has the bug that it reads each height only once."""
+    state = load(file)
+
+    def step():
+        if state["height"] < rpc("getblockcount"):
+            state["total"] += sum(received(rpc.block_at(state["height"] + 1), address).values())
+            state["height"] += 1
+        store(file, {**state, "is_up": True})
+
+    forever(step)
+
+
 def pay_out(rpc, file, buggy, *forms):
     """`forms` has the payment with the sequences 0 and 1. The bug: it stores its choice only after the call."""
     state = load(file)

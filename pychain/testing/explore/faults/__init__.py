@@ -6,6 +6,7 @@ final heights, balances and fees, so the test's own assertions judge the program
 - `kinds` names the faults, and parses the text that chooses them.
 - `search` plans the runs and judges their results.
 - `injection` holds the fault of one run, and decides when it is due.
+- `callers` finds out which program has made a call.
 - `traffic` records the program's calls, and `pacing` pauses the test until the program has caught up.
 - `scripts` lets the program see each state that a fault of the chain causes.
 - `statements` follows the test's statements, and can repeat one that has called the program.

@@ -1,13 +1,13 @@
 """Crashes the programs that the test has started with `Node.start_program`, and waits until they are back."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from pychain.testing.explore.faults.callers import Caller
 from pychain.testing.explore.faults.pacing import Pacer
 from pychain.testing.explore.faults.scripts import Exposure
-from pychain.testing.loop import steady_s
 from pychain.testing.runtime import WAIT_S
 
 if TYPE_CHECKING:
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 class Restart:
     """How far a crashed program has come since its crash."""
 
+    caller: Caller
     program: Supervisor
     has_new_process: bool = False
     has_called: bool = False
@@ -30,21 +31,16 @@ class Crashes:
     def __init__(self, pacer: Pacer, exposure: Exposure) -> None:
         self._pacer = pacer
         self._exposure = exposure
-        self.callers: set[Supervisor] = set()
-        """The programs that have called a node, if the run finds that out."""
         self._restart: Restart | None = None
 
-    def record_call(self, program: Supervisor) -> None:
-        if program not in self.callers:
-            self.callers.add(program)
-            self._pacer.longest_start_s = max(self._pacer.longest_start_s, steady_s() - program.started_s)
-        if (restart := self._restart) and restart.program is program and restart.has_new_process:
+    def record_call(self, caller: Caller) -> None:
+        if (restart := self._restart) and restart.caller == caller and restart.has_new_process:
             restart.has_called = True
             self._exposure.is_partly_missed = not restart.is_awaited
 
-    def announce(self, program: Supervisor) -> Restart:
+    def announce(self, caller: Caller) -> Restart:
         """Record that a program is about to crash. Only a test that then waits for the program's call survives."""
-        self._restart = Restart(program)
+        self._restart = Restart(caller, self._pacer.callers.programs[caller])
         self._exposure.is_partly_missed = True
         return self._restart
 
@@ -56,14 +52,14 @@ class Crashes:
             self._record_new_process(restart)
 
     @contextmanager
-    def keep_down(self, program: Supervisor) -> Iterator[None]:
+    def keep_down(self, caller: Caller) -> Iterator[None]:
         """Kill a program, and start it again after the block."""
-        restart = self.announce(program)
-        program.kill()
+        restart = self.announce(caller)
+        restart.program.kill()
         try:
             yield
         finally:
-            program.start()
+            restart.program.start()
             self._record_new_process(restart)
 
     def _record_new_process(self, restart: Restart) -> None:
@@ -74,7 +70,8 @@ class Crashes:
         """Pause until a crashed program that serves a port listens again, because the test may call it next."""
         if (restart := self._restart) and not restart.is_awaited and (program := restart.program).port is not None:
             self._pacer.idle(
-                WAIT_S, until=lambda: restart.has_new_process and (program.is_listening() or not program.is_running)
+                program.start_timeout_s,
+                until=lambda: restart.has_new_process and (program.is_listening() or not program.is_running),
             )
 
     def await_restart(self) -> None:
@@ -85,11 +82,8 @@ class Crashes:
         self._pacer.idle(WAIT_S, until=lambda: restart.has_new_process)
         self.await_port()
         if self._pacer.is_in_background:
-            self._pacer.idle(self._pacer.pace.restart_s, until=lambda: restart.has_called or not program.is_running)
+            pace = self._pacer.pace
+            limit_s = min(2 * pace.start_s.get(restart.caller, 0) + pace.interval_s, program.start_timeout_s)
+            self._pacer.idle(limit_s, until=lambda: restart.has_called or not program.is_running)
         restart.is_awaited = True
         self._exposure.is_partly_missed = not restart.has_called
-
-
-def find_caller(programs: Sequence[Supervisor], ports: tuple[int, int]) -> Supervisor | None:
-    """Returns the program that has a connection, or None if it is the test's own. `ports` begins with the caller's."""
-    return next((each for each in programs if each.has_connection(*ports)), None)

@@ -7,18 +7,16 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from pychain.testing.explore.faults.crashes import Crashes
-from pychain.testing.explore.faults.kinds import CRASHES, Fault
+from pychain.testing.explore.faults.kinds import Fault
 from pychain.testing.explore.faults.pacing import Pace, Pacer
 from pychain.testing.explore.faults.scripts import Exposure, Script, ScriptRunner
 from pychain.testing.explore.faults.statements import Statement, Statements
+from pychain.testing.explore.faults.traffic import Call
 from pychain.testing.explore.timing import line_in_test
 from pychain.testing.loop import steady_s
-
-if TYPE_CHECKING:
-    from pychain.testing.supervisor import Supervisor
 
 PROMPT_S = 1.0
 """A statement that fails within this time of a call's error has passed that error on. A later failure is a timeout."""
@@ -47,7 +45,7 @@ class CallError:
     is_awaited: the test has paused for the program to repeat the call.
     """
 
-    call: str
+    call: Call
     time_s: float
     statement: Statement | None
     is_in_check: bool
@@ -82,13 +80,10 @@ class Injection:
         self.has_cut_wait_short = False
         self.pacer = Pacer(pace or Pace(), is_learning=fault is None)
         self.traffic = self.pacer.traffic
+        self.callers = self.pacer.callers
         self.exposure = Exposure()
         self.scripts = ScriptRunner(self.pacer, self.exposure)
         self.crashes = Crashes(self.pacer, self.exposure)
-        self.needs_callers = pace is not None and (fault is None or fault.kind in CRASHES)
-        """Whether the run must know which program makes each call, which takes some milliseconds to find out."""
-        self.programs: set[Supervisor] = set()
-        """The programs of `Node.start_program`, on all networks that were called."""
         self.statements = Statements(self._on_statement_end)
         self.after_statement: list[Callable[[], object]] = []
         """What the networks do between two statements, if the program is not in the background."""
@@ -121,6 +116,7 @@ class Injection:
         """End the faults, because the test's function has ended."""
         self._is_over = True
         self.scripts.end_step()
+        self.exposure.end_state()  # no assertion judges what the program does from now on
 
     # --- steps
 
@@ -144,7 +140,7 @@ class Injection:
         if self.fault is None:
             pacer.pause_to_learn(is_new_place=place not in self._places)
         elif not self.description and first_step is not None and pacer.step >= first_step:
-            pacer.await_start()
+            pacer.await_starts()
             # A program that seems to have caught up may still make the call that is to fail.
             is_call_due = self.fault.step == pacer.step and self.fault.call
             pacer.pause(until=lambda: not is_call_due or self.description, is_thorough=False)
@@ -169,10 +165,11 @@ class Injection:
 
     # --- faults of calls
 
-    def record_error(self, call: str, description: str) -> None:
+    def record_error(self, call: Call, description: str) -> None:
         """Record that a call gets an error now, or would get one if this were no control run."""
         self.description = description
         self.exposure.is_seen = True
+        self.exposure.concerns_no_program = call.caller not in self.pacer.pace.judged
         statement = None if self.pacer.waits else self.statements.current
         self.error = CallError(call, steady_s(), statement, is_in_check=bool(self.pacer.checks))
 
@@ -182,7 +179,7 @@ class Injection:
         error = self.error
         if error is None or error.statement is None or not error.statement.is_repeatable:
             return False
-        has_had_turn = self.pacer.is_in_background or self.traffic.repeated_s > error.time_s
+        has_had_turn = self.pacer.is_in_background or self.traffic.repeated_s.get(error.call.caller, 0) > error.time_s
         # A call that raises, such as `assertEqual`, has judged a result.
         return error.is_prompt and not (has_had_turn or error.has_statement_raised)
 

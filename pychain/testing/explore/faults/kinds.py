@@ -50,8 +50,8 @@ class Fault(NamedTuple):
     step: counts the test's payments and its calls that mine, from 1. The time before the first one is step 0.
     nth: counts the step's blocks, waits or calls from 1. For an outage, it is the node's index, or the number of
         the program that is down.
-    call: the program's method or route, for a fault of a call. For a crash of any program but the first, it ends with
-        that program's number.
+    call: the program's method or route, for a fault of a call. It ends with the caller, such as `.program2` or
+        `.test`, unless that is the first program of `Node.start_program` or the test starts none.
     """
 
     kind: str

@@ -68,6 +68,7 @@ class FaultyNetwork(ExploredNetwork):
         self._injection: Injection = self._timing.faults
         self._pacer = self._injection.pacer
         self._exposure = self._injection.exposure
+        self._injection.callers.networks.append(self)
         self._calls_of_program = CallFaults(self._injection, self)
         self._changes = Changes(self._rpc, lambda: self.count)
         self._cheaper: dict[str, Callable[[], Transfer]] = {}
@@ -76,7 +77,7 @@ class FaultyNetwork(ExploredNetwork):
         """The lasting faults that will fit as soon as the test makes a change that ends them."""
         self._end_lasting: Callable[[], None] | None = None
         self._writes_before_drop: int | None = None
-        """The number of the program's writes at the time when its transfer was dropped."""
+        """The number of the callers' writes at the time when a transfer was dropped."""
         self._counts: Counter[tuple[int, str]] = Counter()
         """The number of waits and of automatic blocks, by step."""
         self._known_tips: set[str] = set()
@@ -301,7 +302,7 @@ class FaultyNetwork(ExploredNetwork):
             return False
         self._known_tips = tips
         tip = VirtualNetwork.tip(self, 0)
-        if not tip.height or not self._automatic_mining():
+        if not tip.height or self._pacer.is_start_pending or not self._automatic_mining():
             return False
         nth = self._count_up("automatic block")
         if nth > FIRST_FEW or not injection.is_due(kinds.UNDONE_BLOCK, nth, AUTOMATIC):
@@ -377,7 +378,7 @@ class FaultyNetwork(ExploredNetwork):
     def _drop_transfer(self) -> None:
         """Offer to drop the program's oldest pending transfer, after a wait."""
         injection, node = self._injection, next(iter(self._sites))
-        if injection.description or not self._is_whole() or not self._calls_of_program.writes:
+        if injection.description or not self._is_whole() or not self._calls_of_program.writers:
             return
         txids = self._rpc(node, "getrawmempool")
         txid = next((each for each in txids if each not in self._cheaper), None)
@@ -386,19 +387,36 @@ class FaultyNetwork(ExploredNetwork):
             return
         text = f"the nodes drop the pending transfer {txid[:16]} after the wait of {line_in_test()}, "
         if self._is_lasting_fault_due(kinds.DROPPED_TRANSFER, nth, f"{text}and get it back only later"):
-            self._end_lasting = partial(self._changes.submit, [self._rpc(node, "getrawtransaction", t) for t in txids])
-            self._writes_before_drop = self._calls_of_program.writes
+            transfers = {each: self._rpc(node, "getrawtransaction", each) for each in txids}
+            self._writes_before_drop = len(self._calls_of_program.writers)
+            self._end_lasting = partial(self._return_transfers, transfers, self._writes_before_drop)
+            self._exposure.is_transfer_unsent = True
             if not injection.is_control:
                 self._changes.drop(txid)
             if self._pacer.is_in_background:
                 self._pacer.pause()
+
+    def _return_transfers(self, transfers: dict[str, str], earlier_writes: int) -> None:
+        """End a drop, and record whether the program has made that unnecessary.
+
+        transfers: those that were pending before the drop, in hex by txid.
+        """
+        pending = self._pending_txids()
+        self._changes.submit([*transfers.values()])
+        has_returned_any = not (self._pending_txids() - pending).isdisjoint(transfers)
+        writers = {*self._calls_of_program.writers[earlier_writes:]}
+        has_only_program_written = bool(writers) and writers <= self._pacer.pace.judged
+        self._exposure.is_transfer_unsent = has_returned_any or not has_only_program_written
+
+    def _pending_txids(self) -> set[str]:
+        return {txid for node in range(self.count) for txid in self._rpc(node, "getrawmempool")}
 
     def _return_unmissed_transfer(self) -> None:
         """Return a dropped transfer that the test is looking for, if the program has sent nothing since the drop.
 
         Such a program relies on the node to keep its transfer, which only delays the payment.
         """
-        if self._writes_before_drop == self._calls_of_program.writes:
+        if self._writes_before_drop == len(self._calls_of_program.writers):
             with self._turn() as is_first:
                 if is_first:
                     self._writes_before_drop = None
@@ -418,6 +436,8 @@ class FaultyNetwork(ExploredNetwork):
         if is_due:
             injection.description = description
             self._exposure.is_lasting = True
+            if kind != kinds.DROPPED_TRANSFER:  # that concerns only the transfer's sender
+                self._exposure.begin_state(self._pacer.audience, self._pacer.listeners)
         return is_due
 
     def _end_lasting_fault(self) -> bool:
@@ -432,9 +452,10 @@ class FaultyNetwork(ExploredNetwork):
             self._pacer.pause()
         self._exposure.is_seen |= bool(self._pacer.listeners)
         self._exposure.is_lasting = False
-        if injection.fault is not None and injection.fault.kind != kinds.DROPPED_TRANSFER:
-            self._exposure.is_end_unseen = not self._pacer.listeners
+        self._exposure.end_state()
         end()
+        if injection.fault is not None and injection.fault.kind != kinds.DROPPED_TRANSFER:
+            self._exposure.begin_state(self._pacer.audience, self._pacer.listeners)
         return True
 
     # --- outages
@@ -443,15 +464,16 @@ class FaultyNetwork(ExploredNetwork):
     def _program_down(self) -> Iterator[None]:
         """Keep a program's process down during a step, if that is the fault."""
         injection = self._injection
-        running = [(number, each) for number, each in enumerate(self.programs, 1) if each.is_running]
-        program = next((each for number, each in running if injection.is_due(kinds.PROGRAM_DOWN, number)), None)
-        if program is None:
+        programs = injection.callers.programs
+        running = [caller for caller, program in programs.items() if program in self.programs and program.is_running]
+        caller = next((each for each in running if injection.is_due(kinds.PROGRAM_DOWN, each.number)), None)
+        if caller is None:
             yield
             return
-        step = injection.step_text
+        program, step = programs[caller], injection.step_text
         injection.description = f"the program {program.name} is killed before {step}, and started again after it"
         self._exposure.is_seen = True
-        with self._no_outage() if injection.is_control else injection.crashes.keep_down(program):
+        with self._no_outage() if injection.is_control else injection.crashes.keep_down(caller):
             yield
             self._await_step(next(iter(self._sites)))
         injection.crashes.await_restart()
@@ -461,14 +483,15 @@ class FaultyNetwork(ExploredNetwork):
     @contextmanager
     def _outage(self) -> Iterator[None]:
         """Keep the program from one of its nodes during a step, if that is the fault."""
-        injection = self._injection
-        for node in sorted(self._calls_of_program.nodes):
+        injection, calls = self._injection, self._calls_of_program
+        for node in sorted(calls.callers):
+            subscribers = calls.subscribers(node)
             if self._sites[node].streams and injection.is_due(kinds.CUT_STREAM, node):
                 text = f"the program's event stream from node {node} is cut, and stays down during"
-                outage = self._cut_streams(node)
+                outage, affected = self._cut_streams(node), subscribers
             elif self._can_restart(node) and injection.is_due(kinds.RESTART, node):
                 text = f"node {node} restarts, and the program cannot reach it during"
-                outage = self._restart_unreachable(node)
+                outage, affected = self._restart_unreachable(node), calls.callers[node]
             else:
                 continue
             injection.description = f"{text} {injection.step_text}"
@@ -477,15 +500,17 @@ class FaultyNetwork(ExploredNetwork):
                 yield
             requests = injection.traffic.requests
             self._exposure.is_seen = True  # a program that has ended at the outage makes no further call
+            self._exposure.begin_state(self._pacer.audience & affected, subscribers)
             is_back = partial(self._is_program_back, node, streams, requests)
             self._pacer.idle(GRACE_S if streams else self._pacer.pace.interval_s, until=is_back)
-            self._exposure.is_partly_missed = not streams and injection.traffic.requests == requests
+            self._exposure.end_state()
             self._pacer.pause()
             return
         yield
 
     def _is_program_back(self, node: int, streams: int, requests: int) -> bool:
-        return self._sites[node].streams >= streams and self._injection.traffic.requests > requests
+        has_called = self._injection.traffic.requests > requests and not self._exposure.unaware
+        return has_called and self._sites[node].streams >= streams
 
     def _can_restart(self, node: int) -> bool:
         has_plugins = self._settings.get(self._hosts[node].name, {}).get("plugins")

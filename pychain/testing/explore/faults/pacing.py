@@ -1,18 +1,21 @@
 """The pauses of a test, which last until its program has caught up, and what each run learns about their length."""
 
 import asyncio
-from collections.abc import Callable, Iterator
+import math
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from types import MappingProxyType
 from typing import NamedTuple
 
 from pychain.system.sleeping import sleep_blocking
-from pychain.testing.explore.faults.traffic import Traffic
+from pychain.testing.explore.faults.callers import TEST, Caller, Callers
+from pychain.testing.explore.faults.traffic import Call, Traffic
 from pychain.testing.explore.timing import GRACE_S
 from pychain.testing.loop import steady_s
+from pychain.testing.runtime import WAIT_S
 
 SHORTEST_INTERVAL_S, LONGEST_INTERVAL_S = 0.25, 2.0
 """The limits for `Pace.interval_s`."""
-LONGEST_START_S = 5.0
 LISTENER_S = 0.1
 """A program that does not poll, and has an open stream or long poll, has caught up after this long without a call."""
 CHECK_S = 0.002
@@ -22,19 +25,22 @@ class Pace(NamedTuple):
     """What earlier runs of the test have shown of its program.
 
     interval_s: a program that has got no new answer for this long has caught up. It covers two polling intervals.
-    start_s: how long to wait for the program's first call.
+    start_s: for each caller, the longest time from a start to its first call.
+    judged: the callers that a verdict is about. They are the programs of `Node.start_program` that call, or `TEST` if
+        the test starts no program.
+    started: for each step, the callers that had made their first call by its end.
     polls: the calls that the program repeats.
     first_step: the first step before which the program has run in the background, or None if it never has.
     wait_s: the time of the longest wait that has succeeded.
-    restart_s: how long to wait for the first call of a program that has crashed.
     """
 
     interval_s: float = SHORTEST_INTERVAL_S
-    start_s: float = 0
-    polls: frozenset[str] = frozenset()
+    start_s: Mapping[Caller, float] = MappingProxyType({})
+    judged: frozenset[Caller] = frozenset()
+    started: Mapping[int, frozenset[Caller]] = MappingProxyType({})
+    polls: frozenset[Call] = frozenset()
     first_step: int | None = None
     wait_s: float = 0
-    restart_s: float = 0
 
 
 def interval_for(sleep_s: float) -> float:
@@ -51,6 +57,8 @@ class Pacer:
     def __init__(self, pace: Pace, is_learning: bool) -> None:
         self.pace = pace
         self.traffic = Traffic()
+        has_only_caller = not is_learning and len(pace.start_s) == 1
+        self.callers = Callers(next(iter(pace.start_s)) if has_only_caller else None)
         self.step = 0
         """The number of the test's payments and calls that mine so far."""
         self.checks = 0
@@ -59,14 +67,11 @@ class Pacer:
         """The number of waits and pauses that are in progress."""
         self.paused_s = 0.0
         self.longest_wait_s = 0.0
-        self.longest_start_s = 0.0
-        """The longest time from the start of a program's process to its first call."""
         self.longest_silence_s = 0.0
         """The longest time after which the program has made a call without having a stream or a long poll."""
-        self.served_s = 0.0
-        """The time at which the test has first read a URL."""
-        self.streams: list[Callable[[], int]] = []
-        """For each served node, a function that counts the program's open event streams."""
+        self.streams: list[Callable[[], set[Caller]]] = []
+        """For each served node, a function that returns the callers with an open event stream."""
+        self._started: dict[int, frozenset[Caller]] = {}
         self._is_learning = is_learning
         self._first_background_step: int | None = None
 
@@ -78,17 +83,25 @@ class Pacer:
         return (self._first_background_step if self._is_learning else self.pace.first_step) is not None
 
     @property
-    def listeners(self) -> int:
-        return self.traffic.open_long_polls + sum(count() for count in self.streams)
+    def listeners(self) -> set[Caller]:
+        """The callers with an open event stream or long poll."""
+        polling = {caller for caller, count in self.traffic.open_long_polls.copy().items() if count}
+        return polling.union(*(subscribers() for subscribers in self.streams))
 
     @property
-    def is_listening_in_pause(self) -> bool:
-        """Whether the program gets events during a pause. A task does not, if the pause blocks its event loop."""
-        return bool(self.listeners) and asyncio._get_running_loop() is None
+    def listeners_in_pause(self) -> set[Caller]:
+        """The callers that get events during a pause. A task does not, if the pause blocks its event loop."""
+        return self.listeners if asyncio._get_running_loop() is None else self.listeners - {TEST}
 
-    def record_request(self) -> None:
-        if not self.listeners:
-            self.longest_silence_s = max(self.longest_silence_s, self.traffic.silence_s)
+    @property
+    def audience(self) -> frozenset[Caller]:
+        """The callers that must meet a change of the chain: the judged ones that are running, or else all of them."""
+        return frozenset(filter(self.callers.is_running, self.pace.judged)) or self.pace.judged
+
+    def record_request(self, caller: Caller) -> None:
+        self.callers.record_request(caller)
+        if caller in self.pace.judged and caller not in self.listeners:
+            self.longest_silence_s = max(self.longest_silence_s, self.traffic.silence_s(caller))
         if self.waits and not self.checks:
             self._record_background()
 
@@ -98,31 +111,68 @@ class Pacer:
 
     def estimate_pace(self) -> Pace:
         """Returns the pace for the run that lists the faults, from this run without pauses."""
-        start_s = min(2 * (self.traffic.first_request_s - self.served_s), LONGEST_START_S)
-        return Pace(interval_for(self.traffic.longest_sleep_s), start_s)
+        return self._add_callers(Pace(interval_for(self.traffic.longest_sleep_s)))
 
     def learn_pace(self) -> Pace:
         """Returns the pace for the runs with a fault, from this run that has listed the faults."""
-        start_s = self.pace.start_s + GRACE_S
-        polls = frozenset(self.traffic.unchanged_s)
-        restart_s = 2 * self.longest_start_s + self.pace.interval_s
-        return Pace(self.pace.interval_s, start_s, polls, self._first_background_step, self.longest_wait_s, restart_s)
+        return self._add_callers(self.pace)._replace(
+            started=self._started,
+            polls=frozenset(self.traffic.unchanged_s),
+            first_step=self._first_background_step,
+            wait_s=self.longest_wait_s,
+        )
+
+    def _add_callers(self, pace: Pace) -> Pace:
+        start_s = {**pace.start_s, **self.callers.start_s}
+        judged = start_s.keys() - {TEST} if self.callers.programs else {TEST}
+        return pace._replace(start_s=start_s, judged=frozenset(judged))
+
+    # --- starts
+
+    @property
+    def is_start_pending(self) -> bool:
+        """Whether a program of `Node.start_program` has yet to make a first call that the runs before have shown."""
+        return any(self._may_call_soon(caller) for caller in self.pace.judged - {TEST})
+
+    def _may_call_soon(self, caller: Caller) -> bool:
+        """Returns True while a caller is starting, but not for much longer than it has needed before.
+
+        Its first call may also depend on what the test does next.
+        """
+        if not self.callers.is_starting(caller):
+            return False
+        limit_s = 2 * self.pace.start_s[caller]
+        if caller != TEST or not self._is_learning:  # it would delay each test that calls its program itself
+            limit_s += GRACE_S
+        return steady_s() < self.callers.started_s(caller) + min(limit_s, self._start_timeout_s(caller))
+
+    def _start_timeout_s(self, caller: Caller) -> float:
+        return WAIT_S if caller == TEST else self.callers.programs[caller].start_timeout_s
+
+    def await_starts(self) -> None:
+        """Pause at the end of a step until each caller has made the first call that it made by then without a fault."""
+        callers = self.callers
+
+        def is_awaited(caller: Caller) -> bool:
+            if self._is_learning or caller == TEST:
+                return self._may_call_soon(caller)
+            is_starting = callers.is_starting(caller)
+            return is_starting and steady_s() < callers.started_s(caller) + self._start_timeout_s(caller)
+
+        expected = self.pace.judged if self._is_learning else self.pace.started.get(self.step, frozenset())
+        self.idle(math.inf, until=lambda: not any(map(is_awaited, expected)))
 
     # --- pauses
 
-    def await_start(self) -> None:
-        """Pause until the program has made its first call, which takes a while in a new process."""
-        self.idle(self.pace.start_s, until=lambda: self.traffic.requests)
-
     def pause_to_learn(self, is_new_place: bool) -> None:
         """Pause in the run that lists the faults, and record whether the program runs meanwhile."""
-        if not (is_new_place or self.is_in_background):
-            return
         requests = self.traffic.requests
-        self.await_start()
-        self.pause(until=lambda: not is_new_place, is_thorough=False)
-        if self.traffic.requests > requests or self.listeners:
-            self._record_background()
+        self.await_starts()
+        if is_new_place or self.is_in_background:
+            self.pause(until=lambda: not is_new_place, is_thorough=False)
+            if self.traffic.requests > requests or self.listeners:
+                self._record_background()
+        self._started[self.step] = frozenset(filter(self.callers.has_called, [*self.callers.start_s]))
 
     def pause(self, until: Callable[[], object] = lambda: True, is_thorough: bool = True) -> None:
         """Pause until the program has caught up and `until()` is true, or the program has had time enough.
@@ -133,7 +183,7 @@ class Pacer:
 
         def has_ended() -> bool:
             quiet_s = steady_s() - traffic.news_s
-            if traffic.open_calls:
+            if traffic.unidentified_calls or traffic.open_calls:
                 return False
             is_listening = bool(self.listeners) and not polls and quiet_s > LISTENER_S
             has_caught_up = is_listening or traffic.has_caught_up(polls, interval_s, is_thorough)

@@ -11,11 +11,13 @@ Without that, the program would miss the fault, or the test would accept what th
 
 import threading
 from collections.abc import Generator
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from pychain.base.errors import PychainError
 from pychain.system.thread_lock import Lock
+from pychain.testing.explore.faults.callers import Caller
 from pychain.testing.explore.faults.pacing import Pacer
 from pychain.testing.explore.timing import GRACE_S
 
@@ -29,30 +31,42 @@ type Script = Generator[None]
 class Exposure:
     """How much of its run's fault the program has met.
 
-    is_seen: the program has met the fault. Otherwise the run shows nothing.
+    is_seen: some caller has met the fault. Otherwise the run shows nothing.
     is_spoilt: the fault could not be completed, so it may have changed the test's results.
     is_partly_missed: the program may have missed a part of the fault, so only a failure shows anything.
     is_lasting: the fault stays on the nodes while the test goes on, so any call meets it.
-    is_end_unseen: the program has made no call since a lasting fault has replaced a block or a transfer.
+    concerns_no_program: the test starts programs, but the fault could only reach another caller.
+    is_transfer_unsent: the program has not sent its dropped transfer again.
+    unaware: the callers that have yet to meet the nodes' present state.
     """
 
     is_seen: bool = False
     is_spoilt: bool = False
     is_partly_missed: bool = False
     is_lasting: bool = False
-    is_end_unseen: bool = False
+    concerns_no_program: bool = False
+    is_transfer_unsent: bool = False
+    unaware: set[Caller] = field(default_factory=set)
 
-    def record_request(self) -> None:
+    def begin_state(self, audience: AbstractSet[Caller], listeners: AbstractSet[Caller]) -> None:
+        """Record that each of `audience` must meet the nodes' present state, by a request or as one of `listeners`."""
+        self.concerns_no_program |= not audience
+        self.unaware = {*audience} - listeners
+
+    def end_state(self) -> None:
+        self.is_partly_missed |= bool(self.unaware)
+
+    def record_request(self, caller: Caller) -> None:
         self.is_seen |= self.is_lasting
-        self.is_end_unseen = False
+        self.unaware.discard(caller)
 
     @property
     def can_show_bug(self) -> bool:
         return self.is_seen and not self.is_spoilt
 
     @property
-    def can_show_survival(self) -> bool:
-        return self.can_show_bug and not (self.is_partly_missed or self.is_end_unseen)
+    def is_wholly_met(self) -> bool:
+        return self.can_show_bug and not (self.is_partly_missed or self.unaware)
 
 
 class ScriptRunner:
@@ -81,9 +95,8 @@ class ScriptRunner:
             while self.is_pending and pacer.is_in_background:
                 requests = pacer.traffic.requests
                 pacer.pause()
-                has_seen_part = pacer.traffic.requests > requests or pacer.is_listening_in_pause
-                exposure.is_seen |= has_seen_part
-                exposure.is_partly_missed |= not has_seen_part
+                exposure.is_seen |= pacer.traffic.requests > requests or bool(pacer.listeners_in_pause)
+                exposure.end_state()
                 self._advance()
 
     def end_turn(self, has_had_news: bool) -> bool:
@@ -92,6 +105,7 @@ class ScriptRunner:
             self._turns += 1
             if self.is_pending and (not has_had_news or self._turns == MOST_TURNS):
                 self._exposure.is_seen = True
+                self._exposure.end_state()
                 self._advance()
                 self._news_at_end = None if self.is_pending else self._pacer.traffic.news
             return self.is_pending
@@ -126,6 +140,7 @@ class ScriptRunner:
             self._exposure.is_spoilt = True
             raise
         self._script = script
+        self._exposure.begin_state(self._pacer.audience, self._pacer.listeners_in_pause)
         if not self._pacer.is_in_background:  # the program may block until it sees the script's result
             self._watchdog = threading.Timer(2 * GRACE_S, self.abandon)
             self._watchdog.daemon = True  # an interrupt in its `start` or `cancel` can block it for ever

@@ -19,6 +19,7 @@ from pychain.client import UnreachableError
 from pychain.testing.explore.faults.injection import Injection, Place
 from pychain.testing.explore.faults.kinds import CRASHES, CUT_STREAM, KINDS, PROGRAM_DOWN, RESTART, Fault, Selection
 from pychain.testing.explore.faults.pacing import interval_for
+from pychain.testing.explore.faults.scripts import Exposure
 from pychain.testing.explore.timing import Timing
 from pychain.testing.explore.verdicts import Obstacle, Outcome, Run, Verdict
 from pychain.testing.failure_report import linked_errors
@@ -37,6 +38,8 @@ class _Result(Enum):
 
     SURVIVED = "survived"
     MISSED = "that the program did not meet"
+    OTHER_CALLER = "that no program of start_program met"
+    UNSENT = "whose transfer the program did not send again"
     PASSED_ON = "whose error reached the test"
     NO_TURN = "after which the test did not call the program again"
     NO_CONTROL = "whose pauses or repeated statements alone fail the test"
@@ -121,10 +124,12 @@ class _Trial:
         run, injection = yield from self._run(is_hasty=is_hasty)
         if run.failure is None and injection.has_cut_wait_short:  # the test expects a timeout, and needs all of it
             return (yield from self.judge(is_hasty=False))
+        if injection.has_cut_wait_short and not injection.exposure.is_seen:  # the program may only have been slow
+            return (yield from self.judge(is_hasty=False))
         if not injection.exposure.can_show_bug or run.obstacle is Obstacle.SKIPPED:
             return _Result.MISSED
         if run.failure is None:
-            return _Result.SURVIVED if injection.exposure.can_show_survival else _Result.MISSED
+            return _judge_pass(injection.exposure)
         if _has_passed_error_on(run, injection):
             return _Result.PASSED_ON
         details = []
@@ -132,7 +137,7 @@ class _Trial:
             # The program may have left its work for its next turn, which the test does not give it.
             repeated, retry = yield from self._run(repeats_call=True)
             if repeated.failure is None:  # after an error, the repetition may also have replaced a wrong result
-                return _Result.NO_TURN if self._fault.call else _Result.SURVIVED
+                return _Result.NO_TURN if self._fault.call else _judge_pass(retry.exposure)
             if repeated.failure != run.failure:
                 return _Result.PASSED_ON if self._fault.call else _Result.NO_CONTROL
             if retry.error and (statement := retry.error.statement):
@@ -168,6 +173,15 @@ class _Trial:
         )
 
 
+def _judge_pass(exposure: Exposure) -> _Result:
+    """Returns what a run that has passed with its fault shows."""
+    if exposure.concerns_no_program:
+        return _Result.OTHER_CALLER
+    if not exposure.is_wholly_met:
+        return _Result.MISSED
+    return _Result.UNSENT if exposure.is_transfer_unsent else _Result.SURVIVED
+
+
 def _has_passed_error_on(run: Run, injection: Injection) -> bool:
     """Returns True if the test has failed because the program has left the fault's error to its caller."""
     assert injection.fault is not None
@@ -176,7 +190,7 @@ def _has_passed_error_on(run: Run, injection: Injection) -> bool:
     if any(isinstance(error, AssertionError) for error in errors):
         return False
     # pychain has waited for the port after `program-down`, and nobody can pass an error on after dying of it.
-    if injection.fault.kind == PROGRAM_DOWN or any(program.has_failed for program in injection.programs):
+    if injection.fault.kind == PROGRAM_DOWN or any(each.has_failed for each in injection.callers.programs.values()):
         return False
     if injection.fault.kind in (CUT_STREAM, RESTART, *CRASHES):
         has_task_ended = any(isinstance(error, BaseExceptionGroup) for error in errors)  # from a task group
@@ -206,7 +220,7 @@ def _describe_coverage(
         yield f"left out: {', '.join(map(str, left_out))}"
     placed = {fault.kind for fault in (*results, *left_out)}
     untried = [kind for kind in selection.wanted_kinds if kind not in placed]
-    if unfit := [kind for kind in untried if listing.crashes.callers or kind not in CRASHES]:
+    if unfit := [kind for kind in untried if listing.callers.programs or kind not in CRASHES]:
         yield f"no place for {', '.join(map(_label, unfit))}"
     if len(unfit) < len(untried):
         yield "no crash of the program was tried, because node.start_program has not started it"

@@ -1,0 +1,162 @@
+"""`survived` means that this program has met the fault, and has coped by itself."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.testing.faulty_project import project as project
+from tests.testing.faulty_project import run_tests
+
+pytestmark = pytest.mark.wide
+
+IMPORTS = """
+import os, sys, time
+from services import command, load, read_once, store, watch
+"""
+
+
+def summary_of(project: Path, test: str, faults: str) -> str:
+    """Returns the end of pytest's output, from the summary of exploring on."""
+    output = run_tests(project, IMPORTS + test, f"--pychain-faults={faults}")
+    _, heading, summary = output.rpartition("pychain explore: ")
+    assert heading, output
+    return summary
+
+
+# --- dropped transfers
+
+
+@pytest.mark.parametrize(
+    ("in_program", "in_test", "is_survived"),
+    [
+        ('rpc("getblockcount")', "pass", False),
+        ('rpc("sendrawtransaction", raws[0])', "pass", False),
+        ('[rpc("sendrawtransaction", raw) for raw in raws]', "pass", True),
+        ('rpc("getblockcount")', '[node.call("sendrawtransaction", raw) for raw in raws]', False),
+    ],
+    ids=["never", "only-the-first", "both", "by-the-test"],
+)
+def test_drop_is_survived_only_if_the_program_sends_all_again(
+    project: Path, in_program: str, in_test: str, is_survived: bool
+) -> None:
+    test = f"""
+def test_it(node, rpc, in_background):
+    raws, txids = [node.wallet(1).sign(node.wallet("ann"), 500, sequence=n) for n in (0, 1)], []
+    in_background(lambda: {in_program} if txids else txids.extend(rpc("sendrawtransaction", raw) for raw in raws))
+    node.wait(lambda: len(txids) == 2)
+    {in_test}
+    node.mine()
+    assert node.wallet("ann").balance() == 1000
+"""
+    summary = summary_of(project, test, "dropped-transfer")
+
+    assert ("survived 1 dropped-transfer" in summary) is is_survived, summary
+    assert ("not judged: 1 whose transfer the program did not send again" in summary) is not is_survived, summary
+
+
+# --- callers
+
+CALLS_ONCE = """
+ONCE = "import json_rpc, os, time; json_rpc.JsonRpc(os.environ['PYCHAIN_NODE_URL'], os.environ['PYCHAIN_NODE_LOGIN'])"
+
+def start_sleeper(node):
+    node.start_program([sys.executable, "-c", f"{ONCE}('uptime'); open('up', 'w'); time.sleep(600)"])
+    node.wait(lambda: os.path.exists("up"))
+    os.unlink("up")
+"""
+
+
+@pytest.mark.parametrize(
+    "other",
+    ['in_background(lambda: rpc("getblockcount"))', 'node.start_program(command(watch, tmp_path / "starts", False))'],
+    ids=["thread", "program"],
+)
+def test_requests_of_another_caller_do_not_stand_for_those_of_a_sleeping_program(project: Path, other: str) -> None:
+    test = f"""{CALLS_ONCE}
+def test_it(node, rpc, in_background, tmp_path):
+    {other}
+    start_sleeper(node)
+    node.wallet(0).send(node.wallet("ann"), 500)
+    node.mine()
+    node.mine()
+"""
+    summary = summary_of(project, test, "undone-block@2.1,undone-block-later@2.1,fee-bump@1.1,restart@2.0")
+
+    assert "not judged: 4 that the program did not meet" in summary, summary
+
+
+def test_fault_of_the_tests_own_call_is_not_survived_by_its_program(project: Path) -> None:
+    test = """
+def test_it(node, rpc, tmp_path):
+    node.start_program(command(watch, tmp_path / "starts", False))
+    node.wait(lambda: rpc("getblockcount") == 0)
+    node.mine()
+    node.wait(lambda: rpc("getblockcount") == 1)
+"""
+    summary = summary_of(project, test, "failed-call@0.1.getblockcount,failed-call@0.1.getblockcount.test")
+
+    assert "survived 1 failed-call; not judged: 1 that no program of start_program met" in summary, summary
+
+
+def test_program_that_never_calls_survives_nothing(project: Path) -> None:
+    test = """
+def test_it(node, rpc, in_background):
+    node.start_program(["sleep", "600"])
+    in_background(lambda: rpc("getblockcount"))
+    node.mine()
+"""
+    summary = summary_of(project, test, "undone-block,failed-call")
+
+    assert re.search(r"test_it: not judged: \d+ that no program of start_program met", summary), summary
+
+
+def test_slow_poller_meets_a_fault_beside_a_fast_one(project: Path) -> None:
+    test = """
+SLOW = '''
+import os, time
+from json_rpc import JsonRpc
+rpc = JsonRpc(os.environ["PYCHAIN_NODE_URL"], os.environ["PYCHAIN_NODE_LOGIN"])
+while not rpc("getblockcount"):
+    time.sleep(0.8)
+print(rpc("getblockhash", 1), file=open("seen", "w"), flush=True)
+time.sleep(600)
+'''
+
+def test_it(node, tmp_path):
+    seen = tmp_path / "seen"
+    node.start_program(command(watch, tmp_path / "starts", False))
+    node.start_program([sys.executable, "-c", SLOW], cwd=tmp_path, env={"PYTHONPATH": os.getcwd()})
+    time.sleep(2)
+    (mined,) = node.mine()
+    node.wait(lambda: seen.exists() and seen.read_text())
+    assert seen.read_text().strip() == mined
+"""
+    assert summary_of(project, test, "undone-block").startswith("1 failed with a fault")
+
+
+# --- slow starts
+
+LATE_INDEXER = """
+def test_it(node, rpc, tmp_path):
+    shop, file = node.wallet("shop"), tmp_path / "state"
+    store(file, {"height": 0, "total": 0, "is_up": False})
+    indexer = command(read_once, file, True, shop.address)
+    program = node.start_program(["sh", "-c", 'sleep SECONDS; exec "$@"', "sh", *indexer])
+    FIRST
+    node.wallet(0).send(shop, 500)
+    node.mine()
+    node.wait(lambda: load(file)["height"] == 1)
+    assert load(file)["total"] == 500
+"""
+
+
+@pytest.mark.parametrize(
+    ("seconds", "first"),
+    [("7", "pass"), ("2", 'rpc("getblockcount")'), ("2", 'node.wait(lambda: load(file)["is_up"]); program.restart()')],
+    ids=["long", "beside-the-tests-call", "restarted-by-the-test"],
+)
+def test_slow_start_hides_no_bug(project: Path, seconds: str, first: str) -> None:
+    test = LATE_INDEXER.replace("SECONDS", seconds).replace("FIRST", first)
+
+    assert summary_of(project, test, "missed-block").startswith("1 failed with a fault")
