@@ -12,7 +12,7 @@ pytestmark = pytest.mark.wide
 
 IMPORTS = """
 import os, sys, time
-from services import command, load, read_once, store, watch
+from services import command, load, read_once, serve_broken, store, watch
 """
 
 
@@ -160,3 +160,49 @@ def test_slow_start_hides_no_bug(project: Path, seconds: str, first: str) -> Non
     test = LATE_INDEXER.replace("SECONDS", seconds).replace("FIRST", first)
 
     assert summary_of(project, test, "missed-block").startswith("1 failed with a fault")
+
+
+# --- errors that reach the test
+
+SERVER = """
+from urllib.request import urlopen
+
+def test_it(node, tmp_path, buggy):
+    port = int(os.environ["RESERVED_PORT"])
+    node.start_program(command(serve_broken, tmp_path / "busy", buggy, port, "SYMPTOM"), port=port)
+
+    def get(path):
+        with urlopen(f"http://127.0.0.1:{port}/{path}") as answer:
+            return int(answer.read())
+
+    node.mine()
+    STATEMENT
+"""
+
+
+@pytest.mark.parametrize(
+    ("kind", "symptom", "statement"),
+    [
+        ("failed-call", "500", 'assert get("height") == 1'),
+        ("crash-before-call", "close", 'height = get("height")\n    assert height == 1'),
+        ("crash-before-call", "500", 'while get("height") != 1:\n        time.sleep(0.05)'),
+    ],
+    ids=["last-statement", "assignment", "loop"],
+)
+def test_error_of_a_service_is_excused_only_if_the_service_recovers(
+    project: Path, kind: str, symptom: str, statement: str
+) -> None:
+    summary = summary_of(project, SERVER.replace("SYMPTOM", symptom).replace("STATEMENT", statement), kind)
+
+    assert "FAILED test_it.py::test_it[buggy]" in summary, summary
+    assert "1 failed with a fault" in summary
+    assert "test_it[twin]: not judged: 1 whose error reached the test" in summary
+
+
+def test_service_that_refuses_any_second_request_is_not_taken_to_be_broken(project: Path) -> None:
+    test = SERVER.replace("SYMPTOM", "500").replace("STATEMENT", 'assert get("once") == 1')
+
+    summary = summary_of(project, test, "failed-call")
+
+    assert "test_it[twin]: not judged: 1 whose error reached the test" in summary, summary
+    assert "2 passed" in summary

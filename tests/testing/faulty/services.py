@@ -99,6 +99,34 @@ def serve_height(rpc, file, buggy, port):
     HTTPServer(("127.0.0.1", int(port)), Handler).serve_forever()
 
 
+def serve_broken(rpc, file, buggy, port, symptom):
+    """Answers a request with the node's height, and refuses a second request for `/once`.
+
+    It passes an error on by `symptom`, which is `500` or `close`. The bug: it then does so for ever.
+    """
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            is_broken = buggy and os.path.exists(file)
+            if self.path.startswith("/once") and os.path.exists(f"{file}.once"):
+                self.send_error(409)
+                return
+            Path(file).touch()
+            Path(f"{file}.once").touch()
+            with suppress(*FAILURES):
+                if not is_broken:
+                    height = rpc("getblockcount")
+                    os.unlink(file)
+                    self.send_response(200)
+                    self.end_headers()
+                    self.wfile.write(b"%d" % height)
+                    return
+            if symptom == "500":
+                self.send_error(500)
+
+    HTTPServer(("127.0.0.1", int(port)), Handler).serve_forever()
+
+
 def command(service, file, buggy, *arguments):
     return [sys.executable, __file__, service.__name__, file, int(buggy), *arguments]
 

@@ -10,6 +10,7 @@ final heights, balances and fees, so the test's own assertions judge the program
 - `traffic` records the program's calls, and `pacing` pauses the test until the program has caught up.
 - `scripts` lets the program see each state that a fault of the chain causes.
 - `statements` follows the test's statements, and can repeat one that has called the program.
+- `second_try` runs a statement that has raised again, to learn whether a service stays broken.
 - `calls` gives one of the program's calls a fault, for which `lagging` makes a node that is behind.
 - `crashes` kills the program's process, and waits for its new start.
 - `network` places the faults among the test's steps, and `changes` makes them on the nodes.

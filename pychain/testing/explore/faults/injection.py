@@ -7,12 +7,14 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from types import FrameType
 from typing import NamedTuple
 
 from pychain.testing.explore.faults.crashes import Crashes
 from pychain.testing.explore.faults.kinds import Fault
 from pychain.testing.explore.faults.pacing import Pace, Pacer
 from pychain.testing.explore.faults.scripts import Exposure, Script, ScriptRunner
+from pychain.testing.explore.faults.second_try import SecondTry
 from pychain.testing.explore.faults.statements import Statement, Statements
 from pychain.testing.explore.faults.traffic import Call
 from pychain.testing.explore.timing import line_in_test
@@ -62,6 +64,7 @@ class Injection:
     is_control: the run has the pauses and repetitions of the fault, but not the fault.
     repeats_call: the program gets further turns after its call's error, or after a lasting fault.
     is_hasty: a wait ends soon after the time that it needs without the fault, because a long timeout costs much.
+    second_try: the statement that runs again after it has raised, or in a control run after it has succeeded.
     """
 
     def __init__(
@@ -72,11 +75,13 @@ class Injection:
         is_control: bool = False,
         repeats_call: bool = False,
         is_hasty: bool = False,
+        second_try: SecondTry | None = None,
     ) -> None:
         self.fault = fault
         self.is_control = is_control
         self.repeats_call = repeats_call
         self.is_hasty = is_hasty
+        self._second_try = second_try
         self.has_cut_wait_short = False
         self.pacer = Pacer(pace or Pace(), is_learning=fault is None)
         self.traffic = self.pacer.traffic
@@ -84,7 +89,7 @@ class Injection:
         self.exposure = Exposure()
         self.scripts = ScriptRunner(self.pacer, self.exposure)
         self.crashes = Crashes(self.pacer, self.exposure)
-        self.statements = Statements(self._on_statement_end)
+        self.statements = Statements(self._on_statement_end, self._try_again)
         self.after_statement: list[Callable[[], object]] = []
         """What the networks do between two statements, if the program is not in the background."""
         self.fitting: dict[Fault, Place] = {}
@@ -202,6 +207,15 @@ class Injection:
             return False
         self.error.is_in_check = False
         return not isinstance(exception, AssertionError)  # an assertion has judged a result
+
+    def _try_again(self, statement: Statement, frame: FrameType) -> None:
+        """Run the second try if it is due, after the program has had time to recover."""
+        if not (self._second_try and self._second_try.is_due(statement) and self.description):
+            return
+        if self.is_control or self.statements.has_raised:
+            if not self.pause_after_error():
+                self.pacer.pause()
+            self._second_try.run(frame)
 
     # --- the turns of a program that the test calls
 

@@ -4,7 +4,8 @@ Each run has one fault, so nothing needs shrinking. A failure is the fault's doi
 fault's pauses, and fails in the same way again with the fault.
 
 A verdict is about the test as it was written. A failed assertion is never an error that the program has passed on, and
-a pass that has needed a repeated statement after an error is not judged.
+a pass that has needed a repeated statement after an error is not judged. A service's error is excused only if a second
+try does not show that the service stays broken.
 """
 
 import shlex
@@ -20,6 +21,8 @@ from pychain.testing.explore.faults.injection import Injection, Place
 from pychain.testing.explore.faults.kinds import CRASHES, CUT_STREAM, KINDS, PROGRAM_DOWN, RESTART, Fault, Selection
 from pychain.testing.explore.faults.pacing import interval_for
 from pychain.testing.explore.faults.scripts import Exposure
+from pychain.testing.explore.faults.second_try import SecondTry, can_try_again
+from pychain.testing.explore.faults.statements import Statement
 from pychain.testing.explore.timing import Timing
 from pychain.testing.explore.verdicts import Obstacle, Outcome, Run, Verdict
 from pychain.testing.failure_report import linked_errors
@@ -114,8 +117,8 @@ class _Trial:
         self._progress = progress
         self._command = command
 
-    def _run(self, **options: bool) -> Search[tuple[Run, Injection]]:
-        injection = Injection(self._pace, self._fault, **options)
+    def _run(self, second_try: SecondTry | None = None, **options: bool) -> Search[tuple[Run, Injection]]:
+        injection = Injection(self._pace, self._fault, second_try=second_try, **options)
         timing = Timing({}, self._usual, faults=injection)
         timing.progress = self._progress
         return (yield timing), injection
@@ -130,10 +133,13 @@ class _Trial:
             return _Result.MISSED
         if run.failure is None:
             return _judge_pass(injection.exposure)
-        if _has_passed_error_on(run, injection):
-            return _Result.PASSED_ON
         details = []
-        if injection.can_repeat_call:
+        if _has_passed_error_on(run, injection):
+            raising = injection.statements.last_raising
+            if raising is None or not (yield from self._stays_broken(injection, raising)):
+                return _Result.PASSED_ON
+            details.append(f"The program does not recover: the test's line {raising.lines.start} fails again later.")
+        elif injection.can_repeat_call:
             # The program may have left its work for its next turn, which the test does not give it.
             repeated, retry = yield from self._run(repeats_call=True)
             if repeated.failure is None:  # after an error, the repetition may also have replaced a wrong result
@@ -161,6 +167,17 @@ class _Trial:
         doubt = "It did not fail like that again, perhaps because a program on node.url runs in real time."
         return Verdict(run, Outcome.UNREPEATABLE, (cause, doubt, *self._advice()))
 
+    def _stays_broken(self, injection: Injection, raising: Statement) -> Search[bool]:
+        """Returns True if a service fails a statement a second time, which it does not do without the fault."""
+        if not (_has_hit_service(injection) and can_try_again(raising)):
+            return False
+        with_fault, without_fault = SecondTry(raising), SecondTry(raising)
+        yield from self._run(with_fault)
+        if with_fault.has_succeeded is not False:
+            return False
+        yield from self._run(without_fault, is_control=True)
+        return without_fault.has_succeeded is True
+
     def _advice(self) -> Iterator[str]:
         kind = self._fault.kind
         yield f"repeat it: {self._command}"
@@ -180,6 +197,16 @@ def _judge_pass(exposure: Exposure) -> _Result:
     if not exposure.is_wholly_met:
         return _Result.MISSED
     return _Result.UNSENT if exposure.is_transfer_unsent else _Result.SURVIVED
+
+
+def _has_hit_service(injection: Injection) -> bool:
+    """Returns True if the fault has hit a program of `Node.start_program`, or a call of a program in the background.
+
+    Without such a program, an outage may have ended the test's own stream, which no second try can mend.
+    """
+    if injection.callers.programs:
+        return not injection.exposure.concerns_no_program
+    return injection.error is not None and injection.pacer.is_in_background
 
 
 def _has_passed_error_on(run: Run, injection: Injection) -> bool:

@@ -12,10 +12,11 @@ import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache
-from types import CodeType
+from types import CodeType, FrameType
 from typing import NamedTuple
 
 _ENDS_OF_ITERATION = (StopIteration, StopAsyncIteration)
+_WITHOUT_SOURCE = ast.Pass(lineno=1, col_offset=0)
 _TOOL_IDS = (4, 3, 5, 2, 1, 0)
 """The ids of `sys.monitoring`, beginning with those that are not meant for debuggers, coverage and profilers."""
 
@@ -26,16 +27,24 @@ class Statement(NamedTuple):
     code: CodeType
     lines: range
     is_repeatable: bool
+    tree: ast.stmt
 
 
 class Statements:
-    """Calls `on_end` after each statement of the followed functions, and repeats the statement if that returns True."""
+    """Follows the statements of some functions.
 
-    def __init__(self, on_end: Callable[[Statement], bool]) -> None:
+    on_end: called after each statement. If it returns True, the statement is repeated.
+    on_result: called as soon as a statement has succeeded or raised, with the frame that has its variables.
+    """
+
+    def __init__(self, on_end: Callable[[Statement], bool], on_result: Callable[[Statement, FrameType], None]) -> None:
         self.current: Statement | None = None
         self.has_raised = False
         """Whether the current statement has raised an exception."""
+        self.last_raising: Statement | None = None
+        """The last statement that has raised an exception."""
         self._on_end = on_end
+        self._on_result = on_result
         self._first_line = 0
         """The line at which the current statement has begun to run, which need not be its first one."""
         self._tool = 0
@@ -48,6 +57,7 @@ class Statements:
         sys.monitoring.use_tool_id(self._tool, "pychain")
         sys.monitoring.register_callback(self._tool, sys.monitoring.events.LINE, self._on_line)
         sys.monitoring.register_callback(self._tool, sys.monitoring.events.RAISE, self._on_raise)
+        sys.monitoring.register_callback(self._tool, sys.monitoring.events.PY_RETURN, self._on_return)
         sys.monitoring.set_events(self._tool, sys.monitoring.events.RAISE)  # Python 3.14 has it only for all code
         try:
             yield
@@ -63,19 +73,28 @@ class Statements:
     def follow(self, code: CodeType) -> None:
         """Follow the statements of a function, but not of those that it calls."""
         self._followed.append(code)
-        sys.monitoring.set_local_events(self._tool, code, sys.monitoring.events.LINE)
+        sys.monitoring.set_local_events(self._tool, code, sys.monitoring.events.LINE | sys.monitoring.events.PY_RETURN)
 
     def _on_raise(self, code: CodeType, offset: int, error: BaseException) -> None:
         if self.current is not None and code is self.current.code and not isinstance(error, _ENDS_OF_ITERATION):
             self.has_raised = True
+            self.last_raising = self.current
+            self._on_result(self.current, sys._getframe(1))
+
+    def _on_return(self, code: CodeType, offset: int, value: object) -> None:
+        if self.current is not None and code is self.current.code and not self.has_raised:
+            self._on_result(self.current, sys._getframe(1))
 
     def _on_line(self, code: CodeType, line: int) -> None:
         ended = self.current
-        statement = Statement(code, *_statements_of(code.co_filename).get(line, (range(line, line + 1), False)))
+        unknown = range(line, line + 1), False, _WITHOUT_SOURCE
+        statement = Statement(code, *_statements_of(code.co_filename).get(line, unknown))
         if statement == ended:
             return
         if ended is not None:
             can_jump = ended.code is code and not self.has_raised  # a jump would swallow the exception
+            if can_jump:
+                self._on_result(ended, sys._getframe(1))
             if self._on_end(ended if can_jump else ended._replace(is_repeatable=False)):
                 # Python gives each unbound local the value None, and warns of that.
                 with warnings.catch_warnings(action="ignore"):
@@ -87,15 +106,15 @@ class Statements:
 
 
 @cache
-def _statements_of(filename: str) -> dict[int, tuple[range, bool]]:
-    """Returns the lines of the innermost statement at each line of a file, and whether it can be repeated."""
-    statements: dict[int, tuple[range, bool]] = {}
+def _statements_of(filename: str) -> dict[int, tuple[range, bool, ast.stmt]]:
+    """Returns the innermost statement at each line of a file: its lines, whether it can be repeated, and its tree."""
+    statements: dict[int, tuple[range, bool, ast.stmt]] = {}
     with warnings.catch_warnings(action="ignore"):  # the import has reported them already
         tree = ast.parse("".join(linecache.getlines(filename)))
     for node in ast.walk(tree):  # the outer statements come first
         if isinstance(node, ast.stmt):
             lines = range(node.lineno, (node.end_lineno or node.lineno) + 1)
-            statements |= dict.fromkeys(lines, (lines, _is_bare_call(node)))
+            statements |= dict.fromkeys(lines, (lines, _is_bare_call(node), node))
     return statements
 
 
