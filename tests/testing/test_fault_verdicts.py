@@ -206,3 +206,36 @@ def test_service_that_refuses_any_second_request_is_not_taken_to_be_broken(proje
 
     assert "test_it[twin]: not judged: 1 whose error reached the test" in summary, summary
     assert "2 passed" in summary
+
+
+# --- exits
+
+LIMITED_STARTS = """
+SCRIPT = 'echo >> starts; test $(wc -l < starts) -le MOST || { echo the lock is stale; exit CODE; }; exec "$@"'
+
+def test_it(node, tmp_path):
+    store(tmp_path / "state", {"height": 0, "total": 0, "is_up": False})
+    node.start_program(["sh", "-c", SCRIPT, "sh", *command(read_once, tmp_path / "state", True, "")])
+    node.wait(lambda: load(tmp_path / "state")["is_up"])
+    node.mine()
+"""
+
+
+@pytest.mark.parametrize(
+    ("option", "most_starts", "code", "reason"),
+    [
+        ("--pychain-faults=program-down", "1", "1", "pauses or a second run fail it"),
+        ("--pychain-faults=program-down", "2", "1", "1 that the program did not meet"),
+        ("--pychain-faults=program-down", "3", "0", "1 that the program did not meet"),
+        ("--pychain-explore=2", "1", "1", "a second run fails without delays"),
+    ],
+    ids=["second-run", "third-run", "after-the-crash", "timings"],
+)
+def test_run_that_is_not_judged_shows_the_output_of_a_program_that_has_exited(
+    project: Path, option: str, most_starts: str, code: str, reason: str
+) -> None:
+    output = run_tests(project, IMPORTS + LIMITED_STARTS.replace("MOST", most_starts).replace("CODE", code), option)
+
+    assert reason in output, output
+    assert output.count("    the lock is stale\n") == 1, output
+    assert "1 passed in" in output

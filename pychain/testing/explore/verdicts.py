@@ -1,11 +1,15 @@
 """What a run of a test and a search have shown. The enums' values are the words of pytest's summary."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from pychain.base.text import counted
 from pychain.testing.explore.timing import Timing
+from pychain.testing.failure_report import text_or_error
+
+if TYPE_CHECKING:
+    from pychain.testing.supervisor import Supervisor
 
 
 class Outcome(Enum):
@@ -43,6 +47,7 @@ class Run:
     failure: where the test failed and with which type of exception, or None.
     obstacle: why the test cannot be explored, or None.
     error: the first line of `exception`.
+    exits: the programs that have exited by themselves, by their number and whether they have failed.
     """
 
     timing: Timing
@@ -50,6 +55,19 @@ class Run:
     obstacle: Obstacle | None = None
     error: str = ""
     exception: BaseException | None = None
+    exits: dict[tuple[int, bool], Supervisor] = field(default_factory=dict)
+
+    def record_exits(self) -> None:
+        programs = [program for network in self.timing.networks for program in network.programs]
+        for number, program in enumerate(programs):
+            if program.has_failed or program.exit_code is not None:
+                self.exits[number, program.has_failed] = program
+
+    def describe_exits(self, usual: Run) -> tuple[str, ...]:
+        """Returns the output of each program that has exited otherwise than in `usual`, for a run without a report."""
+        programs = [program for key, program in self.exits.items() if key not in usual.exits]
+        texts = [text_or_error("a program's output", program.describe) for program in programs]
+        return tuple(f"in a run that was not judged, {text}" for text in texts)
 
     def describe(self, title: str) -> str:
         cause = f"{title} failed{self.error and f' with `{self.error}`'}: {self.timing.describe()}."

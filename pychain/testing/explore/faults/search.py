@@ -62,21 +62,24 @@ def search_faults(selection: Selection, command: Callable[[Fault], str]) -> Sear
         return Verdict(usual, Obstacle.SHARED_NETWORK)
     if paused.failure is not None:
         note = f"the second run had only pauses, and failed with `{paused.error}`"
-        return Verdict(usual, Obstacle.FAILED_WITH_PAUSES, notes=(note,))
+        return Verdict(usual, Obstacle.FAILED_WITH_PAUSES, notes=(note, *paused.describe_exits(usual)))
 
     plan, repeats = _plan(selection, listing.fitting)
     results: dict[Fault, _Result] = {}
+    exits: tuple[str, ...] = ()
     accident = None
     for number, fault in enumerate(plan, 1):
         trial = _Trial(usual.timing, listing, fault, f"fault {number} of {len(plan)}", command(fault))
         result = yield from trial.judge()
         if isinstance(result, _Result):
             results[fault] = result
+            if result is not _Result.SURVIVED and trial.last_run and not exits:  # later ones often have the same cause
+                exits = trial.last_run.describe_exits(usual)
         elif result.outcome is Outcome.FAILED_WITH_FAULT:
             return result
         else:
             accident = accident or result  # a later fault may show the same bug every time
-    notes = ("; ".join(_describe_coverage(selection, results, repeats, listing)),)
+    notes = ("; ".join(_describe_coverage(selection, results, repeats, listing)), *exits)
     if _Result.SURVIVED in results.values():
         return accident or Verdict(usual, Outcome.PASSED, notes=notes, has_survived_faults=True)
     return accident or Verdict(usual, Obstacle.NO_FAULT_JUDGED if plan else Obstacle.NO_FAULT_FITS, notes=notes)
@@ -116,12 +119,14 @@ class _Trial:
         self._fault = fault
         self._progress = progress
         self._command = command
+        self.last_run: Run | None = None
 
     def _run(self, second_try: SecondTry | None = None, **options: bool) -> Search[tuple[Run, Injection]]:
         injection = Injection(self._pace, self._fault, second_try=second_try, **options)
         timing = Timing({}, self._usual, faults=injection)
         timing.progress = self._progress
-        return (yield timing), injection
+        self.last_run = yield timing
+        return self.last_run, injection
 
     def judge(self, is_hasty: bool = True) -> Search[_Result | Verdict]:
         run, injection = yield from self._run(is_hasty=is_hasty)
