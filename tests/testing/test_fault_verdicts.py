@@ -208,6 +208,35 @@ def test_service_that_refuses_any_second_request_is_not_taken_to_be_broken(proje
     assert "2 passed" in summary
 
 
+def test_error_of_a_thread_is_excused_only_if_the_thread_recovers(project: Path) -> None:
+    test = """
+def test_it(node, rpc, in_background, buggy):
+    errors, heights = [], [0]
+
+    def poll():
+        try:
+            heights.append(rpc("getblockcount"))
+        except FAILURES as error:
+            errors.append(error)
+        else:
+            errors[:] = errors if buggy else []
+
+    def await_first_poll():
+        while not errors and len(heights) == 1:
+            time.sleep(0.001)
+        if errors:
+            raise RuntimeError("the last poll has failed")
+
+    in_background(poll)
+    await_first_poll()
+    node.mine()
+"""
+    summary = summary_of(project, test, "failed-call@0.1.getblockcount")
+
+    assert "FAILED test_it.py::test_it[buggy]" in summary, summary
+    assert "1 failed, 1 passed" in summary
+
+
 # --- exits
 
 LIMITED_STARTS = """
