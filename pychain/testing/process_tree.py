@@ -77,13 +77,13 @@ class ProcessTree:
         self._publish_session()
 
     @property
-    def _session(self) -> int:
+    def session(self) -> int:
         """The id of the command's session, or 0 if it has not been started since the last `kill`."""
         process = self._process
         return 0 if process is None else process.pid
 
     def _publish_session(self) -> None:
-        os.pwrite(self._session_file.fileno(), b"%*d" % (_SESSION_BYTES, self._session), 0)
+        os.pwrite(self._session_file.fileno(), b"%*d" % (_SESSION_BYTES, self.session), 0)
 
     def poll(self) -> int | None:
         """Returns the exit code of the started command as `subprocess` would, or None while it runs."""
@@ -98,7 +98,7 @@ class ProcessTree:
 
     def list_processes(self) -> list[psutil.Process]:
         """Returns the living processes that belong to the command."""
-        self._known = found = _find_processes(self._mark, self._session, self._known)
+        self._known = found = _find_processes(self._mark, self.session, self._known)
         return found
 
     def has_connection(self, local_port: int, remote_port: int) -> bool:
@@ -113,6 +113,15 @@ class ProcessTree:
         # A program may connect for each call, so the known processes come first, which saves reading all others.
         known = self._known
         return any(map(is_owner, known)) or any(map(is_owner, {*self.list_processes()}.difference(known)))
+
+    def send_signal(self, number: signal.Signals) -> None:
+        """Send a signal that may arrive twice to all processes. Most get it before the search for the others."""
+        if self.session:
+            with suppress(OSError):
+                os.killpg(self.session, number)
+        for process in self.list_processes():
+            with suppress(psutil.Error):
+                process.send_signal(number)
 
     def terminate(self) -> bool:
         """Send SIGTERM to each process that has not had it, and whose parent is not among the processes.
@@ -135,7 +144,7 @@ class ProcessTree:
 
         Raises SurvivorError if one cannot be killed. The others have ended then.
         """
-        survivors = _kill_processes(self._mark, self._session, self._known)
+        survivors = _kill_processes(self._mark, self.session, self._known)
         process, self._process = self._process, None
         self._known, self._terminated = [], set()
         self._publish_session()

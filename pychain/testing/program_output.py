@@ -4,13 +4,16 @@ The program writes to a pipe, as it does under systemd or Docker, and a thread c
 had the file itself, a script's `> /dev/stderr` would empty it, and a full disk would break the program's log too.
 """
 
+import fcntl
 import os
 import selectors
+import signal
+import sys
 import tempfile
 import threading
 import weakref
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from pychain.system.thread_lock import Lock
@@ -74,6 +77,21 @@ class ProgramOutput:
             start = file.seek(max(0, file.seek(0, os.SEEK_END) - TAIL_BYTES))
             lines = file.read(TAIL_BYTES).decode(errors="replace").splitlines()
         return lines[-count:], start == 0 and len(lines) <= count
+
+    @contextmanager
+    def stopping_writers(self, group: int) -> Iterator[None]:
+        """Let the kernel stop a process group as soon as anything is printed, until the block ends. It needs Linux."""
+        assert sys.platform == "linux"
+        flags = fcntl.fcntl(self._read_end, fcntl.F_GETFL)
+        fcntl.fcntl(self._read_end, fcntl.F_SETOWN, -group)
+        fcntl.fcntl(self._read_end, fcntl.F_SETSIG, signal.SIGSTOP)
+        try:
+            fcntl.fcntl(self._read_end, fcntl.F_SETFL, flags | os.O_ASYNC)
+            yield
+        finally:
+            fcntl.fcntl(self._read_end, fcntl.F_SETFL, flags)
+            with suppress(OSError):
+                os.killpg(group, signal.SIGCONT)
 
     def keep(self) -> Path:
         """Returns the file's path, and leaves the file for the user to read."""

@@ -40,6 +40,17 @@ class Program:
         """
         return self._supervisor.stop(timeout)
 
+    def pause(self) -> None:
+        """Freeze the program and its children, as SIGSTOP does, until `resume`. Does nothing if it is not running.
+
+        Its connections stay open, and it keeps its locks. `stop`, `kill` and `restart` also end a pause.
+        """
+        self._supervisor.pause()
+
+    def resume(self) -> None:
+        """Let the program continue after `pause`. Does nothing if it is not paused."""
+        self._supervisor.resume()
+
     def restart(self, timeout: float = WAIT_S) -> None:
         """Kill the program if it is running, and start the same command again.
 

@@ -6,7 +6,7 @@ import signal
 import socket
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack, closing, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, nullcontext, suppress
 from enum import Enum, auto
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -27,7 +27,10 @@ from pychain.testing.run_directory import RunDirectory
 from pychain.testing.runtime import WAIT_S
 
 if TYPE_CHECKING:
+    import psutil
+
     from pychain.testing.networks import Network
+    from pychain.testing.node import Node
 
 SHOWN_LINES = 20
 SHOWN_COMMAND = 100
@@ -52,11 +55,12 @@ class Supervisor:
     """One program of `Node.start_program`, through all its starts."""
 
     def __init__(
-        self, network: "Network", command: Sequence[str], directory: str, variables: Mapping[str, str], port: int | None
+        self, node: "Node", command: Sequence[str], directory: str, variables: Mapping[str, str], port: int | None
     ) -> None:
         from pychain.testing.process_tree import ProcessTree  # imported late, because most tests start no program
 
-        self.network = network
+        self.node = node
+        self.network = network = node.network
         self.port = port
         text = printable(shlex.join(os.path.basename(word) if os.path.isabs(word) else word for word in command))
         self.name = f"`{text if len(text) <= SHOWN_COMMAND else f'{text[:SHOWN_COMMAND]}...'}`"
@@ -66,6 +70,7 @@ class Supervisor:
         """How long a start may take, as the test has last given it."""
         self.is_exit_excused = False
         """Whether an error exit has been reported, or no longer matters."""
+        self.is_paused = False
         self._directory = directory
         self._owner_pid = os.getpid()
         self._lock = Lock(threading.RLock())
@@ -107,11 +112,15 @@ class Supervisor:
         with self._lock:
             state, code = self._state, self.exit_code
         if state is not _State.STARTED:
-            raise self._error("cannot be awaited, because it is not running")
+            raise self.make_error("cannot be awaited, because it is not running")
         if code:
             self.is_exit_excused = True
-            raise self._error(describe_exit(code))
+            raise self.make_error(describe_exit(code))
         return code == 0
+
+    def list_processes(self) -> "list[psutil.Process]":
+        with self._lock:
+            return self._tree.list_processes()
 
     def has_connection(self, local_port: int, remote_port: int) -> bool:
         """Returns True if one of the program's processes has the TCP connection between these ports."""
@@ -125,7 +134,7 @@ class Supervisor:
         """Raises ProgramError, only once, if the program has exited by itself with an error."""
         if not self.is_exit_excused and (code := self.exit_code):
             self.is_exit_excused = True
-            raise self._error(describe_exit(code))
+            raise self.make_error(describe_exit(code))
 
     # --- starting
 
@@ -151,20 +160,24 @@ class Supervisor:
         self.report_exit()
         self.kill()
         if self._state is _State.ENDED:
-            raise self._error("cannot start again, because its test is over")
+            raise self.make_error("cannot start again, because its test is over")
         if self.is_listening():
-            raise self._error(f"is not started, because another program listens on its port {self.port}")
+            raise self.make_error(f"is not started, because another program listens on its port {self.port}")
         self.start()
         if self.port is not None:
-            self.network.wait(lambda: self._await_port(timeout))
+            self.network.wait(lambda: self._require_port(timeout))
 
-    def _await_port(self, timeout_s: float) -> bool:
-        """Block until the program listens. To exploring, the calls of its start are thus one check of a wait."""
+    def await_port(self, timeout_s: float) -> None:
+        """Block until the program listens or has exited. Raises ProgramError on timeout."""
         if not self._poll_until(lambda: self.is_listening() or self.exit_code is not None, timeout_s):
-            raise self._error(f"does not listen on port {self.port} of localhost after {timeout_s:g} s")
+            raise self.make_error(f"does not listen on port {self.port} of localhost after {timeout_s:g} s")
+
+    def _require_port(self, timeout_s: float) -> bool:
+        """Block until the program listens. To exploring, the calls of its start are thus one check of a wait."""
+        self.await_port(timeout_s)
         if (code := self.exit_code) is not None and not self.is_listening():
             self.is_exit_excused = True
-            raise self._error(f"{describe_exit(code)} before it listened on port {self.port}")
+            raise self.make_error(f"{describe_exit(code)} before it listened on port {self.port}")
         return True
 
     def _poll_until(self, condition: Callable[[], object], timeout_s: float) -> bool:
@@ -177,6 +190,26 @@ class Supervisor:
             pause_s = min(2 * pause_s, LONGEST_POLL_S)
         return True
 
+    # --- pausing
+
+    def pause(self) -> None:
+        """Freeze all processes, if the program is running."""
+        with self._lock:
+            if self.is_running:
+                self.is_paused = True
+                self._tree.send_signal(signal.SIGSTOP)
+
+    def resume(self) -> None:
+        with self._lock:
+            if self.is_paused:
+                self.is_paused = False
+                self._tree.send_signal(signal.SIGCONT)
+
+    def pausing_at_output(self) -> AbstractContextManager[None]:
+        """Returns a block in which the program's next output freezes it at once. The block's end lets it continue."""
+        session = self._tree.session
+        return self.output.stopping_writers(session) if session else nullcontext()
+
     # --- ending
 
     def kill(self) -> None:
@@ -187,6 +220,7 @@ class Supervisor:
             if self._state is _State.ENDED:
                 return
             self._state = _State.DOWN
+            self.is_paused = False
             try:
                 self._tree.kill()
             except SurvivorError as error:
@@ -195,23 +229,36 @@ class Supervisor:
                     f"the program {self.name} cannot be killed, so {error} still runs. {advice}"
                 ) from None
 
+    def interrupt(self, grace_s: float | None = None) -> bool:
+        """End the program at this very moment, as a fault. Returns False if it is not running.
+
+        grace_s: send SIGTERM first, and kill the program only after this time.
+        """
+        with self._lock:
+            if not self.is_running:
+                return False
+            self.pause()  # finding its processes takes longer than many a write
+            if grace_s is not None:
+                self._terminate(grace_s)
+            self.kill()
+            return True
+
     def crash(self) -> bool:
         """Kill the program and start it again. Returns False if it is not running."""
         with self._lock:
-            if is_running := self.is_running:
-                self.kill()
+            if has_crashed := self.interrupt():
                 self.start()
-            return is_running
+            return has_crashed
 
     def stop(self, timeout: float) -> int:
         """End the program with SIGTERM, and return its exit code. Raises ProgramError after `timeout` seconds."""
         check_type("timeout", timeout, (int, float), "a number of seconds")
         self.report_exit()
         if self._state is not _State.STARTED:
-            raise self._error("cannot be stopped, because it is not running")
+            raise self.make_error("cannot be stopped, because it is not running")
         try:
             if not self._terminate(timeout):
-                raise self._error(f"has not ended within {timeout:g} s after SIGTERM")
+                raise self.make_error(f"has not ended within {timeout:g} s after SIGTERM")
             return self._tree.poll() or 0
         finally:
             self.kill()
@@ -220,6 +267,8 @@ class Supervisor:
         """Send SIGTERM, and wait for the end of all processes. Returns False on timeout. Call `kill` afterwards."""
         with self._lock:
             self._state = _State.STOPPING
+            self._tree.terminate()
+            self.resume()  # a paused process handles the signal only then
         return self._poll_until(lambda: self._tree.terminate() and self._tree.poll() is not None, timeout_s)
 
     def end(self) -> None:
@@ -271,7 +320,7 @@ class Supervisor:
                 if text in line:
                     found.append(line.rstrip("\r\n"))
             if not (found or is_running):
-                raise self._error(f"is not running, and has not printed {text!r}")
+                raise self.make_error(f"is not running, and has not printed {text!r}")
             return bool(found)
 
         self.network.wait(search, timeout, f"{text!r} in the output of the program {self.name}")
@@ -290,7 +339,8 @@ class Supervisor:
             lines.append(f"its whole output is in {self.output.keep()}")
         return "\n".join(lines)
 
-    def _error(self, what: str) -> ProgramError:
+    def make_error(self, what: str) -> ProgramError:
+        """Returns an error that says `what` about the program, and describes the network."""
         error = ProgramError(f"the program {self.name} {what}\n{self.network.describe()}")
         error.network = self.network
         return error

@@ -66,4 +66,4 @@ def test_exchange_example_installs_as_a_separate_project(tmp_path: Path) -> None
     subprocess.run(["git", "clone", "-q", ROOT, clone], check=True)
     shutil.copytree(ROOT / "examples" / "exchange", clone / "examples" / "exchange", dirs_exist_ok=True)
     commands = "python3 -m venv .venv\n. .venv/bin/activate\npip install -r requirements.txt\npytest"
-    assert "22 passed" in typed(commands, clone / "examples" / "exchange")
+    assert "23 passed" in typed(commands, clone / "examples" / "exchange")

@@ -17,9 +17,9 @@ PROJECT = Path(__file__).parents[2] / "examples" / "exchange"
 @pytest.mark.parametrize(
     ("world", "selection", "passed"),
     [
-        pytest.param("virtual", "not seed1 and not seed2 and not pending_limit", 19, marks=pytest.mark.wide),
-        pytest.param("virtual", "", 22, marks=pytest.mark.long),
-        pytest.param("real", "", 22, marks=pytest.mark.long),
+        pytest.param("virtual", "not seed1 and not seed2 and not pending_limit", 20, marks=pytest.mark.wide),
+        pytest.param("virtual", "", 23, marks=pytest.mark.long),
+        pytest.param("real", "", 23, marks=pytest.mark.long),
     ],
 )
 def test_exchange_example_passes_its_tests(world: str, selection: str, passed: int, tmp_path: Path) -> None:
@@ -34,7 +34,7 @@ def test_exchange_example_passes_its_tests(world: str, selection: str, passed: i
     [
         pytest.param("after_three_confirmations", 1, "undone-block other-txid failed-call", marks=pytest.mark.wide),
         pytest.param("test_service", 1, "crash-after-call program-down crash-before-call", marks=pytest.mark.wide),
-        pytest.param("", 22, "undone-block failed-call lost-answer restart", marks=pytest.mark.long),
+        pytest.param("not test_history", 22, "undone-block failed-call lost-answer restart", marks=pytest.mark.long),
     ],
 )
 def test_exchange_example_survives_all_faults(selection: str, count: int, kinds: str, tmp_path: Path) -> None:

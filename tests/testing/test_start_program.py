@@ -209,6 +209,19 @@ def test_connection_of_a_shells_background_child_belongs_to_the_program(node):
             assert not program._supervisor.has_connection(port, caller_port)
 
 
+def test_pause_freezes_all_processes_until_resume_or_stop(node, tmp_path):
+    program = node.start_program(python(FAMILY), cwd=tmp_path)
+    family = pop_family(tmp_path)
+
+    program.pause()
+    wait_until(lambda: all(each.status() == psutil.STATUS_STOPPED for each in family))
+    program.resume()
+    wait_until(lambda: not any(each.status() == psutil.STATUS_STOPPED for each in family))
+    program.pause()
+
+    assert program.stop() == -signal.SIGTERM
+
+
 def test_program_that_ignores_sigterm_is_killed_and_fails_the_test(node, tmp_path):
     program = node.start_program(
         ["sh", "-c", "trap '' TERM; echo $$ > pids.new; mv pids.new pids; sleep 600"], cwd=tmp_path

@@ -28,6 +28,7 @@ class Obstacle(Enum):
     SHARED_NETWORK = "a shared network"
     NO_NETWORK = "no network"
     REAL_NODES = "real nodes"
+    HISTORY = "a drawn history"
     SUBTESTS = "subtests"
     RETRIED = "a run passed only in a retry"
     FAILED_WITH_USUAL_TIMING = "failed with the usual timing"

@@ -13,5 +13,5 @@ final heights, balances and fees, so the test's own assertions judge the program
 - `second_try` runs a statement that has raised again, to learn whether a service stays broken.
 - `calls` gives one of the program's calls a fault, for which `lagging` makes a node that is behind.
 - `crashes` kills the program's process, and waits for its new start.
-- `network` places the faults among the test's steps, and `changes` makes them on the nodes.
+- `network` places the faults among the test's steps, and `testing.changes` makes them on the nodes.
 """

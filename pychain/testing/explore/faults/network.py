@@ -16,9 +16,9 @@ from pychain.client import Event
 from pychain.devnet.keys import node_address
 from pychain.devnet.links import Quality
 from pychain.sim.world import World
+from pychain.testing.changes import Changes, Mining
 from pychain.testing.explore.faults import kinds
 from pychain.testing.explore.faults.calls import CallFaults
-from pychain.testing.explore.faults.changes import Changes, Mining
 from pychain.testing.explore.faults.injection import Injection, Place
 from pychain.testing.explore.faults.scripts import Script
 from pychain.testing.explore.network import READS, ExploredNetwork
@@ -372,8 +372,7 @@ class FaultyNetwork(ExploredNetwork):
 
     def _bump(self, node: int, transfer: Transfer) -> None:
         if not self._injection.is_control:
-            self._rpc(node, "sendrawtransaction", transfer.raw.hex(), 0)
-            self._changes.submit([transfer.raw.hex()])
+            self._changes.replace_pending(node, transfer.raw.hex())
 
     def _drop_transfer(self) -> None:
         """Offer to drop the program's oldest pending transfer, after a wait."""

@@ -1,4 +1,4 @@
-"""The changes that faults make on simulated nodes. They use only the nodes' API."""
+"""The changes that injected faults and drawn histories make on nodes. They use only the nodes' API."""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -8,9 +8,39 @@ from pychain import native
 from pychain.chain.hashes import hash_hex
 from pychain.chain.header import HEADER_BYTES
 from pychain.testing.errors import RpcError
+from pychain.testing.wallet import Wallet
 
 NONCES = 2**32
 _NONCE = slice(HEADER_BYTES - 4, HEADER_BYTES)
+
+
+class SignedTransfer(NamedTuple):
+    """A transfer as a node has reported it, with its bytes in `hex`."""
+
+    txid: str
+    sender: str
+    recipient: str
+    amount: int
+    fee: int
+    sequence: int
+    memo: bytes
+    hex: str
+
+    @classmethod
+    def from_json(cls, fields: dict[str, Any]) -> SignedTransfer:
+        return cls(*[fields[name] for name in cls._fields])._replace(memo=bytes.fromhex(fields["memo"]))
+
+    def is_replaced_by(self, other: SignedTransfer) -> bool:
+        return (self.sender, self.sequence) == (other.sender, other.sequence)
+
+
+def sign_replacement(
+    sender: Wallet, old: SignedTransfer, to: str, amount: int, memo: bytes, added_fee: int
+) -> SignedTransfer:
+    """Returns a transfer with the sequence of `old` and a higher fee, such as a fee bump or a double spend."""
+    fee = old.fee + added_fee
+    new = sender.transfer(to, amount, old.sequence, fee=fee, memo=memo)
+    return SignedTransfer(hash_hex(new.txid), old.sender, to, amount, fee, old.sequence, memo, new.raw.hex())
 
 
 class Mining(NamedTuple):
@@ -41,11 +71,17 @@ class Changes:
     # --- blocks
 
     def replace_tip(self, block_hash: str, raw: str) -> None:
-        """Make a block with the same parent as the tip the new tip, so that the chain gets no higher."""
+        """Make a block at the tip's height the new tip, so that the chain gets no higher."""
         self._undone.append(self._call(0, "getbestblockhash"))
         for node in self._nodes:
             self._call(node, "submitblock", raw)
             self._call(node, "preciousblock", block_hash)
+
+    def submit_blocks(self, blocks: Sequence[str]) -> None:
+        """Give all nodes the blocks of a branch that has lost, in hex. A node may have them already."""
+        for node in self._nodes:
+            for raw in blocks:
+                self._call(node, "submitblock", raw)
 
     def mine_tip_again(self) -> None:
         """Replace the tip with a block that differs only in its nonce."""
@@ -78,6 +114,11 @@ class Changes:
             for raw in transfers:
                 with suppress(RpcError):
                     self._call(node, "sendrawtransaction", raw, 0)
+
+    def replace_pending(self, node: int, raw: str) -> None:
+        """Replace a pending transfer on all nodes. Raises RpcError if `node` refuses the replacement."""
+        self._call(node, "sendrawtransaction", raw, 0)
+        self.submit([raw])
 
     def drop(self, txid: str) -> None:
         for node in self._nodes:
