@@ -98,6 +98,13 @@ class NodeUrl:
             f"you mean this machine{other}"
         )
 
+    def hide_login(self, message: str) -> str:
+        """Returns a message without the login, because it may quote a result in which a server has repeated that."""
+        from pychain.client.login import Login  # imported late, so that a node starts without the client
+
+        user, _, password = os.fsencode(self.login).decode(errors="replace").partition(":")
+        return Login(user, password).hide_in_message(message)
+
 
 @contextmanager
 def take_url(option: str | None) -> Iterator[NodeUrl | None]:

@@ -39,7 +39,7 @@ def warn(*lines: str) -> None:
     """Print each line as a warning on standard error, with the common options added to its hints."""
     ctx = click.get_current_context(silent=True)
     for line in lines:
-        shown = line if ctx is None or ctx.obj is None else ctx.obj.add_options_to_hints(line)
+        shown = line if ctx is None or ctx.obj is None else ctx.obj.hide_login(ctx.obj.add_options_to_hints(line))
         note(f"warning: {locate_pages(shown)}")
 
 

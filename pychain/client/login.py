@@ -4,12 +4,14 @@ A text that has any piece of the login is left out as a whole. Replacing only th
 that the server has cut, wrapped or escaped.
 
 A result is the caller's data, in which a weak password can occur by chance. So only the encoded login is replaced in
-results. Commands quote results in their own errors, and that form cannot be a coincidence.
+results, because that form cannot be a coincidence. Commands quote results in their own messages, where each piece of
+the login is replaced.
 """
 
 import re
 from base64 import b64encode
 from functools import cached_property
+from itertools import groupby
 from urllib.parse import unquote
 
 NOT_SHOWN = "(text with the login, not shown)"
@@ -44,6 +46,17 @@ class Login:
         readings = {_normalise(each) for each in (text, unquote(text), unescape(text), literal)}
         has_login = any(piece in reading for reading in readings for piece in self._pieces)
         return NOT_SHOWN if has_login else text[:length]
+
+    def hide_in_message(self, message: str) -> str:
+        """Returns a command's message without pieces of the login. The rest stays, because it may say what was paid."""
+        normalised = _normalise(message)
+        origins = [index for index, character in enumerate(message) for _ in _normalise(character)]
+        hidden: set[int] = set()
+        for piece in self._pieces:
+            for found in re.finditer(re.escape(piece), normalised):
+                hidden.update(range(origins[found.start()], origins[found.end() - 1] + 1))
+        runs = groupby(enumerate(message), lambda each: each[0] in hidden)
+        return "".join(NOT_SHOWN if is_hidden else "".join(each for _, each in run) for is_hidden, run in runs)
 
     def hide_in_data(self, data: bytes) -> bytes:
         """Returns a response's body, or a line of it, without the encoded login."""

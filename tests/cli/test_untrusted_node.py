@@ -1,5 +1,6 @@
 """A wallet pays through the node at a URL without trusting its answers."""
 
+import io
 import json
 from base64 import b64encode
 from collections.abc import Iterator
@@ -424,6 +425,31 @@ def test_commands_own_error_does_not_quote_the_header_from_a_result(laptop: Shel
         error = laptop.fails(EXIT_USAGE, "wallet", "balance", "--node-url", node.url)
 
     assert ("not shown" in error, encoded[:12] in error) == (True, False)
+
+
+@pytest.mark.parametrize("output", [[], ["--json"]])
+@pytest.mark.parametrize("part", [slice(None), slice(4, None), slice(20)], ids=["login", "password", "cut"])
+def test_commands_own_error_does_not_quote_the_decoded_login_from_a_result(
+    laptop: Shell, server: Daemon, monkeypatch: pytest.MonkeyPatch, part: slice, output: list[str]
+) -> None:
+    login = "ann:hunter2 back\\slash Rv3Lp8Hs2Jd5"
+
+    with relay(server, accepts_any_login=True, getblockchaininfo=lambda info: info | {"genesis": login[part]}) as node:
+        monkeypatch.setenv("PYCHAIN_NODE_LOGIN", login)
+        error = laptop("wallet", "balance", *output, "--node-url", node.url).err
+
+    assert "with the genesis (text with the login, not shown). If you mean that chain" in error
+
+
+def test_consoles_error_does_not_quote_the_decoded_login_from_a_result(
+    laptop: Shell, server: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sys.stdin", io.StringIO("int(node.getbestblockhash())\n"))
+
+    with relay(server, getbestblockhash=lambda _: login_of(server)) as node:
+        error = laptop("console", "--node-url", node.url).err
+
+    assert ("ValueError" in error, login_of(server)[-12:] in error) == (True, False)
 
 
 def test_bug_after_a_payment_is_a_json_error_that_names_the_transfer(
