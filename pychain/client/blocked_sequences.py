@@ -9,6 +9,7 @@ _REMEDIES = {
     "bad-tx-signature": "Check that the node is on the payment's network, and sign it again with that sequence",
     "non-final": "Send the payment again when its timelock has ended",
     "needs-newer-version": "Send the payment again when multisig accounts can pay",
+    "tx-size": "Send the payment again if the network's blocks become larger",
     "unsafe-recipient": "No node accepts the payment",
     "bad-tx-amount-overflow": "No node accepts the payment",
 }

@@ -24,7 +24,15 @@ from pychain.client.payments import FEE_TARGET, describe_sync, fee_rate_of
 from pychain.client.results import Account, HistoryEntry, MempoolInfo, PendingPayment, SignedPayment
 from pychain.client.waiting import Deadline, unless_not_found
 from pychain.wallet.errors import WalletError
-from pychain.wallet.payment import MAX_FEE_RATE, Payment, check_relay_fee, check_sequence, has_high_fee, sign_transfer
+from pychain.wallet.payment import (
+    MAX_FEE_RATE,
+    Payment,
+    check_relay_fee,
+    check_sequence,
+    check_size,
+    has_high_fee,
+    sign_transfer,
+)
 
 HISTORY_PAGE = 500
 """The entries of a history that are read in one call, which are about 200 kB."""
@@ -46,7 +54,9 @@ async def sign_payment(deadline: Deadline, chain: ChainIdentity, signer: Signer,
         answers = await deadline.call_all([Call("getmempoolinfo"), *estimate])
         if order.fee is None:
             payment = replace(payment, fee=fee_for(payment.size, fee_rate_of(answers)))
-        check_relay_fee(payment, answers.get("getmempoolinfo", MempoolInfo).minrelaytxfee)
+        mempool: MempoolInfo = answers.get("getmempoolinfo", MempoolInfo)
+        check_size(payment, mempool.max_transfer_bytes)
+        check_relay_fee(payment, mempool.minrelaytxfee)
         if has_high_fee(payment):
             raise WalletError(
                 f"a node refuses a fee of {payment.fee} base units as a likely mistake; give a `fee` of at most "

@@ -17,6 +17,7 @@ class Policy(Enum):
     SIGNATURE = "bad-tx-signature"
     LOCKED = "non-final"
     INACTIVE = "needs-newer-version"
+    TOO_LARGE = "tx-size"
     RELAY_FEE = "min-relay-fee-not-met"
     REPLACEMENT_FEE = "insufficient-fee"
     FULL = "mempool-full"

@@ -1,6 +1,7 @@
 """Payments through a real node: sequences, fees, replacements, offline signing and history."""
 
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from pychain.chain.address import decode_address, encode_address
+from pychain.chain.spec import packaged_text
 from pychain.wallet.document import Draft, encode_draft
 from pychain.wallet.keys import PrivateKey, dev_key
 from pychain.wallet.payment import Payment
@@ -272,6 +274,20 @@ def test_file_whose_fee_the_node_refuses_is_not_signed(online: Shell, node: Daem
     file.write_bytes(encode_draft(SPEC, Draft(sender, 0, Payment(dev_key(1).public_key, 1, 154))))
     assert "155 base units" in online.fails(EXIT_FAILURE, "wallet", "sign", str(file), *wallet)
     assert json.loads(file.read_text())["signature"] is None
+
+
+def test_file_that_fits_no_block_is_not_signed_without_a_node(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PYCHAIN_PASSWORD", PASSWORD)
+    spec, file = tmp_path / "small.toml", tmp_path / "payment.json"
+    spec.write_text(re.sub(r"max_block_bytes = .*", "max_block_bytes = 600", packaged_text("dev")))
+    offline = Shell(capsys, "--network", str(spec), "--datadir", str(tmp_path / "cold"))
+    offline.ok("wallet", "create", "--kdf", "interactive")
+    line = "wallet", "send", PAYEE, "1", "--offline", "--sequence", "0", "--fee", "0", "--output", str(file)
+
+    assert "shorter memo" in offline.fails(EXIT_FAILURE, *line, "--memo", "x" * 500)
+    assert not file.exists()
 
 
 def test_advice_for_a_refused_file_frees_its_sequence(online: Shell, offline: Shell, node: Daemon) -> None:

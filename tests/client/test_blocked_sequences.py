@@ -1,7 +1,9 @@
 """A stored payment does not hold up its account by surprise, and the advice for a refused one pays at most once."""
 
+import re
 from collections import Counter
 from collections.abc import Iterator
+from pathlib import Path
 from random import Random
 from types import SimpleNamespace
 from typing import Any
@@ -11,8 +13,10 @@ import pytest
 from pychain.base.codec import U64_MAX
 from pychain.chain import encode_address
 from pychain.chain.signing import sign_body
+from pychain.chain.spec import packaged_text
 from pychain.chain.transaction import transfer_body
 from pychain.client import BlockingClient, DroppedError, InvalidPaymentError, RefusedError
+from pychain.ledger.template import FRAME_BYTES
 from pychain.testing import Network, Node, network
 from pychain.wallet import PrivateKey, WalletError, dev_key
 from pychain.wallet.keystore.errors import SigningError
@@ -34,10 +38,15 @@ def net() -> Iterator[Network]:
 
 
 def sign_unchecked(
-    node: Node, to: bytes = CUSTOMER.public_key, amount: int = 5, fee: int = 1_000, signer: PrivateKey = KEY
+    node: Node,
+    to: bytes = CUSTOMER.public_key,
+    amount: int = 5,
+    fee: int = 1_000,
+    signer: PrivateKey = KEY,
+    memo: bytes = b"",
 ) -> bytes:
     """Returns a payment of `KEY` with the sequence 0, as a program without checks would store it."""
-    body = transfer_body(KEY.public_key, 0, to, amount, fee, b"")
+    body = transfer_body(KEY.public_key, 0, to, amount, fee, memo)
     return sign_body(signer, node.spec.genesis_hash, body).raw
 
 
@@ -84,6 +93,23 @@ def test_fees_at_the_nodes_limits_are_signed_and_accepted(net: Network) -> None:
         with pytest.raises(InvalidPaymentError, match=str(fee)):
             client.sign_payment(KEY, CUSTOMER, 5, sequence=sequence, fee=beyond)
         client.send_payment(client.sign_payment(KEY, CUSTOMER, 5, sequence=sequence, fee=fee).raw)
+
+
+def test_payment_that_fits_no_block_is_neither_signed_nor_accepted(tmp_path: Path) -> None:
+    spec = tmp_path / "small.toml"
+    spec.write_text(re.sub(r"max_block_bytes = .*", "max_block_bytes = 600", packaged_text("dev")))
+    with network(1, world="virtual", spec=spec) as net:
+        client, memo = start_program(net[0]), bytes(600 - FRAME_BYTES - 155)
+        with pytest.raises(RefusedError, match="pay 0 to the account itself with the sequence 0") as caught:
+            client.send_payment(sign_unchecked(net[0], memo=memo + b"1"))
+        assert caught.value.reason == "tx-size"
+        with pytest.raises(InvalidPaymentError, match="shorter memo"):
+            client.sign_payment(KEY, CUSTOMER, 5, sequence=0, memo=memo + b"1")
+
+        client.send_payment(client.sign_payment(KEY, CUSTOMER, 5, sequence=0, memo=memo).raw)
+        net[0].mine()
+
+        assert received(net[0]) == 5
 
 
 def test_signers_failure_is_not_reported_as_an_invalid_payment(net: Network) -> None:

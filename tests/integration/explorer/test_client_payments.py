@@ -379,6 +379,18 @@ def test_payment_is_not_signed_while_the_node_needs_a_fee_above_its_own_limit(pa
     assert run_script(page, script, payee).startswith("max-fee-exceeded")
 
 
+def test_payment_that_fits_no_block_is_not_signed(page: Browser, payee: str) -> None:
+    script = """const node = await connect({ key: await devKey(4) }), send = fetch;
+        window.fetch = async (url, options) => {
+          const text = await (await send(url, options)).text();
+          return new Response(text.replace(/"max_transfer_bytes":\\d+/, '"max_transfer_bytes":156'));
+        };
+        const signed = ["a", "ab"].map((memo) => node.signPayment(args[0], 1, { sequence: 0, memo }));
+        return (await Promise.all(signed.map(failure))).map(({ message }) => message?.split(":")[0] ?? "signed");"""
+
+    assert run_script(page, script, payee) == ["signed", "tx-size"]
+
+
 def test_advice_for_a_refused_payment_frees_its_sequence(page: Browser, node: ApiNode, payee: str) -> None:
     node.generate(1)
     script = """const node = await connect({ key: await devKey(4) });

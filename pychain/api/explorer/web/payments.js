@@ -42,6 +42,7 @@ const REMEDIES = new Map([
   ["min-relay-fee-not-met", "Sign the same payment again with that sequence"],
   ["max-fee-exceeded", "Sign the same payment again with that sequence"],
   ["bad-tx-signature", "Check that the node is on the payment's network, and sign it again with that sequence"],
+  ["tx-size", "Send the payment again if the network's blocks become larger"],
   ["unsafe-recipient", "No node accepts the payment"],
   ["bad-tx-amount-overflow", "No node accepts the payment"],
 ]);
@@ -123,7 +124,7 @@ export class Payer {
   async signPayment(payment, sequence) {
     const status = await this.#session.get("status");
     const fee = feeFor(payment.memo.length, status);
-    return { ...(await this.#sign(payment, sequence, fee, status.genesis)), sequence, fee };
+    return { ...(await this.#sign(payment, sequence, fee, status)), sequence, fee };
   }
 
   /**
@@ -137,7 +138,7 @@ export class Payer {
     await check();
     const { pending_sequence: sequence } = await this.#session.get(`account/${this.#session.address}`);
     const fee = feeFor(payment.memo.length, status);
-    return { ...(await this.#sign(payment, sequence, fee, status.genesis)), sequence, fee, genesis: status.genesis };
+    return { ...(await this.#sign(payment, sequence, fee, status)), sequence, fee, genesis: status.genesis };
   }
 
   /**
@@ -204,7 +205,7 @@ export class Payer {
         payment,
         account.pending_sequence,
         feeFor(payment.memo.length, status) + extraFee,
-        status.genesis,
+        status,
       );
       try {
         const { txid, isRepeated } = await this.#deliver(transfer, key);
@@ -247,9 +248,15 @@ export class Payer {
     return !this.#outage.wait.isOver;
   }
 
-  async #sign({ recipient, amount, memo }, sequence, fee, genesis) {
+  async #sign({ recipient, amount, memo }, sequence, fee, { genesis, mempool }) {
     if (amount + fee > MAX_AMOUNT) throw new TypeError("amount and fee together are more than an account can hold");
-    if ((fee * 1_000n) / BigInt(TRANSFER_BYTES + memo.length) > MAX_FEE_RATE)
+    const size = TRANSFER_BYTES + memo.length;
+    if (size > mempool.max_transfer_bytes)
+      throw new NodeError(
+        VERIFY_REJECTED,
+        `tx-size: the transfer would have ${size} bytes, but a block has room for ${mempool.max_transfer_bytes}`,
+      );
+    if ((fee * 1_000n) / BigInt(size) > MAX_FEE_RATE)
       throw new NodeError(
         VERIFY_REJECTED,
         `max-fee-exceeded: the node needs a fee of ${fee} base units now, which is a likely mistake; try again later`,
