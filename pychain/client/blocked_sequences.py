@@ -25,8 +25,8 @@ def advise_on_refusal(refusal: RefusedError, sequence: int) -> RefusedError:
     elif refusal.reason in _REMEDIES:
         advice = (
             f"The account's later payments wait for the sequence {sequence}. {_REMEDIES[refusal.reason]}. To give it "
-            f"up, pay 0 to the account itself with the sequence {sequence}, and pay the order anew only after that "
-            f"transfer is confirmed. See {_STEPS}"
+            f"up, pay 0 to the account itself with the sequence {sequence}, which needs coins only for its fee. Pay "
+            f"the order anew only after that transfer is confirmed. See {_STEPS}"
         )
     else:
         return refusal

@@ -112,6 +112,18 @@ def test_payment_that_fits_no_block_is_neither_signed_nor_accepted(tmp_path: Pat
         assert received(net[0]) == 5
 
 
+def test_memo_with_half_a_character_is_an_invalid_payment(net: Network) -> None:
+    signer, ann, memo = net[0].wallet(3), net[0].wallet("ann").address, "order \ud83d"
+    with BlockingClient.connect(url=net[0].url, login=net[0].login) as client:
+        for attempt in (
+            lambda: client.sign_payment(signer, ann, 5, sequence=0, memo=memo),
+            lambda: client.pay(signer, ann, 5, memo=memo),
+            lambda: client.pay_many(signer, [(ann, 5, memo)]),
+        ):
+            with pytest.raises(InvalidPaymentError, match="memo is not valid Unicode"):
+                attempt()
+
+
 def test_signers_failure_is_not_reported_as_an_invalid_payment(net: Network) -> None:
     def refuse(_: bytes) -> bytes:
         raise SigningError("the wallet is locked")

@@ -13,8 +13,8 @@ from pychain.extras.apps.storage import Head, Storage
 COMPARED_BLOCKS = 100
 """How many digests of discarded tables are kept, because a reorganisation may remove their last blocks meanwhile."""
 _OTHER_FILES = (
-    "its changed file gives other results for old blocks; to keep them, keep the old file and add the new one as a "
-    "version from a later height"
+    "its changed file gives other results for old blocks. Unless it was changed to correct those results, keep the old "
+    "file and add the new one as a version from a later height"
 )
 
 
@@ -39,8 +39,8 @@ def explain_previous(path: str) -> str:
     """Returns the warning for an application whose `previous` is this path."""
     word = shell_path(path)
     return (
-        f"the results of its previous files are gone. `pychain app diff {word}` shows what is gone, `--app {word}` "
-        "brings it back, and deleting that directory accepts the change"
+        f"the results of its previous files are gone. `pychain app diff {word}` shows what is gone. If you meant the "
+        f"change, as after correcting failed calls, delete that directory. Otherwise `--app {word}` brings it back"
     )
 
 
