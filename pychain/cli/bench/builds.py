@@ -27,16 +27,8 @@ from pychain.base.errors import ConfigError, format_os_error
 from pychain.base.time import NS
 from pychain.cli.bench import turns
 from pychain.cli.bench.suites import MINING, VERSION_ROLLING
-from pychain.cli.bench.timing import confine_to_core
-from pychain.cli.bench.verdicts import (
-    FEWEST_RATIOS,
-    SHORTEST_SLICE_NS,
-    Judgement,
-    Ratio,
-    Turn,
-    judge,
-    measure_pairs,
-)
+from pychain.cli.bench.timing import SHORTEST_SLICE_NS, confine_to_core, find_amount
+from pychain.cli.bench.verdicts import FEWEST_RATIOS, Judgement, Ratio, Turn, judge, measure_pairs
 from pychain.cli.output import progress
 
 ROUNDS = 20
@@ -97,12 +89,8 @@ class _Process:
         return Turn(count, elapsed_ns, least_ns=elapsed_ns, most_ns=elapsed_ns, cost_ns=elapsed_ns)
 
     def find_count(self, search: _Search) -> int:
-        """Returns the nonces for a slice. It is a power of two, so that it fills all lanes."""
-        count = 1
-        # A count must take long enough twice, because one slice may have been disturbed.
-        while not all(self.take_turn(search, count).elapsed_ns >= SHORTEST_SLICE_NS for _ in range(2)):
-            count *= 2
-        return count
+        """Returns the nonces for a slice."""
+        return find_amount(lambda count: self.take_turn(search, count).elapsed_ns)
 
     def _read[T](self, kind: type[T], failure: str) -> T:
         cause = f"it has not answered for {ANSWER_TIMEOUT_S} s"

@@ -20,7 +20,7 @@ from contextlib import contextmanager
 from heapq import heapify, heapreplace
 from typing import NamedTuple
 
-from pychain.cli.bench.verdicts import SHORTEST_SLICE_NS
+from pychain.cli.bench.timing import SHORTEST_SLICE_NS
 
 COUNTS = (*(2**power for power in range(32)), 2**32 - 1)
 """Powers of two fill all lanes. The last count is the largest that fits 32 bits."""

@@ -23,7 +23,7 @@ from pychain.cli.bench.suites import Case, Work
 
 REPEATS = 5
 """The measurements of each case. Their number is odd, so that the median is one of them."""
-SHORTEST_SLICE_NS = 600_000
+SHORTEST_SLICE_NS = 400_000
 """A slice takes up to twice as long, unless one unit of work takes longer. A scheduler rarely interrupts that."""
 TURN_NS = 5_000_000
 """A turn has several slices, because the first ones run with the caches and the clock rate of the case before."""
@@ -63,15 +63,10 @@ class _TimedCase:
         self._spent_ns = 0
         self._best_of_turns: list[_Slice] = []
         with case.activate():
-            self._amount = 1 if case.slice_nonces else self._calibrate()
-
-    def _calibrate(self) -> int:
-        """Returns the amount of work for a slice. It is a power of two, so that it fills all lanes of a kernel."""
-        amount = 1
-        # An amount must take long enough twice, because one call may have been disturbed.
-        while not all(subtract_setup(*self._time_slice(amount)) >= SHORTEST_SLICE_NS for _ in range(2)):
-            amount *= 2
-        return amount
+            if case.slice_nonces:
+                self._amount = 1
+            else:
+                self._amount = find_amount(lambda amount: subtract_setup(*self._time_slice(amount)))
 
     def _time_slice(self, amount: int) -> _Slice:
         return _Slice(_time_call(self.case.work, amount), _time_call(self.case.work, 0))
@@ -94,6 +89,18 @@ class _TimedCase:
         times_ns = [subtract_setup(*_find_fastest(self._best_of_turns[first::REPEATS])) for first in range(REPEATS)]
         rates = [self.case.units * self._amount * NS / each for each in times_ns]
         return Rate(statistics.median(rates), min(rates), max(rates))
+
+
+def find_amount(measure_ns: Callable[[int], float]) -> int:
+    """Returns the amount of work for a slice. It is a power of two, so that it fills all lanes of a kernel.
+
+    measure_ns: does an amount of work, and returns its time.
+    """
+    amount = 1
+    # An amount must take long enough twice, because one call may have been disturbed.
+    while not all(measure_ns(amount) >= SHORTEST_SLICE_NS for _ in range(2)):
+        amount *= 2
+    return amount
 
 
 def subtract_setup(slice_ns: float, setup_ns: float) -> float:

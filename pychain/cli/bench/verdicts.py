@@ -23,8 +23,6 @@ from msgspec import Struct
 from pychain.base.time import NS
 from pychain.cli.bench.turns import SLICES
 
-SHORTEST_SLICE_NS = 400_000
-"""A slice takes up to twice as long. A scheduler rarely interrupts that."""
 CONFIDENCE = 0.99
 FEWEST_RATIOS = 8
 """With fewer ratios, even their whole range is no interval of that confidence."""
