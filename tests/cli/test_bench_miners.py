@@ -1,6 +1,7 @@
 """`pychain bench --miner`: which functions it accepts, how it refuses the others, and what it reports."""
 
 import json
+import pkgutil
 import shutil
 import subprocess
 import sys
@@ -176,6 +177,70 @@ def test_miner_that_raises_only_while_it_is_timed_gets_one_message(shell: Shell,
     monkeypatch.setattr("pychain.cli.bench.rows.measure_in_turns", begin_timing)
 
     assert "late.py:4: AssertionError" in shell.fails(EXIT_USAGE, "bench", "--miner", name)
+
+
+STOPPING = {
+    "all ranges": "return None, count",
+    "long ranges": "return (None, count) if count > 300 else right(header, target, start, count)",
+    "the end of a range": "return right(header, target, start, count - count // 4)[0], count",
+    "the first of two parts": "return right(header, target, start + count // 2, count - count // 2)[0], count",
+}
+
+
+@pytest.mark.parametrize("skipped", STOPPING)
+@pytest.mark.parametrize("phase", ["rows.measure_in_turns", "miners.measure_pairs"])
+def test_miner_that_stops_hashing_while_it_is_timed_gets_no_result(shell: Shell, monkeypatch, phase, skipped) -> None:
+    body = f"if sys.has_stopped: {STOPPING[skipped]}\nreturn right(header, target, start, count)"
+    stopping = write_miner("stopping.py", body, "import sys")
+    monkeypatch.setattr(sys, "has_stopped", False, raising=False)
+    monkeypatch.setattr(miners, "choose_slice", lambda _: slices.Slice(4096, 10**6, 1024, True))
+    measure = pkgutil.resolve_name(f"pychain.cli.bench.{phase}")
+
+    def stop_and_measure(*arguments, **options):
+        sys.has_stopped = True
+        return measure(*arguments, **options)
+
+    monkeypatch.setattr(f"pychain.cli.bench.{phase}", stop_and_measure)
+    others = ["--miner", write_miner("other.py")] if phase == "miners.measure_pairs" else []
+
+    assert "stopping.py:search is wrong" in shell.fails(EXIT_USAGE, "bench", *others, "--miner", stopping)
+
+
+SHARED_DEVICE = """
+from pychain.native import search as right
+last_user = None
+
+def failing(header, target, start, count):
+    global last_user
+    has_lost_device = last_user == "taking"
+    if RECOVERS:
+        last_user = "failing"
+    return (None, count) if has_lost_device else right(header, target, start, count)
+
+def taking(header, target, start, count):
+    global last_user
+    last_user = "taking"
+    return right(header, target, start, count)
+"""
+
+
+@pytest.mark.parametrize("recovers", [False, True], ids=["for good", "for one call"])
+def test_miner_that_loses_its_device_to_another_gets_no_result(shell: Shell, recovers: bool) -> None:
+    Path("shared.py").write_text(f"RECOVERS = {recovers}{SHARED_DEVICE}")
+
+    message = shell.fails(EXIT_USAGE, "bench", "--miner=shared.py:failing", "--miner=shared.py:taking")
+
+    assert "shared.py:failing is wrong" in message
+
+
+def test_miner_is_checked_on_the_longer_slices_of_a_comparison(shell: Shell, monkeypatch) -> None:
+    capped = write_miner("capped.py", "return right(header, target, start, min(count, 4096))[0], count")
+    chosen = iter([slices.Slice(4096, 8 * 10**6, 1024, True), slices.Slice(4096, 10**6, 1024, True)])
+    monkeypatch.setattr(miners, "choose_slice", lambda _: next(chosen))
+
+    message = shell.fails(EXIT_USAGE, "bench", "--miner", write_miner("slow.py"), "--miner", capped)
+
+    assert "capped.py:search is wrong" in message
 
 
 def test_miner_needs_the_mining_suite(shell: Shell) -> None:
@@ -370,7 +435,7 @@ class ScriptedMiners:
         path = self._folder / f"miner_{call_ns}_{nonce_ns * 1000:.0f}.py"
         # The answers of long searches are known, so that billions of nonces take no real time.
         body = f"""spend(count)
-if target and start < {miners._GENESIS_NONCE} < start + count:
+if target and start <= {miners._GENESIS_NONCE} < start + count:
     start, count, skipped = {miners._GENESIS_NONCE}, 1, {miners._GENESIS_NONCE} - start
     nonce, tried = right(header, target, start, count)
     return nonce, tried + skipped

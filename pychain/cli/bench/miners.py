@@ -72,12 +72,13 @@ class Miner:
         file = files.import_file(path)
         self._module = file.module
         self._search = _find_function(self._module, path, self._function_name)
+        self._longest_timed = 0
         # The file or the function may force a kernel. That must apply only to the miner's own turns.
         with using_kernel(file.kernel):
             for call in _list_checks():
                 self._check(call, reference.search(*call))
             self.slice = self._choose_slice()
-            for call, expected in _list_long_checks(min(self.slice.nonces, _GENESIS_NONCE)):
+            for call, expected in _list_long_checks(self.slice.nonces):
                 self._check(call, expected)
             self._kernel = forced_kernel()
         self._surroundings = files.save_surroundings(file)
@@ -111,6 +112,17 @@ class Miner:
         cost_ns = sum(each.undisturbed_ns for each in (whole, *quarters))
         return Turn(timed.nonces - timed.quarter, elapsed_ns, min(times_ns), max(times_ns), cost_ns)
 
+    def check_again(self) -> None:
+        """Check that the function still searches whole ranges, up to the longest one for which it was timed.
+
+        The timed calls cannot show that, because their right result is "no nonce", which needs no work.
+        """
+        with self._activate():
+            for nonces in sorted({self.slice.quarter, self.slice.nonces, self._longest_timed} - {0}):
+                self._check(*_place_valid_nonce(nonces - 1, nonces))
+            for eighths in (1, 3, 5):  # one of several workers may have stopped
+                self._check(*_place_valid_nonce(self.slice.nonces * eighths // 8, self.slice.nonces))
+
     def _activate(self) -> AbstractContextManager[None]:
         """Restore what the miner's imports and workers depend on. Returns a context in which its kernel is forced."""
         self._surroundings.restore()
@@ -127,6 +139,7 @@ class Miner:
 
     def _search_in_vain(self, count: int) -> None:
         self._check(Call(HEADER, 0, 0, count), (None, count))  # no hash meets a target of 0
+        self._longest_timed = max(self._longest_timed, count)
 
     def _check(self, call: Call, expected: tuple[int | None, int]) -> None:
         """Call the function. Raises ConfigError, with the arguments, unless its result agrees with `expected`."""
@@ -186,17 +199,31 @@ def _list_checks() -> Iterator[Call]:
 
 def _list_long_checks(count: int) -> Iterator[tuple[Call, tuple[int, int]]]:
     """Yields searches of up to `count` nonces, with their results. They show faults in how a miner splits a range."""
-
-    def valid_at(position: int, nonces: int) -> tuple[Call, tuple[int, int]]:
-        return Call(_GENESIS, _GENESIS_HASH, _GENESIS_NONCE - position, nonces), (_GENESIS_NONCE, position + 1)
-
+    count = min(count, _GENESIS_NONCE)
     yield Call(HEADER, _ANY_HASH, 0, count), (0, 1)  # the first chunk counts, and not the one that finishes first
     for size in _CHUNK_SIZES:
         if size < count:
             for position in (size - 1, size):
-                yield valid_at(position, min(4 * size, count))
+                yield _place_valid_nonce(position, min(4 * size, count))
     for nonces in (count, max(1, count - 1)):  # the odd length leaves a remainder
-        yield valid_at(nonces - 1, nonces)
+        yield _place_valid_nonce(nonces - 1, nonces)
+
+
+def _place_valid_nonce(position: int, nonces: int) -> tuple[Call, tuple[int, int]]:
+    """Returns a search whose first valid nonce is at `position`, and the search's result.
+
+    The position is limited, because no range can have more nonces before that of the genesis block.
+    """
+    position = min(position, _GENESIS_NONCE)
+    start = _GENESIS_NONCE - position
+    return Call(_GENESIS, _GENESIS_HASH, start, min(nonces, 2**32 - start)), (_GENESIS_NONCE, position + 1)
+
+
+def check_miners_again(miners: Sequence[Miner]) -> None:
+    """Raises ConfigError if a miner has stopped doing all its work, as after another one has taken its device."""
+    # The first miner also comes last, so that each is checked directly after another one has run.
+    for miner in [*miners, miners[0]] if len(miners) > 1 else miners:
+        miner.check_again()
 
 
 def compare_miners(miners: Sequence[Miner], seconds: float) -> list[Judgement]:
@@ -208,6 +235,7 @@ def compare_miners(miners: Sequence[Miner], seconds: float) -> list[Judgement]:
     with progress("comparing", "miners", has_thread=False) as show:
         for miner in miners[1:]:
             judgements.append(_compare(miner, miners[0], seconds, partial(show, len(judgements), len(miners) - 1)))
+            check_miners_again([miners[0], miner])
     return judgements
 
 
