@@ -1,6 +1,7 @@
 """Write your own mining loop: get a block template, search for a nonce with the native kernels, and submit the block.
 
 A block is serialised as in Bitcoin: the header, the number of transactions, the coinbase, and the other transactions.
+To replace only the search for a nonce, give your function to `pychain miner --miner FILE.py:NAME`.
 
     height 1: nonce ..., searched by ...
     height 2: nonce ..., searched by ...

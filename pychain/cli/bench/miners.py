@@ -56,6 +56,11 @@ class Call(NamedTuple):
     def format(self, name: str) -> str:
         return f'{name}(bytes.fromhex("{self.header.hex()}"), {self.target:#x}, {self.start}, {self.nonces})'
 
+    def is_solved_by(self, nonce: int) -> bool:
+        """Returns True if a nonce is in the range, and gives the header a hash that meets the target."""
+        is_in_range = self.start <= nonce < self.start + self.nonces
+        return is_in_range and reference.search(self.header, self.target, nonce, 1)[0] == nonce
+
 
 class Miner:
     """A user's search function that has passed its checks. Each use raises ConfigError if it fails or is wrong.
@@ -66,12 +71,12 @@ class Miner:
 
     def __init__(self, name: str, files: MinerFiles) -> None:
         self.name = name
-        path, _, self._function_name = name.rpartition(":")
-        if not (path.endswith(".py") and self._function_name):
+        self._path, _, self._function_name = name.rpartition(":")
+        if not (self._path.endswith(".py") and self._function_name):
             raise ConfigError(f"--miner {name}: name a file and its function, as in miner.py:search")
-        file = files.import_file(path)
+        file = files.import_file(self._path)
         self._module = file.module
-        self._search = _find_function(self._module, path, self._function_name)
+        self._search = _find_function(self._module, self._path, self._function_name)
         self._longest_timed = 0
         # The file or the function may force a kernel. That must apply only to the miner's own turns.
         with using_kernel(file.kernel):
@@ -93,7 +98,7 @@ class Miner:
 
         @contextmanager
         def begin_turn() -> Iterator[None]:
-            with around_turn(), self._activate():
+            with around_turn(), self.activate():
                 yield
 
         return Case(MINING, self.name, "hashes/s", work, nonces - quarter, slice_nonces=nonces, context=begin_turn)
@@ -101,7 +106,7 @@ class Miner:
     def take_turn(self, timed: Slice, repeats: int) -> Turn:
         """Time a slice and its quarter `repeats` times, and return the difference of the fastest two calls."""
         counts = [timed.nonces, timed.quarter] if timed.quarter else [timed.nonces]
-        with self._activate(), open_timer(self._search_in_vain) as time_call:
+        with self.activate(), open_timer(self._search_in_vain) as time_call:
             rounds = [[time_call(count) for count in counts] for _ in range(repeats)]
         whole, *quarters = (min(calls, key=lambda each: each.elapsed_ns) for calls in zip(*rounds, strict=True))
         elapsed_ns = subtract_setup(whole.elapsed_ns, sum(each.elapsed_ns for each in quarters))
@@ -117,13 +122,28 @@ class Miner:
 
         The timed calls cannot show that, because their right result is "no nonce", which needs no work.
         """
-        with self._activate():
+        with self.activate():
             for nonces in sorted({self.slice.quarter, self.slice.nonces, self._longest_timed} - {0}):
-                self._check(*_place_valid_nonce(nonces - 1, nonces))
+                self.check_whole_range(nonces)
             for eighths in (1, 3, 5):  # one of several workers may have stopped
                 self._check(*_place_valid_nonce(self.slice.nonces * eighths // 8, self.slice.nonces))
 
-    def _activate(self) -> AbstractContextManager[None]:
+    def check_whole_range(self, nonces: int) -> None:
+        """Check that the function finds a valid nonce at the end of a range of this length. It must be activated."""
+        self._check(*_place_valid_nonce(nonces - 1, nonces))
+
+    def search(self, call: Call) -> tuple[int | None, int]:
+        """Returns the result of a search whose answer is unknown, after verifying its nonce. It must be activated."""
+        result = self._call(call)
+        match result:
+            case (None, int() | Integral() as tried) if tried == call.nonces:
+                return None, call.nonces
+            case (int() | Integral() as nonce, int() | Integral() as tried) if call.is_solved_by(int(nonce)):
+                if int(nonce) - call.start < int(tried) <= call.nonces:
+                    return int(nonce), int(tried)
+        raise self._refuse(f"it returns the invalid result {reprlib.repr(result)} for", call)
+
+    def activate(self) -> AbstractContextManager[None]:
         """Restore what the miner's imports and workers depend on. Returns a context in which its kernel is forced."""
         self._surroundings.restore()
         return using_kernel(self._kernel)
@@ -143,23 +163,32 @@ class Miner:
 
     def _check(self, call: Call, expected: tuple[int | None, int]) -> None:
         """Call the function. Raises ConfigError, with the arguments, unless its result agrees with `expected`."""
+        result = self._call(call)
+        if not _is_right(result, expected, call.nonces):
+            raise self._refuse(f"it returns {reprlib.repr(result)} instead of {expected} for", call)
+
+    def _call(self, call: Call) -> object:
+        """Returns the function's result. Raises ConfigError, with the arguments, if it fails or changes the header."""
         header = bytes(bytearray(call.header))  # a copy, because C code can write to `bytes`
         try:
             result = self._search(header, call.target, call.start, call.nonces)
         except BaseException as error:
             raise_if_signalled(error)
-            cause = to_config_error(self._module, self.name.rpartition(":")[0], error, self._first_line())
+            cause = to_config_error(self._module, self._path, error, self._first_line())
             raise ConfigError(f"{self.name} fails: {cause}. The call was {call.format(self._function_name)}") from None
         if header[:-4] != call.header[:-4]:  # the header's own nonce is ignored
-            raise ConfigError(f"{self.name} is wrong: it changes the header in {call.format(self._function_name)}")
-        if not _is_right(result, expected, call.nonces):
-            raise ConfigError(
-                f"{self.name} is wrong: it returns {reprlib.repr(result)} instead of {expected} "
-                f"for {call.format(self._function_name)}"
-            )
+            raise self._refuse("it changes the header in", call)
+        return result
+
+    def _refuse(self, fault: str, call: Call) -> ConfigError:
+        """Returns the error for a wrong result. `fault` is the text that precedes the call."""
+        place = f"{self._path}:{self._first_line()}"
+        return ConfigError(f"{self.name} is wrong: {place}: {fault} {call.format(self._function_name)}")
 
     def _first_line(self) -> int:
-        return getattr(getattr(self._search, "__code__", None), "co_firstlineno", 1)
+        """Returns the line on which the file defines the function, or 1 if the function comes from elsewhere."""
+        code = getattr(self._search, "__code__", None)
+        return code.co_firstlineno if code and code.co_filename == self._module.__file__ else 1
 
 
 def _find_function(module: ModuleType, path: str, name: str) -> Callable[[bytes, int, int, int], object]:

@@ -5,6 +5,7 @@ import json
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from pathlib import Path
@@ -14,6 +15,7 @@ from unittest.mock import Mock
 import pytest
 from rich.console import Console
 
+from pychain import native
 from pychain.base.errors import DecodeError
 from pychain.extras.stratum.miner import pool as pool_module
 from pychain.extras.stratum.miner.pool import (
@@ -27,6 +29,7 @@ from pychain.extras.stratum.miner.pool import (
     UnreachableServerError,
 )
 from pychain.extras.stratum.miner.report import LineReporter, LiveReporter, summary, summary_line
+from pychain.mining.function_thread import SearchFunction
 from pychain.system.networks import locate
 from pychain.system.proxy import Proxy, ProxyClient
 from pychain.system.terminal.layout import fit_sections
@@ -71,7 +74,7 @@ class EventRecorder:
 def run_with_miner(
     pool: Pool,
     check: Callable[[PoolMiner, EventRecorder], Coroutine[Any, Any, None]],
-    threads: int = 1,
+    searcher: int | SearchFunction = 1,
     user: str = "rig",
 ) -> None:
     """Run a check while a miner works for a pool."""
@@ -79,7 +82,7 @@ def run_with_miner(
     async def run() -> None:
         async with asyncio.timeout(TIMEOUT_S), pool:
             events = EventRecorder()
-            miner = PoolMiner(Server("127.0.0.1", pool.port, user), threads, events.record)
+            miner = PoolMiner(Server("127.0.0.1", pool.port, user), searcher, events.record)
             task = asyncio.create_task(miner.run(patient=False))
             try:
                 await check(miner, events)
@@ -105,7 +108,7 @@ def test_shares_of_bitcoin_jobs_pass_an_independent_check(mask: int | None) -> N
         assert miner.hash_rate() > 0
         assert summary(miner, 5.0)["connected"] is True
 
-    run_with_miner(pool, check, threads=2)
+    run_with_miner(pool, check, searcher=2)
 
 
 def test_miner_switches_to_a_new_job_and_drops_old_shares() -> None:
@@ -124,6 +127,63 @@ def test_miner_switches_to_a_new_job_and_drops_old_shares() -> None:
     run_with_miner(pool, check)
 
 
+class GatedFunction:
+    """A search function whose calls return only when the test allows it."""
+
+    name = "gated.py:search"
+    call_nonces = 2**20
+
+    def __init__(self) -> None:
+        self.tips: list[bytes] = []
+        """The previous hash of each call that has begun."""
+        self.gate = threading.Semaphore(0)
+
+    def search(self, header: bytes, target: int, start: int, abandon: native.StopFlag) -> tuple[int | None, int]:
+        self.tips.append(header[4:36])
+        while not self.gate.acquire(timeout=0.01):
+            if abandon.is_set():
+                return None, 0
+        return native.search(header, target, start, self.call_nonces)
+
+
+@pytest.mark.parametrize(
+    ("tip", "is_clean", "is_submitted"),
+    [(bytes(range(32)), False, True), (bytes(range(32)), True, False), (b"\x22" * 32, False, False)],
+    ids=["refresh", "clean job", "new tip"],
+)
+def test_share_of_a_call_that_outlasts_its_job_counts_only_after_a_refresh(tip, is_clean, is_submitted) -> None:
+    pool, function = Pool(), GatedFunction()
+
+    async def check(miner: PoolMiner, events: EventRecorder) -> None:
+        await async_wait_until(lambda: function.tips)
+        pool.difficulty /= 2
+        pool.notify(tip, clean=is_clean)
+        await async_wait_until(lambda: miner.tally.jobs == 2)
+        function.gate.release(2)
+
+        first = (await events.wait("share"))[0]
+        await async_wait_until(lambda: len(function.tips) > 1)
+
+        assert (first["difficulty"] > pool.difficulty) == is_submitted
+        assert function.tips[1] == tip
+        assert pool.refused == []
+
+    run_with_miner(pool, check, function)
+
+
+def test_live_view_names_the_function_instead_of_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pychain.system.terminal.screen.Screen.draw", lambda screen: None)
+
+    async def check(miner: PoolMiner, events: EventRecorder) -> None:
+        reporter = LiveReporter()
+        display_task = asyncio.create_task(reporter.display(miner))
+        await async_wait_until(lambda: miner.tally.jobs)
+        display_task.cancel()
+        assert "H/s with gated.py:search" in "".join(fit_sections(Console(width=120), reporter.sections(120, 24), 24))
+
+    run_with_miner(Pool(), check, GatedFunction())
+
+
 def test_unresponsive_server_is_not_flooded() -> None:
     """The pool stops answering shares, so the miner must stop sending them after `MAX_UNANSWERED`."""
     pool = Pool(difficulty=2.0**-30)
@@ -139,7 +199,7 @@ def test_unresponsive_server_is_not_flooded() -> None:
                 received += 1
         assert received < 2 * MAX_UNANSWERED + len(await events.wait("connected"))
 
-    run_with_miner(pool, check, threads=2)
+    run_with_miner(pool, check, searcher=2)
 
 
 def test_miner_waits_briefly_for_a_new_job_after_a_block() -> None:

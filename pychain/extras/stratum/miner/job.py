@@ -19,6 +19,7 @@ class PoolJob:
     numbers: the connection's extranonce2 counter. Jobs share it, so no header is searched twice if a job is repeated.
     room: acquired for each share, so that the threads wait while too many shares are unanswered.
     found: called with each share, on the thread that found it.
+    expired: set once the job's shares are worthless. A job shares this flag with the jobs that refresh it.
     """
 
     def __init__(
@@ -27,15 +28,27 @@ class PoolJob:
         numbers: Iterator[int],
         room: threading.Semaphore,
         found: Callable[[Share], None],
+        expired: native.StopFlag,
     ) -> None:
         self.assignment = assignment
         self.target = assignment.target
         self.versions = rolled_versions(assignment.job.version, assignment.version_mask, native.MAX_VERSIONS)
         self.stop = native.StopFlag()
+        self.expired = expired
         self._extranonce2_counter = numbers
         self._share_permits = room
         self._found = found
         self._begun_ns = time.monotonic_ns()
+
+    def is_refreshed_by(self, later: Assignment) -> bool:
+        """Returns True if the server still accepts this job's shares after it has sent the `later` one."""
+        own = self.assignment
+        return (
+            not (self.expired.is_set() or later.job.clean)
+            and later.job.prev_hash == own.job.prev_hash
+            and (later.extranonce1, later.extranonce2_bytes) == (own.extranonce1, own.extranonce2_bytes)
+            and later.version_mask == own.version_mask
+        )
 
     def work(self) -> ExtranonceWork:
         """Returns a new unit of work with the next extranonce2."""
@@ -50,16 +63,17 @@ class PoolJob:
     def submit_share(self, share: Share) -> None:
         """Pass a share to the `found` callback, blocking while too many shares await the server's response.
 
-        The share is dropped if the job has stopped. A share that is also a block stops the job.
+        The share is dropped if the job has expired, or stops during that wait. A block ends the job.
         """
         while not self._share_permits.acquire(timeout=STOP_POLL_S):
             if self.stop.is_set():
                 return
-        if self.stop.is_set():
+        if self.expired.is_set():
             self._share_permits.release()
             return
         # After a block the server sends a new job, so further work on this one would be wasted.
         if share.is_block:
+            self.expired.set()
             self.stop.set()
         self._found(share)
 

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from urllib.parse import unquote, urlsplit
 
+from pychain import native
 from pychain.base.errors import DecodeError, PychainError
 from pychain.base.input import advise_on_url_login
 from pychain.base.time import NS
@@ -36,6 +37,7 @@ from pychain.extras.stratum.client import (
 )
 from pychain.extras.stratum.lines import LineFramer
 from pychain.extras.stratum.miner.job import PoolJob
+from pychain.mining.function_thread import FunctionThread, SearchFunction
 from pychain.mining.threads import SearchThreads
 from pychain.system.lookups import connect_socket
 from pychain.system.proxy import ProxyClient
@@ -132,10 +134,12 @@ class Tally:
 class PoolMiner:
     """Mines for one server until it is cancelled."""
 
-    def __init__(self, server: Server, threads: int, tell: EventCallback, proxy: ProxyClient | None = None) -> None:
+    def __init__(
+        self, server: Server, searcher: int | SearchFunction, tell: EventCallback, proxy: ProxyClient | None = None
+    ) -> None:
         """Create a miner on the running event loop.
 
-        threads: the number of search threads.
+        searcher: the number of threads that search with the C core, or the function that searches in their place.
         tell: called with each event of the miner, such as a login or the result of a share.
         proxy: the proxy to connect through, or None to connect directly.
         """
@@ -145,7 +149,12 @@ class PoolMiner:
         self._proxy = proxy
         self._loop = asyncio.get_running_loop()
         self._failed: asyncio.Future[None] = self._loop.create_future()
-        self._search = SearchThreads(threads, self._fail)
+        self.function_name: str | None = None
+        if isinstance(searcher, int):
+            self._search = SearchThreads(searcher, self._fail)
+        else:
+            self._search = FunctionThread(searcher, self._fail)
+            self.function_name = searcher.name
         self._session: PoolSession | None = None
         self._writer: asyncio.StreamWriter | None = None
         self._share_permits = threading.Semaphore(MAX_UNANSWERED)
@@ -236,6 +245,8 @@ class PoolMiner:
             # If the connection ended during `mining.configure`, the server may not support it, so the next attempt
             # skips it.
             self._roll_versions = session.state is not ClientState.CONFIGURING
+            if self._job is not None:
+                self._job.expired.set()
             self._session = self._job = None
             self._search.stop()
             self._begin_waiting()
@@ -309,7 +320,14 @@ class PoolMiner:
 
     def _start(self, assignment: Assignment) -> None:
         """Start the search threads on a job, replacing the previous job."""
-        self._job = PoolJob(assignment, self._extranonce2_counter, self._share_permits, self._found)
+        # A search may end long after its job was replaced. Its share still counts if the new job is only a refresh.
+        if self._job is not None and self._job.is_refreshed_by(assignment):
+            expired = self._job.expired
+        else:
+            expired = native.StopFlag()
+            if self._job is not None:
+                self._job.expired.set()
+        self._job = PoolJob(assignment, self._extranonce2_counter, self._share_permits, self._found, expired)
         self._search.start(self._job)
         if self._searching_since_ns is None:
             self._searching_since_ns = time.monotonic_ns()
@@ -334,6 +352,7 @@ class PoolMiner:
         self._execute_events(self._session.submit(share))
         # Finding a block stopped the search. Resume it if the server does not send a new job soon.
         if share.is_block:
+            job.stop.set()  # the block may come from an earlier job
             self._loop.call_later(SOLVED_WAIT_S, self._resume, job)
         if job.stop.is_set():
             self._begin_waiting()

@@ -135,6 +135,13 @@ class LiveReporter:
         return [] if self._miner is None else _sections(self._miner, self._recent, columns)
 
 
+def _describe_rate(miner: PoolMiner, rate: float) -> str:
+    """Format a hash rate with its source. The number of threads of a user's function is unknown."""
+    if miner.function_name is None:
+        return rate_text(rate, miner.threads)
+    return f"{format_hash_rate(rate)} with {printable(miner.function_name)}"
+
+
 def _sections(miner: PoolMiner, recent: Iterable[str], columns: int) -> list[Section]:
     """Build the live view: a title, the hash rate and shares, the server, and the recent events."""
     tally = miner.tally
@@ -147,7 +154,7 @@ def _sections(miner: PoolMiner, recent: Iterable[str], columns: int) -> list[Sec
             0,
             facts(
                 [
-                    ("hash rate", WAITING if miner.is_waiting else rate_text(rate, miner.threads)),
+                    ("hash rate", WAITING if miner.is_waiting else _describe_rate(miner, rate)),
                     ("shares", _shares(miner)),
                     ("candidates", f"{tally.blocks}, {wait}" if wait else f"{tally.blocks}"),
                 ]
