@@ -53,7 +53,7 @@ def measure(count):
 count = 2**16
 for _ in range(3):
     count = min(int(measure(count) / 2), 2**32 - 1)
-print(max(measure(min(6 * count, 2**32 - 1)) for _ in range(3)))
+print(max(measure(min(6 * count, 2**32 - 1)) for _ in range(int(sys.argv[2]))))
 """
 
 
@@ -71,6 +71,11 @@ def run_python(folder: Path, *arguments: str) -> str:
     return subprocess.check_output([sys.executable, *arguments], cwd=folder, text=True)
 
 
+def measure_direct_rate(folder: Path, miner: str, calls: int = 3) -> float:
+    """Returns the rate of the fastest of some long calls."""
+    return float(run_python(folder, "-c", DIRECT_CALLS, miner, str(calls)))
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--load", type=int, default=0, metavar="N", help="run N busy processes meanwhile (0)")
@@ -82,11 +87,11 @@ def main() -> None:
     with TemporaryDirectory() as name:
         folder = Path(name)
         write_miners(folder)
-        first_rate = float(run_python(folder, "-c", DIRECT_CALLS, KINDS["ctypes"]))
+        first_rate = measure_direct_rate(folder, KINDS["ctypes"])
         for kind in options.only:
             if kind == "numba" and find_spec("numba") is None:
                 continue
-            rate = float(run_python(folder, "-c", DIRECT_CALLS, KINDS[kind]))
+            rate = measure_direct_rate(folder, KINDS[kind])
             command = ["bench", "--json", "--seconds", options.seconds, "--miner", KINDS["ctypes"], "--miner"]
             with busy_processes(options.load):
                 report = json.loads(run_python(folder, "-m", "pychain", *command, KINDS[kind]))

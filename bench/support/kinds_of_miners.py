@@ -1,4 +1,4 @@
-"""The miners of `bench/miner_kinds.py`, which copies this file beside the C miner of the benchmark guide."""
+"""The miners of `miner_kinds.py` and `miner_rates.py`, which copy this file beside the guide's C miner."""
 
 import multiprocessing
 import os
@@ -16,6 +16,8 @@ type Result = tuple[int | None, int]
 
 WORKERS = os.process_cpu_count() or 1
 GENESIS_NONCE = 2_083_236_893
+UNREACHABLE_TARGET = 2**210
+"""An imitated device finds nothing for a lower target. The hash of Bitcoin's genesis block is higher."""
 
 
 @cache
@@ -98,7 +100,10 @@ def with_short_path(header: bytes, target: int, start: int, count: int) -> Resul
 def imitate_device(launch_s: float, rate: float, header: bytes, target: int, start: int, count: int) -> Result:
     """Takes the time of a device. It knows the answers to the benchmark's long searches, and computes the others."""
     end = time.perf_counter() + launch_s + count / rate
-    skipped = count if target == 0 else GENESIS_NONCE - start if start < GENESIS_NONCE < start + count else 0
+    if target < UNREACHABLE_TARGET:
+        skipped = count
+    else:
+        skipped = GENESIS_NONCE - start if start < GENESIS_NONCE < start + count else 0
     nonce, _ = search(header, target, start + skipped, count - skipped)
     time.sleep(max(0, end - time.perf_counter()))
     return nonce, count
