@@ -141,10 +141,10 @@ LATE_INDEXER = """
 def test_it(node, rpc, tmp_path):
     shop, file = node.wallet("shop"), tmp_path / "state"
     store(file, {"height": 0, "total": 0, "is_up": False})
+    node.wallet(0).send(shop, 500)
     indexer = command(read_once, file, True, shop.address)
     program = node.start_program(["sh", "-c", 'sleep SECONDS; exec "$@"', "sh", *indexer])
     FIRST
-    node.wallet(0).send(shop, 500)
     node.mine()
     node.wait(lambda: load(file)["height"] == 1)
     assert load(file)["total"] == 500
@@ -153,7 +153,7 @@ def test_it(node, rpc, tmp_path):
 
 @pytest.mark.parametrize(
     ("seconds", "first"),
-    [("7", "pass"), ("2", 'rpc("getblockcount")'), ("2", 'node.wait(lambda: load(file)["is_up"]); program.restart()')],
+    [("9", "pass"), ("4", 'rpc("getblockcount")'), ("6", 'node.wait(lambda: load(file)["is_up"]); program.restart()')],
     ids=["long", "beside-the-tests-call", "restarted-by-the-test"],
 )
 def test_slow_start_hides_no_bug(project: Path, seconds: str, first: str) -> None:
