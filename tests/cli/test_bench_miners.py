@@ -206,6 +206,24 @@ def test_miner_that_stops_hashing_while_it_is_timed_gets_no_result(shell: Shell,
     assert "stopping.py:search is wrong" in shell.fails(EXIT_USAGE, "bench", *others, "--miner", stopping)
 
 
+@pytest.mark.parametrize("phase", ["rows.measure_in_turns", "miners.measure_pairs"])
+def test_miner_that_skips_a_single_timed_call_gets_no_result(shell: Shell, monkeypatch, phase: str) -> None:
+    body = "if sys.failures: return sys.failures.pop(), count\nreturn right(header, target, start, count)"
+    flaky = write_miner("flaky.py", body, "import sys")
+    monkeypatch.setattr(sys, "failures", [], raising=False)
+    monkeypatch.setattr(miners, "choose_slice", lambda _: slices.Slice(4096, 10**6, 1024, True))
+    measure = pkgutil.resolve_name(f"pychain.cli.bench.{phase}")
+
+    def fail_once_and_measure(*arguments, **options):
+        sys.failures.append(None)
+        return measure(*arguments, **options)
+
+    monkeypatch.setattr(f"pychain.cli.bench.{phase}", fail_once_and_measure)
+    others = ["--miner", write_miner("other.py")] if phase == "miners.measure_pairs" else []
+
+    assert "flaky.py:search is wrong" in shell.fails(EXIT_USAGE, "bench", *others, "--miner", flaky)
+
+
 SHARED_DEVICE = """
 from pychain.native import search as right
 last_user = None

@@ -94,7 +94,7 @@ class Miner:
 
         def work(slices: int) -> None:
             if slices or quarter:  # the function need not accept an empty range
-                self._search_in_vain(nonces if slices else quarter)
+                self._search_to_end(nonces if slices else quarter)
 
         @contextmanager
         def begin_turn() -> Iterator[None]:
@@ -106,7 +106,7 @@ class Miner:
     def take_turn(self, timed: Slice, repeats: int) -> Turn:
         """Time a slice and its quarter `repeats` times, and return the difference of the fastest two calls."""
         counts = [timed.nonces, timed.quarter] if timed.quarter else [timed.nonces]
-        with self.activate(), open_timer(self._search_in_vain) as time_call:
+        with self.activate(), open_timer(self._search_to_end) as time_call:
             rounds = [[time_call(count) for count in counts] for _ in range(repeats)]
         whole, *quarters = (min(calls, key=lambda each: each.elapsed_ns) for calls in zip(*rounds, strict=True))
         elapsed_ns = subtract_setup(whole.elapsed_ns, sum(each.elapsed_ns for each in quarters))
@@ -120,7 +120,7 @@ class Miner:
     def check_again(self) -> None:
         """Check that the function still searches whole ranges, up to the longest one for which it was timed.
 
-        The timed calls cannot show that, because their right result is "no nonce", which needs no work.
+        A timed call shows only that the end of its range was searched, and one of billions of nonces shows nothing.
         """
         with self.activate():
             for nonces in sorted({self.slice.quarter, self.slice.nonces, self._longest_timed} - {0}):
@@ -156,6 +156,14 @@ class Miner:
                 f"{self.name} takes no longer for {COUNTS[-1]:,} nonces than for a few, so it skips nonces"
             )
         return chosen
+
+    def _search_to_end(self, count: int) -> None:
+        """Make a timed call. Its last nonce is the valid one if possible, because "no nonce" would need no work."""
+        if count > _GENESIS_NONCE:
+            self._search_in_vain(count)
+        else:
+            self.check_whole_range(count)
+            self._longest_timed = max(self._longest_timed, count)
 
     def _search_in_vain(self, count: int) -> None:
         self._check(Call(HEADER, 0, 0, count), (None, count))  # no hash meets a target of 0
