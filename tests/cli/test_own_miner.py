@@ -73,6 +73,16 @@ class Command:
         assert self.events[-1]["event"] == "end"
         return self.events[-1]
 
+    async def kill(self, number: signal.Signals) -> None:
+        """Send a signal that ends the command at once, and check that it leaves no process."""
+        descendants = psutil.Process(self._process.pid).children(recursive=True)
+        self._process.send_signal(number)
+        try:
+            await async_wait_until(lambda: not any(map(is_alive, descendants)))
+        finally:
+            for each in filter(is_alive, descendants):
+                each.kill()
+
 
 def is_alive(process: psutil.Process) -> bool:
     with suppress(psutil.NoSuchProcess):
@@ -178,6 +188,19 @@ def test_ctrl_c_ends_a_call_that_hangs(tmp_path: Path, hang: str) -> None:
         assert (await command.press_ctrl_c())["hashes"] == 0
 
     mine_for(Pool(), tmp_path, TEMPLATE.format(mining=f"pathlib.Path('called').touch(); {hang}"), check)
+
+
+@pytest.mark.wide
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a pipe send SIGTERM")
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL], ids=["SIGTERM", "SIGKILL"])
+def test_killed_command_leaves_no_function_or_worker_that_hangs(tmp_path: Path, number: signal.Signals) -> None:
+    source = "import os, time\ndef search(*_):\n    os.fork()\n    open('called', 'w').close()\n    time.sleep(9999)"
+
+    async def check(command: Command) -> None:
+        await command.wait_for((tmp_path / "called").exists)
+        await command.kill(number)
+
+    mine_for(Pool(), tmp_path, source, check)
 
 
 DEVICE = f"""

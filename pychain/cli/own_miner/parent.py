@@ -1,5 +1,6 @@
 """Starts, calls and ends the process of a user's search function."""
 
+import fcntl
 import os
 import signal
 import subprocess
@@ -74,12 +75,14 @@ class MinerProcess:
 def run_miner(name: str) -> Iterator[MinerProcess]:
     """Yields the function `FILE.py:NAME` once it has passed its checks. Raises ConfigError if it does not."""
     ours, theirs = Pipe()
-    with ours, theirs, TemporaryFile() as crash_report:
+    lifeline, lifeline_holder = Pipe(duplex=False)
+    with ours, theirs, lifeline, lifeline_holder, TemporaryFile() as crash_report:
         passed = [theirs.fileno(), crash_report.fileno()]
         command = [sys.executable, "-P", "-c", _PROGRAM, name, *map(str, passed), *sys.path]
-        child = subprocess.Popen(command, stdout=2, pass_fds=passed, start_new_session=True)
+        child = subprocess.Popen(command, stdout=2, pass_fds=[*passed, lifeline.fileno()], start_new_session=True)
         try:
             theirs.close()
+            _terminate_on_close(lifeline.fileno(), child.pid)
             yield MinerProcess(name, child, ours)
         finally:
             _end_session(child)
@@ -87,6 +90,17 @@ def run_miner(name: str) -> Iterator[MinerProcess]:
             crash_report.seek(0)
             if report := crash_report.read():
                 print(report.decode(errors="replace"), end="", file=sys.stderr)
+
+
+def _terminate_on_close(reader: int, group: int) -> None:
+    """Let Linux send SIGTERM to a process group when a pipe's writer is closed, as when a signal kills this process.
+
+    A function that hangs would otherwise run for ever, because no signal of the terminal reaches its session.
+    """
+    if sys.platform == "linux":
+        fcntl.fcntl(reader, fcntl.F_SETOWN, -group)
+        fcntl.fcntl(reader, fcntl.F_SETSIG, signal.SIGTERM)
+        fcntl.fcntl(reader, fcntl.F_SETFL, os.O_ASYNC)
 
 
 def _end_session(child: subprocess.Popen[bytes]) -> None:
