@@ -65,15 +65,20 @@ class ProcessTree:
         """Kill what still runs, and start the command. Raises OSError if it cannot start, and as `kill` does."""
         if self._process is not None:
             self.kill()
-        self._process = subprocess.Popen(
-            self._command,
-            stdin=subprocess.DEVNULL,
-            stdout=self._output,
-            stderr=subprocess.STDOUT,
-            cwd=self._directory,
-            env=self._environment,
-            start_new_session=True,
-        )
+        # A full disk is imitated by a limit on the size of files. Its signal would end the command at the failed write.
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGXFSZ])
+        try:
+            self._process = subprocess.Popen(
+                self._command,
+                stdin=subprocess.DEVNULL,
+                stdout=self._output,
+                stderr=subprocess.STDOUT,
+                cwd=self._directory,
+                env=self._environment,
+                start_new_session=True,
+            )
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         self._publish_session()
 
     @property

@@ -33,13 +33,15 @@ if TYPE_CHECKING:
     from pychain.testing.node import Node
 
 SHOWN_LINES = 20
+SHOWN_LINES_AFTER_EXIT = 100
+"""Go and Java print the message of an error before its stack trace."""
 SHOWN_COMMAND = 100
 FIRST_POLL_S = 0.002
 LONGEST_POLL_S = 0.02
 CLEAN_UP_S = 10.0
 """How long a program may take to end after the SIGTERM at the end of its test. Docker waits as long."""
-_NOT_INHERITED = ("PYCHAIN_CONFIG", "PYCHAIN_NODE_CERTIFICATE")
-"""The variables that belong to the user's own node, and for which a program gets no other value."""
+_NOT_INHERITED = ("PYCHAIN_CONFIG", "PYCHAIN_DATADIR", "PYCHAIN_NETWORK", "PYCHAIN_NODE_CERTIFICATE")
+"""The variables that select the user's own node."""
 
 
 class _State(Enum):
@@ -84,7 +86,7 @@ class Supervisor:
             data_home = RunDirectory()
             resources.callback(data_home.remove)
             self.output = resources.enter_context(closing(ProgramOutput(CURRENT_TEST.find_kept_folder())))
-            environment = {**_make_environment(network, data_home.path), **variables}
+            environment = _make_environment(network, data_home.path, variables)
             self._tree = ProcessTree(command, directory, environment, self.output.write_end)
             resources.callback(self._tree.close)
             self._resources = resources.pop_all()
@@ -258,7 +260,8 @@ class Supervisor:
             raise self.make_error("cannot be stopped, because it is not running")
         try:
             if not self._terminate(timeout):
-                raise self.make_error(f"has not ended within {timeout:g} s after SIGTERM")
+                advice = "If the command is a script that traps the signal, it must pass it on to its children"
+                raise self.make_error(f"has not ended within {timeout:g} s after SIGTERM. {advice}")
             return self._tree.poll() or 0
         finally:
             self.kill()
@@ -332,7 +335,7 @@ class Supervisor:
         with self._lock:
             code = self.exit_code
             state = "is running" if self.is_running else "is not running" if code is None else describe_exit(code)
-        tail, is_whole = self.output.read_tail(SHOWN_LINES)
+        tail, is_whole = self.output.read_tail(SHOWN_LINES_AFTER_EXIT if code else SHOWN_LINES)
         lines = [f"the program {self.name} {state}, and {'its output ends with:' if tail else 'has printed nothing'}"]
         lines += [f"    {printable(line.expandtabs())}" for line in tail]
         if not is_whole:
@@ -346,18 +349,19 @@ class Supervisor:
         return error
 
 
-def _make_environment(network: "Network", data_home: Path) -> dict[str, str]:
+def _make_environment(network: "Network", data_home: Path, given: Mapping[str, str]) -> dict[str, str]:
     """Returns the test's variables, changed so that pychain's commands use the test's network and new files."""
     datadir = data_home / network.spec.name
     datadir.mkdir(mode=0o700)
     # A name other than a packaged one would be looked up in the new folder.
     spec_file = find_network(network._spec_source, str(datadir)).spec_file
+    selection = {"PYCHAIN_NETWORK": str(spec_file or network._spec_source), "PYCHAIN_DATADIR": str(datadir)}
     return {
         "PYTHONUNBUFFERED": "1",  # Python would keep its last lines in a buffer, which a kill loses
         **{name: value for name, value in os.environ.items() if name not in _NOT_INHERITED},
-        "PYCHAIN_NETWORK": str(spec_file or network._spec_source),
-        "PYCHAIN_DATADIR": str(datadir),
+        **({} if "PYCHAIN_CONFIG" in given else selection),  # variables would override that file's settings
         DATA_HOME_VARIABLE: str(data_home),
+        **given,
     }
 
 

@@ -268,3 +268,27 @@ def test_run_that_is_not_judged_shows_the_output_of_a_program_that_has_exited(
     assert reason in output, output
     assert output.count("    the lock is stale\n") == 1, output
     assert "1 passed in" in output
+
+
+@pytest.mark.wide
+def test_program_that_quits_at_the_fault_has_not_survived_it(project: Path) -> None:
+    test = """
+QUITS = '''
+import json_rpc, os, time
+rpc = json_rpc.JsonRpc(os.environ["PYCHAIN_NODE_URL"], os.environ["PYCHAIN_NODE_LOGIN"])
+try:
+    while True:
+        print("height", rpc("getblockcount"))
+        time.sleep(0.05)
+except Exception:
+    print("height unknown")
+'''
+
+def test_it(node):
+    node.start_program([sys.executable, "-c", QUITS]).wait_output("height")
+    node.sleep(0.5)
+"""
+    summary = summary_of(project, test, "failed-call")
+
+    assert "survived" not in summary
+    assert "at which a program exited" in summary

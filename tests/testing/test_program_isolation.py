@@ -54,6 +54,13 @@ def test_env_names_another_data_directory_and_network(tmp_path):
     assert tmp_path.exists()
 
 
+def test_configuration_file_in_env_is_not_overridden(home, monkeypatch):
+    monkeypatch.setenv("PYCHAIN_DATADIR", str(home / "real"))
+    script = 'echo "[${PYCHAIN_NETWORK:-}${PYCHAIN_DATADIR:-}] $PYCHAIN_CONFIG"'
+    with network(1, world="virtual") as net:
+        assert net[0].start_program([*SHELL, script], env={"PYCHAIN_CONFIG": "c.toml"}).wait_output("") == "[] c.toml"
+
+
 @pytest.mark.wide
 @pytest.mark.parametrize("kind", ["packaged", "closed", "copy of a file", "own network by name"])
 def test_commands_pay_on_the_tests_network(home, tmp_path, kind):

@@ -70,7 +70,7 @@ def test_output_of_a_passed_test_leaves_no_file(tmp_path, monkeypatch):
 
 
 def test_report_names_a_file_with_the_message_that_precedes_a_long_stack_trace(tmp_path):
-    source = "print('DB_URL is', 'not set'); print('\\tat a frame\\n' * 40); exit(1)"
+    source = "print('DB_URL is', 'not set'); print('\\tat a frame\\n' * 200); exit(1)"
     (tmp_path / "service.py").write_text(source)
     test = f"def test_it(pychain_node):\n    pychain_node.start_program([{sys.executable!r}, 'service.py']).wait()"
     (tmp_path / "test_it.py").write_text(test)

@@ -1,7 +1,8 @@
 """The test's actions and statements, and which of their exceptions fail the test.
 
 A failed assertion always counts. Any other exception is excused once a fault has begun in the round, because the
-program may then be unable to answer, and each library reports that with its own types. The summary lists them.
+program may then be unable to answer, and each library reports that with its own types. The summary lists them. After
+the round, such a function must work again, or a service that stays broken would owe nothing, and so would pass.
 """
 
 import inspect
@@ -10,13 +11,16 @@ from contextlib import contextmanager
 from random import Random
 
 from pychain.client.arguments import check_type
+from pychain.system.sleeping import sleep_blocking
 from pychain.testing.histories.journal import Journal, Step
+from pychain.testing.loop import steady_s
 
 type Action = Callable[[Random], object]
 type Statement = Callable[[], object]
 
 RETRY_SHARE = 0.2
 SHOWN_RESULT = 80
+RECOVERY_POLL_S = 0.1
 
 
 class MisuseError(TypeError):
@@ -33,6 +37,8 @@ class Functions:
         """The function that has failed the test, in words."""
         self._unmet: Statement | None = None
         self._done: list[tuple[Action, float]] = []
+        self._raised: dict[Action, float] = {}
+        """The seed of each action whose last call has raised an exception."""
 
     def act(self, draw: Random) -> None:
         """Call a drawn action. Some calls repeat a recent one with the same random numbers, as after a retry."""
@@ -45,21 +51,42 @@ class Functions:
         __tracebackhide__ = True
         self._done.append((action, seed))
         text = f"{_name(action)}{' again, with the same draw' if is_retry else ''}"
-        outcome = " is called"
-        try:
-            with self._excusing(action, f"the action `{_name(action)}`") as errors:
-                result = action(Random(seed))
-                outcome = "" if result is None else f": {result!r:.{SHOWN_RESULT}}"
-            if errors:
-                outcome = f" raises {errors[0]!r:.{SHOWN_RESULT}}"
-        finally:
-            self._journal.record(text + outcome, Step.RETRY if is_retry else Step.ACTION)
+        line = self._journal.record(text)  # before the lines of its payments
+        with self._excusing(action, f"the action `{_name(action)}`") as errors:
+            if (result := action(Random(seed))) is not None:
+                self._journal.replace(line, f"{text}: {result!r:.{SHOWN_RESULT}}")
+        if errors:
+            self._raised[action] = seed
+            self._journal.replace(line, f"{text} raises {errors[0]!r:.{SHOWN_RESULT}}")
+        else:
+            self._raised.pop(action, None)
+            self._journal.counts[Step.RETRY if is_retry else Step.ACTION] += 1
 
-    def check_always(self) -> None:
+    def check_always(self) -> bool:
+        """Call the statements of `always`. Returns False if a fault has excused the exception of one."""
         __tracebackhide__ = True
+        is_judged = True
         for statement in self.always:
-            with self._excusing(statement, f"`{_name(statement)}`, which must always hold"):
+            with self._excusing(statement, f"`{_name(statement)}`, which must always hold") as errors:
                 _call_statement(statement)
+            is_judged &= not errors
+        return is_judged
+
+    def await_recovery(self, timeout_s: float) -> bool:
+        """Repeat the functions that have raised until they work, and then excuse nothing more in this round.
+
+        Returns True if that has called an action.
+        """
+        __tracebackhide__ = True
+        has_acted, end_s = bool(self._raised), steady_s() + timeout_s
+        while True:
+            self._journal.has_fault &= steady_s() < end_s
+            for action, seed in [*self._raised.items()]:
+                self.call_action(action, seed, is_retry=True)
+            if self.check_always() and not self._raised:
+                self._journal.has_fault = False
+                return has_acted
+            sleep_blocking(RECOVERY_POLL_S)
 
     def find_unmet(self) -> Exception | None:
         """Returns the exception of the first statement of `eventually` that does not hold yet, or None."""

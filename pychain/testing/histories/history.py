@@ -2,23 +2,21 @@
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from numbers import Integral, Real
 from random import Random
 
 from pychain.base.text import counted
-from pychain.chain.hashes import hash_hex
 from pychain.client.arguments import check_type
 from pychain.testing.conditions import locate_caller
 from pychain.testing.current_test import CURRENT_TEST
-from pychain.testing.errors import ProgramError, UnansweredError
+from pychain.testing.errors import ProgramError
 from pychain.testing.histories.bounds import Bounds, Fault, check_range
 from pychain.testing.histories.functions import check_function
 from pychain.testing.histories.journal import Step
 from pychain.testing.histories.rounds import Rounds, explain_absence
 from pychain.testing.histories.settling import Settling
 from pychain.testing.histories.stage import Stage
-from pychain.testing.histories.view import ChainView, MinedTransfer
+from pychain.testing.histories.view import MinedTransfer
 from pychain.testing.loop import steady_s
 from pychain.testing.node import Node
 from pychain.testing.programs import Program, supervisor_of
@@ -88,7 +86,7 @@ class History:
         )
         self._node = node
         self._stage = Stage(node, [*dict.fromkeys(map(supervisor_of, programs))], bounds)
-        self._view = ChainView(hash_hex(node.spec.genesis_hash))
+        self._stage.payers.check_accounts()
         self._has_run = False
         node.network._unused_histories[self] = locate_caller()
 
@@ -101,7 +99,8 @@ class History:
         as an earlier call, as after a customer's retry. A report shows what it has returned. It must not mine.
 
         It is also called while the program or its node is down. Once a fault has begun in a round, an exception other
-        than AssertionError is therefore only recorded.
+        than AssertionError is therefore only recorded. After the round, that call is repeated until it works, and
+        fails the test if it still raises after the `timeout` of `run`.
         """
         check_function("action", function, "draw")
         self._stage.functions.actions.append(function)
@@ -120,6 +119,7 @@ class History:
         """A decorator for a function that asserts what comes to hold when the faults have ended.
 
         At the end of each round, all transfers get their confirmations, and the function is called until it passes.
+        Use `assert`, because `pytest.fail` ends the test at the first call.
         """
         check_function("eventually", function)
         self._stage.functions.eventually.append(function)
@@ -145,12 +145,7 @@ class History:
         check_range("confirmations", confirmations, 1, 2**32)
         stage = self._stage
         to, sender = (None if each is None else stage.payers.address_of(each) for each in (to, sender))
-        if stage.nodes.is_whole:
-            self._view.update(stage.nodes.call)
-        else:
-            with suppress(UnansweredError):  # the only node is down, and the view has followed it until then
-                self._view.update(stage.nodes.call)
-        return self._view.select(to, sender, confirmations, rewards)
+        return stage.nodes.read_chain().select(to, sender, confirmations, rewards)
 
     def received(
         self, to: Wallet | str, *, sender: Wallet | str | None = None, confirmations: int = 1, rewards: bool = False
@@ -169,9 +164,12 @@ class History:
         it. So a statement must read from `transfers` what has arrived.
 
         draw: the argument of the action.
+
+        Raises RpcError if the node refuses the payment, and UnansweredError while the only node is down. A payer has
+        about 100 coins, so larger amounts need a funded wallet in `spend_from`.
         """
         check_type("draw", draw, Random, "the argument of the action")
-        self._stage.payers.pay(draw, to, amount, memo)
+        self._stage.payers.pay_or_raise(draw, to, amount, memo)
 
     # --- the run
 
@@ -198,8 +196,10 @@ class History:
             for number in range(1, rounds + 1):
                 place = f"round {number} of {rounds}"
                 self._run_round(deck, Random(f"{seed} {number}"), timeout, start_s)
-            # A program can be right for a moment, and then repeat something. Any earlier round has a next one for that.
-            self._settle(Random(f"{seed} end"), timeout, 0)
+            # The last round can have an effect on later work too.
+            ending = Random(f"{seed} end")
+            self._work_once(ending)
+            self._settle(ending, timeout, 0)
             stage.nodes.count_requests()
         except BaseException as error:
             error.add_note(self._describe_failure(place, error))
@@ -252,6 +252,7 @@ class History:
         stage, settling_draw = self._stage, Random(draw.random())
         stage.journal.begin_round()
         stage.programs.may_exit.clear()
+        stage.payers.check_accounts()
         self._node._make_time_for(BLOCKS_PER_ROUND + 20 * stage.bounds.final_depth)
         deck.run(draw)
         self._settle(settling_draw, timeout_s, stage.programs.last_start_s + 2 * start_s + timeout_s)

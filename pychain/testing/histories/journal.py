@@ -37,7 +37,7 @@ class Step(Enum):
     SIGKILL = "SIGKILL", "SIGKILLs", Fault.KILL
     SIGTERM = "SIGTERM", "SIGTERMs", Fault.KILL
     PAUSE = "pause", "pauses", Fault.PAUSE
-    FULL_DISK = "full disk", "full disks", Fault.FULL_DISK
+    FULL_DISK = "moment with a full disk", "moments with a full disk", Fault.FULL_DISK
     EXIT = "exit of a program", "exits of a program", None
 
     def __init__(self, singular: str, plural: str, fault: Fault | None) -> None:
@@ -58,11 +58,15 @@ class Journal:
     def begin_round(self) -> None:
         self._lines = []
 
-    def record(self, text: str, step: Step | None = None, count: int = 1) -> None:
-        """Add a line to the round's steps, and count `step`."""
+    def record(self, text: str, step: Step | None = None, count: int = 1) -> int:
+        """Add a line to the round's steps, and count `step`. Returns the line's index."""
         self._lines.append(printable(text))
         if step is not None:
             self.counts[step] += count
+        return len(self._lines) - 1
+
+    def replace(self, index: int, text: str) -> None:
+        self._lines[index] = printable(text)
 
     @contextmanager
     def summarising(self) -> Iterator[None]:

@@ -16,6 +16,7 @@ import psutil
 
 from pychain.base.text import counted
 from pychain.system.sleeping import sleep_blocking
+from pychain.testing.histories.bounds import Fault
 from pychain.testing.histories.journal import Step
 from pychain.testing.histories.stage import Stage
 from pychain.testing.loop import steady_s
@@ -50,7 +51,7 @@ class _Writes:
         self._idle_s = idle_s
         self._start = 0
 
-    def _count(self) -> int:
+    def count(self) -> int:
         total = 0
         for process in self.processes:
             with suppress(psutil.Error):
@@ -59,7 +60,7 @@ class _Writes:
 
     def begin_counting(self) -> None:
         if can_count_writes():
-            self._start = self._count()
+            self._start = self.count()
 
     def await_count(self, wanted: int) -> int:
         """Wait for this many writes since `begin_counting`, or until the program is idle. Returns how many came."""
@@ -67,7 +68,7 @@ class _Writes:
             sleep_blocking(self._idle_s / WRITE_WAIT * wanted / max(MOST_WRITES))
             return wanted
         seen, last_write_s = 0, steady_s()
-        while (count := self._count() - self._start) < wanted:
+        while (count := self.count() - self._start) < wanted:
             if count > seen:
                 seen, last_write_s = count, steady_s()
             elif steady_s() > last_write_s + self._idle_s:
@@ -99,9 +100,10 @@ def _strike_amid_work(
 
     for is_last_try in (False, True):
         if uses_payments:
-            program.pause()
+            if Fault.PAUSE not in stage.bounds.without:
+                program.pause()
             try:
-                _make_backlog_of_payments(stage, draw)
+                _make_backlog_of_payments(stage, draw, program)
                 writes.begin_counting()
             finally:
                 program.resume()
@@ -121,7 +123,7 @@ def _strike_amid_work(
             return
 
 
-def _make_backlog_of_payments(stage: Stage, draw: Random) -> None:
+def _make_backlog_of_payments(stage: Stage, draw: Random, program: Supervisor) -> None:
     count = draw.randint(2, BACKLOG)
     if stage.is_on_fork:
         stage.payers.pay(draw)
@@ -133,7 +135,8 @@ def _make_backlog_of_payments(stage: Stage, draw: Random) -> None:
         if stage.bounds.confirmations > 1:
             stage.mine(draw, stage.bounds.confirmations - 1)
     text = f"{counted(count, 'block')} with a payment each get their confirmations"
-    stage.journal.record(f"{text}, to height {stage.nodes.leader.tip.height:,}")
+    meanwhile = f", while {stage.programs.name(program)} is paused" if program.is_paused else ""
+    stage.journal.record(f"{text}, to height {stage.nodes.leader.tip.height:,}{meanwhile}")
 
 
 @contextmanager
@@ -153,7 +156,12 @@ def kill(stage: Stage, draw: Random) -> Iterator[None]:
         yield
         return
     stage.journal.record(f"{stage.programs.name(program)} gets {step.singular} amid that work", step)
-    yield
+    try:
+        yield
+    except Exception:
+        if not program.belongs_to_test:  # later tests need it
+            stage.programs.start(program)
+        raise
     stage.journal.record(f"{stage.programs.name(program)} is started again")
     stage.programs.start(program)
     stage.await_reaction()
@@ -186,24 +194,26 @@ def full_disk(stage: Stage, draw: Random) -> Iterator[None]:
             # On a busy machine, several writes can fail before this thread notices the first. But most programs
             # print an error, and then wait for us.
             with program.pausing_at_output():
+                earlier_writes = writes.count()
                 try:
                     _limit_files(writes.processes, 0)
                     writes.begin_counting()
-                    has_written = writes.await_count(1) > 0
+                    writes.await_count(1)
                 finally:
                     _limit_files(writes.processes, usual)
                     writes.begin_counting()
+                has_written = writes.count() != earlier_writes
             count += has_written
             if not has_written or writes.await_count(gap) < gap:
                 return
 
     usual = resource.getrlimit(resource.RLIMIT_FSIZE)[0]  # the program has inherited it
-    stage.programs.may_exit.add(program)
     try:
         _strike_amid_work(stage, draw, program, strike)
     finally:
         _limit_files(program.list_processes(), usual)  # a new child has inherited the limit of its moment
     if count:
+        stage.programs.may_exit.add(program)
         stage.journal.record(
             f"the disk of {stage.programs.name(program)} is full for {counted(count, 'write')}", Step.FULL_DISK, count
         )

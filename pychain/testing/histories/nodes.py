@@ -11,10 +11,12 @@ from contextlib import contextmanager, suppress
 from random import Random
 from typing import Any
 
+from pychain.chain.hashes import hash_hex
 from pychain.system.thread_lock import Lock
 from pychain.testing.changes import Changes, SignedTransfer
 from pychain.testing.errors import RpcError, UnansweredError, WaitError
 from pychain.testing.histories.journal import Journal, Step
+from pychain.testing.histories.view import ChainView
 from pychain.testing.node import Node
 
 RELAY_S = 0.2
@@ -38,6 +40,7 @@ class Nodes:
         self.network = used[0].network
         self.leader = used[0]
         self.changes = Changes(lambda index, *call: self.network[index].call(*call), lambda: len(self.network))
+        self._view = ChainView(hash_hex(self.network.spec.genesis_hash))
         self.is_whole = True
         self.new_requests = 0
         """How many of the programs' requests have not repeated an earlier one."""
@@ -86,6 +89,15 @@ class Nodes:
 
     def call(self, method: str, *params: Any) -> Any:
         return self.leader.call(method, *params)
+
+    def read_chain(self) -> ChainView:
+        """Returns the leader's chain. While the only node is down, that is the chain at its kill."""
+        try:
+            self._view.update(self.call)
+        except UnansweredError:
+            if self.is_whole:
+                raise
+        return self._view
 
     def mine(self, count: int, to: str, txs: Sequence[str] | None = None, on: Node | None = None) -> int:
         """Mine blocks, and return the new height. `txs` is as in `Node.mine`, and `on` replaces the leader."""
@@ -138,6 +150,7 @@ class Nodes:
 
     def kill(self, node: Node) -> None:
         self.count_requests()
+        self.read_chain()
         node.kill()
 
     def restart(self, node: Node) -> None:

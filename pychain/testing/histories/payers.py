@@ -7,7 +7,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from random import Random
 
+from pychain.base.errors import DecodeError
 from pychain.base.units import COIN
+from pychain.chain.address import decode_address, encode_address
 from pychain.chain.hashes import hash_hex
 from pychain.chain.transaction import MAX_MEMO_BYTES
 from pychain.testing.changes import SignedTransfer, sign_replacement
@@ -24,7 +26,10 @@ SHOWN_MEMO_BYTES = 20
 FUNDING_BLOCKS = 2
 """How many rewards each payer gets at first."""
 REFILL = 100 * COIN
-"""What an account of `refill` gets when it has less."""
+"""An account of `refill` gets coins when it has less than this."""
+BANK_BLOCKS = 8
+"""How many blocks the bank mines when it has too little for a refill."""
+REPEAT_SHARE = 0.2
 MOST_RIVALS = 3
 
 
@@ -41,12 +46,24 @@ class Payers:
         self._bank = node.wallet("the history's bank")
         """Keeps the coins of drained accounts, and refills accounts. It never takes a payment back."""
         self._fee = 2 * FEE
+        self._has_rewards = False
         self._own_txids: set[str] = set()
         self.watched_miner: Account | None = None
         """The watched account that gets the next rewards, if any."""
 
     def address_of(self, account: Account) -> str:
-        return recipient_address(account, self._hrp)
+        """Returns an account's address as nodes write it. Raises ValueError if it is none of this network."""
+        if isinstance(account, Wallet):
+            return account.address
+        try:
+            return encode_address(self._hrp, decode_address(self._hrp, recipient_address(account, self._hrp)))
+        except DecodeError as error:
+            raise ValueError(f"{account!r} is no address of this network: {error}") from None
+
+    def check_accounts(self) -> None:
+        """Raises ValueError for a wrong address in the bounds, which a short history might never draw."""
+        for account in [*self._bounds.watch, *self._bounds.refill]:
+            self.address_of(account)
 
     # --- coins
 
@@ -58,13 +75,14 @@ class Payers:
         for wallet in wallets:
             nodes.mine(FUNDING_BLOCKS, wallet.address)
         nodes.mine(max(spec.maturity, 1), self._bank.address)
-        if self._read_available(self._payers[0]) < COIN:
+        self._has_rewards = self._read_available(self._payers[0]) >= COIN
+        if not self._has_rewards:
             self._fund_by_transfers(wallets)
         trial = self._multisig.sign(self._multisig, 1, fee=self._fee)
         if nodes.call("testmempoolaccept", [trial])[0]["allowed"]:  # a chain spec may not have multisig accounts
             self._payers.append(self._multisig)
-        nodes.mine(self._bounds.final_depth, self._bank.address)
         self.refill()
+        nodes.mine(self._bounds.final_depth, self._bank.address)
 
     def _fund_by_transfers(self, wallets: Sequence[Wallet]) -> None:
         source = max(self._bounds.spend_from, key=self._read_available, default=None)
@@ -84,13 +102,16 @@ class Payers:
 
     def refill(self) -> None:
         """Send coins to the accounts of `refill` and `drain` that have few."""
-        accounts = [*self._bounds.drain, *self._bounds.refill]
-        for account in accounts:
-            if self._read_available(account) < REFILL:
-                amount = self._read_available(self._bank) // (len(accounts) + 1)
-                with suppress(RpcError):  # the bank has nothing left
-                    self._send(self._bank, account, amount)
-                    self._journal.record(f"{name_account(account)} is refilled with {amount:,}")
+        accounts = {self.address_of(each): each for each in [*self._bounds.drain, *self._bounds.refill]}
+        for account in accounts.values():
+            if self._read_available(account) >= REFILL:
+                continue
+            if self._has_rewards and self._read_available(self._bank) < 2 * REFILL:
+                self._nodes.mine(BANK_BLOCKS + self._nodes.network.spec.maturity, self._bank.address)
+            amount = self._read_available(self._bank) // 2
+            if amount >= COIN:
+                self._send(self._bank, account, amount)
+                self._journal.record(f"{name_account(account)} is refilled with {amount:,}")
 
     def drain(self, draw: Random) -> bool:
         """Send nearly all coins of an account away. Returns False if it has none, or has a pending transfer."""
@@ -109,43 +130,46 @@ class Payers:
     def _read_available(self, account: Account) -> int:
         return int(self._nodes.call("getaccount", self.address_of(account))["available"])
 
-    def _send(self, sender: Wallet, to: Account, amount: int, memo: bytes = b"", sequence: int | None = None) -> None:
+    def _send(self, sender: Wallet, to: Account, amount: int, memo: bytes = b"") -> None:
         """Send a transfer through the leader. Raises RpcError if that node refuses it."""
-        if sequence is None:
-            sequence = self._nodes.call("getaccount", sender.address)["pending_sequence"]
+        sequence = self._nodes.call("getaccount", sender.address)["pending_sequence"]
         transfer = sender.transfer(to, amount, sequence, fee=self._fee, memo=memo)
         self._nodes.call("sendnewtransaction", transfer.raw.hex())
         self._own_txids.add(hash_hex(transfer.txid))
 
     # --- payments
 
-    def pay(
-        self, draw: Random, to: Account | None = None, amount: int | None = None, memo: str | bytes | None = None
-    ) -> None:
-        """Make a payment, and sometimes an equal one. What is not given is drawn."""
-        watch = self._bounds.watch
-        sender = draw.choice(self._payers if to is not None else [*self._payers, *self._bounds.spend_from])
+    def pay(self, draw: Random) -> None:
+        """Make a drawn payment, unless the node refuses it. For example, the program may have taken its sequence."""
+        with suppress(RpcError):
+            self.pay_or_raise(draw, None, None, None)
+
+    def pay_or_raise(self, draw: Random, to: Account | None, amount: int | None, memo: str | bytes | None) -> None:
+        """Make a payment, and sometimes an equal one. What is not given is drawn. Raises RpcError if it is refused."""
+        watch, senders = self._bounds.watch, [*self._payers, *self._bounds.spend_from]
+        sender = draw.choice(senders if to is None else self._payers)
         if to is None:
             to = draw.choice(watch) if watch and draw.random() < 0.8 else draw.choice([sender, self._payers[0]])
         if memo is None:
             memo = draw.choice(self._bounds.memos if self._bounds.memos and draw.random() < 0.7 else MEMOS)
         encoded = encode_memo(memo)
         drawn_amount = draw.choice([*AMOUNTS, draw.randrange(1, 10**4), draw.randrange(1, 10**9)])
-        count = draw.choice([1, 1, 1, 1, 2])
+        is_repeated = draw.random() < REPEAT_SHARE
 
-        account = self._nodes.call("getaccount", sender.address)
+        available = self._read_available(sender)
         if amount is None:
-            amount = max(1, min(drawn_amount, account["available"] // 2 - self._fee))
+            amount = max(1, min(drawn_amount, available // 2 - self._fee))
+        elif amount + self._fee > available:
+            sender = max(senders, key=self._read_available)
         text = f"{name_account(sender)} pays {amount:,} to {'itself' if to is sender else name_account(to)}"
         if encoded:
             text += f" with the memo {encoded[:SHOWN_MEMO_BYTES]!r}{'...' if len(encoded) > SHOWN_MEMO_BYTES else ''}"
-        for number in range(count):
-            try:
-                self._send(sender, to, amount, encoded, account["pending_sequence"] + number)
-            except RpcError as error:
-                self._journal.record(f"the node refuses that {text}: {error.reason or error.message}")
-                return
-            self._journal.record(text, Step.PAYMENT)
+        self._send(sender, to, amount, encoded)
+        self._journal.record(text, Step.PAYMENT)
+        if is_repeated:
+            with suppress(RpcError):  # it has no coins for that
+                self._send(sender, to, amount, encoded)
+                self._journal.record(text, Step.PAYMENT)
 
     def draw_rivals(self, draw: Random, transfers: Sequence[SignedTransfer]) -> dict[SignedTransfer, str]:
         """Returns transfers that take the sequences of some of these, each with its description.

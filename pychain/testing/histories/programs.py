@@ -28,7 +28,7 @@ class Programs:
         self._nodes = nodes
         self._journal = journal
         self.may_exit: set[Supervisor] = set()
-        """The programs whose disk was full in this round. To exit is a correct answer to that."""
+        """The programs whose present process has met a full disk in this round. To exit is a correct answer to that."""
         self.last_start_s = 0.0
         """When the history last started a program that it had ended."""
 
@@ -65,6 +65,7 @@ class Programs:
         self.last_start_s = program.started_s
 
     def _start(self, program: Supervisor) -> None:
+        self.may_exit.discard(program)
         program.start()
         program.is_exit_excused = True
         self._await_start(program)

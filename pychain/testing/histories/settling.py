@@ -47,15 +47,22 @@ class Settling:
         __tracebackhide__ = True
         stage = self._stage
         stage.payers.watched_miner = None  # a statement may count its rewards, so they must become final too
-        stage.payers.refill()
         stage.nodes.count_requests(forget=True)  # a program may read its blocks again, to repair its state
         stage.journal.record("all faults have ended, and blocks make all transfers final")
         if not self._mine_pending():
             self._mine(stage.bounds.final_depth)
-        held = 0
+        self._await_statements()
+        if stage.functions.await_recovery(self._timeout_s):
+            self._await_statements()
+        stage.judge()
+
+    def _await_statements(self) -> None:
+        __tracebackhide__ = True
+        stage, held = self._stage, 0
         while held < MOST_HELD:
             stage.judge()
             error = stage.functions.find_unmet()
+            stage.payers.refill()
             has_sent = self._mine_pending()
             if error is None:
                 held = held + 1 if has_sent else MOST_HELD
@@ -65,8 +72,6 @@ class Settling:
                 raise error
             else:
                 self._wait_or_nudge()
-        stage.journal.has_fault = False
-        stage.judge()
 
     def _mine(self, count: int) -> None:
         self._stage.nodes.mine(count, self._stage.payers.draw_miner(self._draw))

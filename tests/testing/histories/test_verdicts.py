@@ -2,11 +2,14 @@
 
 import re
 import shlex
+import sys
 import time
+from contextlib import suppress
 
 import pytest
 
-from pychain.testing import History, network
+from pychain.base.units import COIN
+from pychain.testing import History, RpcError, network
 from tests.testing.histories.shop import Shop, all_but
 from tests.testing.runtimes import run_pytest
 
@@ -22,6 +25,7 @@ def node():
     [
         ({"watch": "dpyc1"}, TypeError, "`watch` must be a list"),
         ({"watch": {"dpyc1"}}, TypeError, "not a set"),
+        ({"watch": ["dpyc1mistyped"]}, ValueError, "'dpyc1mistyped' is no address"),
         ({"drain": ["dpyc1"]}, TypeError, "wallets, whose keys sign"),
         ({"memos": ["m" * 513]}, ValueError, "513 bytes"),
         ({"confirmations": 0}, ValueError, "`confirmations` must be from 1"),
@@ -82,6 +86,97 @@ def test_mistake_in_an_action_fails_before_any_fault(node):
     with pytest.raises(KeyError) as raised:
         history.run()
     assert "before any fault at the action `withdraw`" in raised.value.__notes__[0]
+
+
+def test_action_that_keeps_raising_after_its_round_fails(node):
+    history, calls = History(node, without=all_but("bump")), []
+    history.always(lambda: None)
+
+    @history.action
+    def withdraw(draw):
+        calls.append(draw)
+        if len(calls) > 2:  # the first two calls meet no fault
+            raise ConnectionError
+
+    with pytest.raises(ConnectionError) as raised:
+        history.run(timeout=0.1)
+    assert "round 1 of 10 at the action `withdraw`" in raised.value.__notes__[0]
+
+
+def test_payment_that_no_payer_can_afford_is_not_skipped(node):
+    history = History(node)
+    history.always(lambda: None)
+    history.action(lambda draw: history.pay(draw, node.wallet("shop"), 500 * COIN))
+
+    with pytest.raises(RpcError, match="bad-tx-balance"):
+        history.run()
+
+
+@pytest.mark.wide
+def test_refill_keeps_a_new_account_able_to_pay_a_backlog(node):
+    hot, owed = node.wallet("hot"), [60 * COIN] * 12
+    history = History(node, refill=[hot], without=all_but())
+    history.action(lambda draw: hot.send(node.wallet("ann"), 1))
+
+    @history.eventually
+    def all_is_paid():
+        with suppress(RpcError):
+            while owed:
+                hot.send(node.wallet("bob"), owed[-1])
+                owed.pop()
+        assert history.received(node.wallet("bob")) == 720 * COIN
+
+    history.run(1, timeout=1)
+
+
+@pytest.mark.wide
+def test_chain_is_current_while_the_only_node_is_down(node):
+    history, heights = History(node, without=all_but("outage")), []
+    history.always(lambda: heights.append(node.tip.height))
+    seen = []
+
+    @history.action
+    def look(draw):
+        if not node.is_awake:
+            seen.append((len([each for each in history.transfers(rewards=True) if not each.sender]), heights[-1]))
+
+    history.run(2)
+
+    assert seen
+    assert all(blocks >= height for blocks, height in seen)
+
+
+@pytest.mark.wide
+@pytest.mark.linux("/proc")
+def test_exit_is_not_excused_by_a_full_disk_that_met_no_write(node, tmp_path):
+    program = node.start_program([sys.executable, "-c", "import time; time.sleep(600)"])
+    history, calls = History(node, program, without=all_but("full_disk")), []
+    history.always(lambda: None)
+
+    @history.action
+    def crash(draw):
+        calls.append(draw)
+        if len(calls) == 3:
+            program._supervisor.list_processes()[0].terminate()
+
+    with pytest.raises(AssertionError, match="was ended by signal 15"):
+        history.run(1)
+
+
+@pytest.mark.wide
+def test_program_of_a_wider_fixture_runs_again_after_a_failure(node):
+    program = node.start_program(["sleep", "600"])
+    supervisor = program._supervisor
+    supervisor.belongs_to_test = False
+    history = History(node, program, without=all_but("kill"))
+
+    @history.always
+    def is_up():
+        assert supervisor.is_running
+
+    with pytest.raises(AssertionError):
+        history.run()
+    assert supervisor.is_running
 
 
 @pytest.mark.wide
@@ -147,7 +242,7 @@ def test_passes(pychain_node):
     @history.action
     def ask(draw):
         calls.append(draw)
-        if len(calls) > 2:  # the first two calls meet no fault
+        if len(calls) == 4:  # the first two calls meet no fault
             raise ConnectionError
 
     calls = []

@@ -26,6 +26,7 @@ from pychain.testing.explore.faults.statements import Statement
 from pychain.testing.explore.timing import Timing
 from pychain.testing.explore.verdicts import Obstacle, Outcome, Run, Verdict
 from pychain.testing.failure_report import linked_errors
+from pychain.testing.runtime import WAIT_S
 
 FIRST_ROUNDS = 3
 """A line that the test runs many times gets faults in this many rounds, and in its last one."""
@@ -42,6 +43,7 @@ class _Result(Enum):
     SURVIVED = "survived"
     MISSED = "that the program did not meet"
     OTHER_CALLER = "that no program of start_program met"
+    EXITED = "at which a program exited"
     UNSENT = "whose transfer the program did not send again"
     PASSED_ON = "whose error reached the test"
     NO_TURN = "after which the test did not call the program again"
@@ -71,6 +73,8 @@ def search_faults(selection: Selection, command: Callable[[Fault], str]) -> Sear
     for number, fault in enumerate(plan, 1):
         trial = _Trial(usual.timing, listing, fault, f"fault {number} of {len(plan)}", command(fault))
         result = yield from trial.judge()
+        if result is _Result.SURVIVED and trial.last_run and trial.last_run.exits.keys() - usual.exits.keys():
+            result = _Result.EXITED
         if isinstance(result, _Result):
             results[fault] = result
             if result is not _Result.SURVIVED and trial.last_run and not exits:  # later ones often have the same cause
@@ -143,7 +147,8 @@ class _Trial:
             raising = injection.statements.last_raising
             if raising is None or not (yield from self._stays_broken(injection, raising)):
                 return _Result.PASSED_ON
-            details.append(f"The program does not recover: the test's line {raising.lines.start} fails again later.")
+            line = raising.lines.start
+            details.append(f"The program does not recover: the test's line {line} keeps failing for {WAIT_S:g} s.")
         elif injection.can_repeat_call:
             # The program may have left its work for its next turn, which the test does not give it.
             repeated, retry = yield from self._run(repeats_call=True)
@@ -176,7 +181,7 @@ class _Trial:
         """Returns True if a service fails a statement a second time, which it does not do without the fault."""
         if not (_has_hit_service(injection) and can_try_again(raising)):
             return False
-        with_fault, without_fault = SecondTry(raising), SecondTry(raising)
+        with_fault, without_fault = SecondTry(raising, is_patient=True), SecondTry(raising)
         yield from self._run(with_fault)
         if with_fault.has_succeeded is not False:
             return False
