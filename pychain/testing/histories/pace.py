@@ -5,11 +5,13 @@ from pychain.testing.histories.nodes import Nodes
 from pychain.testing.loop import steady_s
 
 POLL_S = 0.01
-SHORTEST_REACTION_S = 0.12
+SHORTEST_REACTION_S = 0.09
 LONGEST_REACTION_S = 5.0
 MARGIN = 1.5
 """The factor between a measured reaction and the time that later ones may take."""
-LONGEST_BUSY = 6
+QUIET = 0.25
+"""A reaction has ended after this part of a reaction time without a new request."""
+LONGEST_BUSY = 8
 """After this many reaction times, the history goes on, although the program is still busy."""
 
 
@@ -50,4 +52,4 @@ class Pace:
         while steady_s() < min(end_s, begun_s + LONGEST_BUSY * self.reaction_s):
             sleep_blocking(POLL_S)
             if self.has_reacted():
-                end_s = steady_s() + self.reaction_s / 3
+                end_s = steady_s() + QUIET * self.reaction_s
