@@ -145,6 +145,7 @@ def progress(what: str, unit: str, *, has_thread: bool = True) -> Iterator[Calla
     name, state = TextColumn("{task.description}", markup=False), TextColumn("{task.fields[text]},", markup=False)
     columns = name, BarColumn(), state, TimeRemainingColumn(compact=True), "left"
     with Progress(*columns, console=Console(stderr=True), transient=True, auto_refresh=has_thread) as bar:
+        bar.console.show_cursor(True)  # a user's code that hangs or crashes would leave it hidden
         task = bar.add_task(printable(what), visible=False)  # until the total is known
 
         def show(done: float, total: float, text: str = "") -> None:
