@@ -153,7 +153,14 @@ DROPS: dict[Policy, Callable[[Payer, list[str]], None]] = {
     Policy.UNFUNDED: double_spend_funding,
     Policy.INVALID: withdraw_as_invalid,
 }
-REFUSALS = {Policy.KNOWN, Policy.SEQUENCE_USED, Policy.SEQUENCE_PENDING, Policy.SIGNATURE, Policy.REPLACEMENT_FEE}
+REFUSALS = {
+    Policy.KNOWN,
+    Policy.SEQUENCE_USED,
+    Policy.SEQUENCE_PENDING,
+    Policy.SIGNATURE,
+    Policy.REPLACEMENT_FEE,
+    Policy.TOO_LARGE,
+}
 """The codes that only answer a submission."""
 
 
