@@ -286,7 +286,7 @@ except Exception:
 
 def test_it(node):
     node.start_program([sys.executable, "-c", QUITS]).wait_output("height")
-    node.sleep(0.5)
+    node.network.sleep(0.5)
 """
     summary = summary_of(project, test, "failed-call")
 

@@ -74,9 +74,14 @@ def pay_orders(database, bug):
             call("sendrawtransaction", raw)
 
 
+def end(*_):
+    print("got SIGTERM")
+    os._exit(0)  # SystemExit would be ignored inside a finaliser
+
+
 def main(path, shop, bug=""):
     print("started")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(print("got SIGTERM")))
+    signal.signal(signal.SIGTERM, end)
     database = sqlite3.connect(path, timeout=30)
     database.execute("PRAGMA synchronous = OFF")  # a kill loses nothing that was written
     while True:

@@ -89,7 +89,7 @@ def test_service_meets_each_fault_of_its_node_and_machine(world, tmp_path):
         output = shop.program.output
 
     assert 0 < output.count("started") - 1 <= counts["SIGKILLs"] + counts["SIGTERMs"]
-    assert 0 < output.count("got SIGTERM") <= counts["SIGTERMs"]
+    assert 0 < output.splitlines().count("got SIGTERM") <= counts["SIGTERMs"]
     assert 0 < output.count("HTTP Error 500") <= counts["failed calls"]
     assert 0 < output.count("met IncompleteRead") <= counts["lost answers"] + counts["outages"]
     assert "Connection refused" in output
