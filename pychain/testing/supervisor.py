@@ -275,7 +275,7 @@ class Supervisor:
         return self._poll_until(lambda: self._tree.terminate() and self._tree.poll() is not None, timeout_s)
 
     def end(self) -> None:
-        """End the program for good, and delete its data directory. Does nothing in a forked child.
+        """End the program permanently, and delete its data directory. Does nothing in a forked child.
 
         Raises ProgramError if a process survives.
         """
@@ -288,9 +288,9 @@ class Supervisor:
             if self._state is _State.STARTED and not is_repetition:
                 self._terminate(CLEAN_UP_S)
         finally:
-            self._kill_for_good()
+            self._kill_and_release()
 
-    def _kill_for_good(self) -> None:
+    def _kill_and_release(self) -> None:
         """If an interrupt ends this, the guard of the processes stays to do the rest."""
         with self._lock:
             try:

@@ -52,7 +52,7 @@ class Payers:
         """The watched account that gets the next rewards, if any."""
 
     def address_of(self, account: Account) -> str:
-        """Returns an account's address as nodes write it. Raises ValueError if it is none of this network."""
+        """Returns an account's address as nodes write it. Raises ValueError if it is invalid on this network."""
         if isinstance(account, Wallet):
             return account.address
         try:

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from random import Random
+from typing import Any
 
 from pychain.base.text import counted
 from pychain.testing.histories.bounds import Bounds
@@ -31,7 +32,7 @@ class Stage:
         self.pace = Pace(self.nodes)
         self.is_on_fork = False
         """Whether the latest blocks will be undone. Only their journey may mine then, because it knows their number."""
-        self._decks: dict[object, list[object]] = {}
+        self._decks: dict[object, list[Any]] = {}
 
     @property
     def can_act(self) -> bool:
@@ -39,10 +40,10 @@ class Stage:
 
     def deal[T](self, draw: Random, cards: tuple[T, ...]) -> T:
         """Returns one of `cards`. None comes again before all others have come, so a short run has them all."""
-        deck = self._decks.setdefault(cards, [])
+        deck: list[T] = self._decks.setdefault(cards, [])
         if not deck:
             deck += draw.sample(cards, len(cards))
-        return deck.pop()  # type: ignore[return-value]
+        return deck.pop()
 
     def work(self, draw: Random) -> None:
         """Give the program something to do: a few actions or payments."""
